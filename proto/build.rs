@@ -34,7 +34,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     tonic_prost_build::configure()
         // Byte fields are slices of the buffer that they arrived in, so payloads are not copied.
         .bytes(".")
-        // Sorted maps give equal states equal encodings.
+        // Use sorted maps, so that equal states always encode to the same bytes.
         .btree_map(".tessaridb.peer.v1.AppendClockRow")
         .btree_map(".tessaridb.peer.v1.LogRow")
         .btree_map(".tessaridb.peer.v1.ProducerRow")
@@ -45,7 +45,8 @@ fn main() -> Result<(), Box<dyn Error>> {
             &[&PEER_FILES[..], &["tessaridb/log/v1/transfer.proto"]].concat(),
         )?)?;
 
-    // See the documentation of the crate for these macros.
+    // Wrap the generated code of the backup and queue types in macros. The crates that add methods to these types
+    // expand the macros, because Rust allows inherent methods only in the defining crate.
     let out = std::env::var("OUT_DIR")?;
     let mut macros = String::new();
     for package in ["backup", "queues"] {

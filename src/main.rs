@@ -20,8 +20,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const VERSION: &str = build_version::version!();
 
-/// These modules log a change of leader or a clean stop as an error. Real failures are logged by Raft's core, or by the
-/// caller that gets them. A filter in `--log` that names one of the modules replaces its entry.
+/// A log filter that silences two openraft modules, which log a change of leader or a clean stop as an error. Real
+/// failures are logged by Raft's core, or by the caller that gets them. A filter in `--log` that names one of the
+/// modules overrides this.
 const QUIET_MODULES: &str = "openraft::raft=off,openraft::core::heartbeat=off";
 
 /// Exit status if the configuration is invalid or the process can't start.
@@ -60,7 +61,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Returns the exit status.
+/// Runs the subcommand, the node or the shell that `config` selects. Returns the process's exit status.
 fn run(config: &Config) -> anyhow::Result<u8> {
     match &config.task {
         Some(Task::Certs(certs)) => {
@@ -107,7 +108,7 @@ fn shell_on(node: Remote) -> Shell {
     Shell::new(ScriptTarget::Remote(Arc::new(node)), [])
 }
 
-/// Returns the exit status.
+/// Runs the subcommand `form`. Returns the process's exit status.
 fn form_store(form: &Form) -> anyhow::Result<u8> {
     let node = remote(&form.node)?;
     if let (None, Some(owner)) = (&form.node.user, Config::initial_user()?) {
@@ -144,8 +145,8 @@ fn use_small_pages() {
     unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0) };
 }
 
-/// Ends the process at once, because an orderly stop may wait for the task that is gone. Acknowledged data is durable,
-/// and the next start recovers as after a crash.
+/// Exits the process at once after a background task has panicked, because an orderly shutdown might wait for that task
+/// forever. Acknowledged data is durable, and the next start recovers as after a crash.
 fn stop_after_panic(task: &str, message: &str) -> ! {
     let line = format!("tessaridb: stopping, because the background task {task} panicked: {message}");
     let _ = OneLine.write_all(line.as_bytes());

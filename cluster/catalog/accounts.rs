@@ -23,12 +23,12 @@ pub struct Account {
     pub database: Option<DatabaseId>,
     /// The user that is charged, if the state belongs to a user.
     pub user: Option<UserId>,
-    /// Whether the account pays for TessariQL readers. These readers have a separate share, so they can't block
-    /// consumer groups.
+    /// Whether this account is charged for the stored positions of TessariQL's named readers. These readers have a
+    /// separate share of the limit, so they can't use up the share of consumer groups.
     pub is_for_readers: bool,
 }
 
-/// The outermost party among which limits are divided.
+/// The top level at which a limit is divided into shares: a namespace, a store-wide user, or the store itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Tenant {
     /// The store itself, and the clients of a store without users.
@@ -39,8 +39,8 @@ pub enum Tenant {
     Namespace(NamespaceId),
 }
 
-/// A namespace, database or user that has a share of a limit. A charge counts against the shares of all holders that
-/// contain its account.
+/// A namespace, database or user that has a share of a limit. Shares are nested: a charge to a user also counts against
+/// the shares of the enclosing database and namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Holder {
     Namespace(NamespaceId),
@@ -58,7 +58,8 @@ impl Account {
         }
     }
 
-    /// The account for connections and waiting requests. All users of a database share one such account.
+    /// The account that is charged for this account's connections and waiting requests. All users of a database share
+    /// one such account.
     pub fn for_transient(self) -> Self {
         match self.database {
             Some(_) => Self { user: None, ..self },
@@ -75,7 +76,8 @@ impl Account {
         }
     }
 
-    /// The holders whose shares this account is charged to, the outermost first.
+    /// The namespace, database and user, where present, whose nested shares a charge to this account counts against.
+    /// The outermost comes first.
     fn path(self) -> impl Iterator<Item = Holder> {
         let user = (self.user.is_some() || self.namespace.is_none()).then_some(Holder::User(self));
         [
@@ -123,16 +125,17 @@ impl Charges {
         self.used.get(&holder).copied().unwrap_or(0)
     }
 
-    /// How many more bytes an account may take, if all together may have `limit`.
+    /// How many more bytes `account` may be charged, if `limit` is the limit for all accounts together.
     pub fn remaining_capacity(&self, account: Account, limit: u64) -> u64 {
         let (share, used) = self.share_and_usage(account, limit, |left| left / 2);
         share.saturating_sub(used)
     }
 
-    /// Like [`Self::remaining_capacity`], but for connections and waiting requests. A tenant may take 15/16 of what all
-    /// other tenants leave, and at least one. The clients of a store without users may take the whole limit.
+    /// Like [`Self::remaining_capacity`], but for limits on connections and waiting requests. A tenant's share is 15/16
+    /// of what all other tenants leave free, and at least 1. The clients of a store without users may take the whole
+    /// limit.
     ///
-    /// Returns `None` if the account uses more than its share, because other tenants have grown.
+    /// Returns `None` if the account already exceeds its share, which shrinks when other tenants use more.
     pub fn transient_capacity(&self, account: Account, limit: u64) -> Option<u64> {
         if account == Account::default() {
             return limit.checked_sub(self.total);
@@ -141,8 +144,9 @@ impl Charges {
         share.checked_sub(used)
     }
 
-    /// Returns the account's share of `limit`, and its usage. `part_of` computes the share of a holder from the
-    /// capacity that the other holders leave.
+    /// Returns the account's share of `limit`, and its usage. The limit is divided level by level: namespace, database,
+    /// user. At each level, `part_of` gets the capacity that the others on that level leave free, and returns how much
+    /// of it may be used.
     fn share_and_usage(&self, account: Account, limit: u64, part_of: fn(u64) -> u64) -> (u64, u64) {
         let mut share = limit;
         let mut used = self.total;

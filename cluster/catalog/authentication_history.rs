@@ -9,12 +9,14 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
-/// The maximum number of user names with a count. The name with the lowest count is evicted. To force the eviction of a
-/// name, an attacker must send more wrong passwords for every other name.
+/// The maximum number of user names whose wrong passwords are counted. Beyond it, the name with the lowest count is
+/// evicted. So to reset the count of one name, an attacker must first send more wrong passwords for each of the other
+/// names.
 pub const MAX_NAMES: usize = 10_000;
-/// The maximum number of known clients. The client that authenticated longest ago is evicted.
+/// The maximum number of remembered pairs of a user and an address that it has authenticated from. Beyond it, the pair
+/// that authenticated longest ago is evicted.
 const MAX_CLIENTS: usize = 10_000;
-/// A count expires after this time without a wrong password. Milliseconds.
+/// A count of wrong passwords expires after this many milliseconds without a further wrong password.
 const EXPIRY_MS: i64 = 24 * 60 * 60 * 1000;
 
 /// The number of recent wrong passwords that are remembered, so that a repetition is not counted again.
@@ -67,7 +69,8 @@ pub struct KnownClient {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct AuthenticationHistory {
     names: OrdMap<String, WrongPasswords>,
-    /// The keys are built by [`client_key`].
+    /// The addresses that each user has authenticated from, with the wrong passwords sent from there. [`client_key`]
+    /// builds the keys from user name and address.
     clients: OrdMap<String, KnownClient>,
 }
 
@@ -96,7 +99,8 @@ impl AuthenticationHistory {
 
     pub(super) fn count_from(&mut self, name: &str, address: IpAddr, guess: Guess, now_ms: i64) {
         let key = client_key(name, address);
-        // The entry may be missing: the proposer has seen an authentication, but the record of it may have been lost.
+        // The proposer saw this user authenticate from this address, but the command that records the authentication
+        // may have been lost. So the entry may be missing.
         let before = self.clients.get(&key);
         let client = KnownClient {
             authenticated_ms: before.map_or(now_ms, |before| before.authenticated_ms),

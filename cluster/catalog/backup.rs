@@ -19,7 +19,7 @@ use uuid::Uuid;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BackupSchedule {
-    /// Milliseconds between two rounds, at least 1.
+    /// Milliseconds between two backup rounds, at least 1. Each round saves what has changed since the previous round.
     pub every_ms: u64,
     /// How far back a restore can reach, in milliseconds.
     pub keep_ms: u64,
@@ -34,7 +34,7 @@ impl Default for BackupSchedule {
     }
 }
 
-/// What a restore reads, and how.
+/// The parameters of a restore: which restore point and topic to read, and how to treat damaged objects.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreSpec {
@@ -47,19 +47,23 @@ pub struct RestoreSpec {
     pub topic: Option<String>,
     /// The number of the restore point's manifest.
     pub manifest: u64,
-    /// The checksum of the manifest. It identifies the restore point, because the next backup leader may be configured
-    /// with another bucket.
+    /// The checksum of the restore point's manifest. A new backup leader that continues the restore may be configured
+    /// with another bucket, where the same manifest number means another restore point. The checksum detects that.
     pub checksum: u32,
     /// The time of the restore point, in milliseconds since the epoch.
     pub point_ms: i64,
-    /// Set if the restore point comes from a partial backup round: the time of that round, which is later than
-    /// `point_ms`. The restore point contains some records up to this time.
+    /// Set if the backup round that wrote the restore point saved only a part of the store. It is the time of that
+    /// round, in milliseconds since the epoch. Of the records written between `point_ms` and this time, only some are
+    /// restored.
     pub partial_ms: Option<i64>,
-    /// An upper bound on the leader epochs that clients of the saved store have seen.
+    /// An upper bound on the leader epochs that clients of the backed-up store have seen. Ranges with restored
+    /// partitions raise their terms above it, because clients ignore a leader with a lower epoch.
     pub min_term: u64,
-    /// An exclusive upper bound on the producer ids of the saved store.
+    /// All producer ids of the backed-up store are below this value. After the restore, new ids start at or above it,
+    /// so that none is reused.
     pub min_producer_id: i64,
-    /// Whether the records of damaged objects are left out. Otherwise such an object ends the restore.
+    /// Whether the restore leaves out the records of damaged objects in the bucket. If false, such an object makes the
+    /// restore fail.
     pub skips_damaged: bool,
 }
 
@@ -90,32 +94,37 @@ pub struct Restore {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum BackupCommand {
-    /// Notes the time of a complete restore point, in milliseconds since the epoch.
+    /// Records in the catalog that the backup has a complete restore point for this time, in milliseconds since the
+    /// epoch.
     #[serde(rename = "note_point")]
     NoteRestorePoint(i64),
     /// Starts, changes or stops the backup.
     Schedule(Option<BackupSchedule>),
-    /// Declares the namespaces, databases and topics of `saved`. The topics are not served yet.
+    /// Starts a restore: declares the namespaces, databases and topics of the backed-up catalog `saved`. The topics
+    /// stay hidden from clients until the restore finishes.
     BeginRestore {
         spec: RestoreSpec,
         saved: SavedCatalog,
         report: RestoreReport,
     },
-    /// Notes the offsets of damaged objects, before the restore fills them with gaps.
+    /// Adds to the report of restore `id` the offsets whose records are lost, because their objects in the bucket are
+    /// damaged. The restore proposes this before it skips those offsets.
     SkipDamaged { id: Uuid, report: RestoreReport },
     /// Starts serving the topics of a restore. Adds the users, quotas and settings of `saved` that this store lacks.
     FinishRestore {
         id: Uuid,
         saved: SavedCatalog,
-        /// The queues of the restored topics. They begin with their first unfinished records.
+        /// The queues of the restored topics. Each queue restarts at the first record that it had not finished when it
+        /// was backed up.
         queues: Vec<Queue>,
-        /// The settings of groups, by their group scopes in this store.
+        /// The group settings to restore, keyed by group scope and group id. The scopes have this store's ids, not the
+        /// backup's.
         groups: Vec<((Scope, String), GroupSettings)>,
         report: RestoreReport,
     },
     /// Ends a restore, and drops its topics.
     AbortRestore { id: Uuid, why: String },
-    /// Lets the ranges delete these [kept topics](KeptTopic).
+    /// Stops keeping these dropped topics for the backup (see [`KeptTopic`]), so that their ranges delete their logs.
     Release(BTreeSet<TopicId>),
     /// Changes a migration from Kafka, which the catalog tracks as a restore.
     #[serde(rename = "move_in")]
@@ -150,8 +159,8 @@ impl CatalogState {
         self.backup.noted_restore_point_ms
     }
 
-    /// The schedule that was set last, or the default. The schedule is kept while the backup is off, because a restart
-    /// with a shorter `KEEP` would delete restore points.
+    /// The backup schedule that was set last, or the default. It is remembered while the backup is off. Otherwise,
+    /// turning the backup on again could shorten its retention (`KEEP`) and delete restore points.
     pub fn last_backup_schedule(&self) -> BackupSchedule {
         self.backup.schedule
     }

@@ -20,7 +20,8 @@ pub enum CleanupPolicy {
 }
 
 impl CleanupPolicy {
-    /// The policy with these effects. Without compaction, retention always applies.
+    /// The policy that compacts if `compacts` is set, and applies retention if `deletes` is set. If neither is set, the
+    /// result is `Delete`.
     pub fn new(compacts: bool, deletes: bool) -> Self {
         match (compacts, deletes) {
             (false, _) => Self::Delete,
@@ -46,7 +47,8 @@ impl CleanupPolicy {
 pub struct Cleanup {
     /// `cleanup.policy`.
     pub policy: CleanupPolicy,
-    /// `min.cleanable.dirty.ratio`, 0 to 1: compaction starts once this share of the closed segments is new.
+    /// `min.cleanable.dirty.ratio`, 0 to 1: compaction starts once this fraction of the closed segments has not been
+    /// compacted yet.
     pub min_dirty_ratio: Option<f64>,
     /// `min.compaction.lag.ms`: younger records are not compacted. Default 0.
     pub min_lag_ms: Option<u64>,
@@ -113,7 +115,8 @@ impl Cleanup {
     }
 }
 
-/// A new value for one field of [`Cleanup`]. Concurrent changes of different fields do not undo each other.
+/// A new value for one field of [`Cleanup`]. Fields are changed one by one, so that concurrent changes of different
+/// fields do not overwrite each other.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CleanupChange {

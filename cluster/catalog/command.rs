@@ -29,7 +29,7 @@ use uuid::Uuid;
 pub struct TopicSpec {
     /// Number of partitions, at least 1.
     pub partitions: u32,
-    /// The field by which TessariQL assigns messages to partitions.
+    /// The message field (`BY`) whose value chooses the partition when TessariQL writes a message.
     pub by: Option<String>,
     /// How long records are retained, in milliseconds.
     pub retain_ms: Option<u64>,
@@ -91,8 +91,8 @@ pub enum ScopeName {
 #[serde(deny_unknown_fields)]
 pub struct UserRef {
     pub name: String,
-    /// The id of the user, so that a later user with the same name does not match. `None` if the same proposal declares
-    /// the user.
+    /// The id of the user, so that the reference does not match a user that is declared again under the same name.
+    /// `None` if the user has no id yet, because the same proposal declares it.
     pub id: Option<UserId>,
 }
 
@@ -113,9 +113,10 @@ pub enum UserChange {
     Role(Role),
     /// Replaces the password, and ends all sessions that authenticated with an earlier password.
     Password(PasswordHash),
-    /// Adds a new password. The current password stays valid, and becomes the old password.
+    /// Adds a second password, for rotation. The current password stays valid until `DiscardOldPassword`.
     AddPassword(PasswordHash),
-    /// Invalidates the old password, and ends the sessions that authenticated with it.
+    /// Ends a password rotation: invalidates the older of the user's two passwords, and ends the sessions that
+    /// authenticated with it.
     DiscardOldPassword,
 }
 
@@ -125,7 +126,8 @@ pub enum UserChange {
 pub enum Requester {
     /// An anonymous client of a store that had no users.
     Anonymous,
-    /// A user, with its [`User::revision`].
+    /// An authenticated user. `revision` is its [`User::revision`] when the request was authorized, and reveals whether
+    /// its permissions have changed since.
     User { id: UserId, revision: u64 },
 }
 
@@ -148,7 +150,8 @@ pub enum CatalogCommand {
     /// Gives the store its id, unless the store has one already.
     InitializeStore {
         store: Uuid,
-        /// The first producer id to allocate. It is ignored if it is below the default first id.
+        /// The first producer id that the new store allocates. A value below the catalog's built-in first producer id
+        /// is ignored.
         producers_from: Option<i64>,
     },
     /// Registers a node and gives it a broker id. A node that is already known keeps its id.
@@ -206,7 +209,8 @@ pub enum CatalogCommand {
     },
     /// Declares a queue. If a share group already has a queue on the topic, the existing queue is kept.
     DefineQueue(Box<Queue>),
-    /// Replaces the rules of a message group that are set in `changes`. The group keeps its progress.
+    /// Changes the delivery rules of a message group's queues. Rules that are `None` in `changes` stay as they are, and
+    /// the group keeps its progress.
     AlterQueues {
         topic: TopicId,
         group: String,
@@ -224,8 +228,8 @@ pub enum CatalogCommand {
     /// down or have full disks.
     Avoiding {
         members: Vec<NodeId>,
-        /// Ranges that new partitions should avoid because they lack voters, even if their catalog rows list enough
-        /// voters.
+        /// Ranges that new partitions should avoid, because they currently have too few voters. The catalog can't tell
+        /// this by itself: a range's row lists the intended voters, not the actual ones.
         ranges: Vec<RangeId>,
         command: Box<CatalogCommand>,
     },
@@ -238,7 +242,7 @@ pub enum CatalogCommand {
         name: String,
         /// If the user exists already, succeed without changing it.
         if_not_exists: bool,
-        /// Do nothing if any user exists.
+        /// Declare the user only if the store has no users yet. Otherwise do nothing.
         only_first: bool,
         /// The part of the store in which the role applies.
         scope: ScopeName,
@@ -271,8 +275,8 @@ pub enum CatalogCommand {
     /// Records that a user authenticated from an address, and resets the count of wrong passwords from there.
     #[serde(rename = "record_sign_in")]
     RecordAuthentication { name: String, address: IpAddr, now_ms: i64 },
-    /// Counts a wrong password from an address that the user has authenticated from. This count does not delay clients
-    /// at other addresses.
+    /// Counts a wrong password from an address that the user has authenticated from before. Each such address has its
+    /// own count, so these failures do not throttle the user's authentication from other addresses.
     CountWrongPasswordFrom {
         guess: Guess,
         name: String,
@@ -313,7 +317,8 @@ impl CatalogCommand {
         serde_json::from_slice(bytes).map_err(|error| NewerVersion(error.to_string()))
     }
 
-    /// Whether an encoded command is of a newer version, or would raise the store version beyond this build.
+    /// Whether an encoded command needs a newer build: its format is too new, or it raises the store version above the
+    /// highest that this build supports.
     pub fn is_newer(bytes: &[u8]) -> bool {
         match Self::decode(bytes) {
             Ok(Self::Member(MemberCommand::RaiseVersion { to, .. })) => to > SUPPORTED_STORE_VERSION,

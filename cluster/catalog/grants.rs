@@ -134,8 +134,8 @@ impl Resource {
 pub struct Grant {
     pub resource: Resource,
     pub operation: Operation,
-    /// Whether a Kafka client named the topics without their database. The client then reads the grant back in the same
-    /// short form.
+    /// Whether the Kafka client that created this grant gave the topic name or prefix without its database. ACL
+    /// listings then show the name in the same short form.
     pub has_short_name: bool,
 }
 
@@ -149,8 +149,8 @@ impl Grant {
         }
     }
 
-    /// Whether this grant allows reading specific groups instead of all groups. Such a grant *closes* these groups: the
-    /// `viewer` role alone no longer gives access to them.
+    /// Whether this is a `read` grant on a group name or prefix, rather than on all groups. Such a grant *closes* the
+    /// matching groups: the `viewer` role alone no longer gives access to them.
     pub fn closes_groups(&self) -> bool {
         self.resource.kind == ResourceKind::Group
             && !self.resource.name.is_empty()
@@ -173,7 +173,7 @@ impl Grant {
             ResourceKind::Topic => {
                 name.len() <= 2 * (MAX_NAME + 1) + MAX_TOPIC_NAME && name.chars().all(|c| ObjectKind::Topic.allows(c))
             }
-            // Kafka's tools would show `*` as a grant on all groups.
+            // Refuse a group that is literally named `*`: Kafka's tools would show the grant as one on all groups.
             ResourceKind::Group => name.len() <= MAX_GROUP_ID && (*is_prefix || !matches!(name.as_str(), "" | "*")),
             ResourceKind::Store => name.is_empty() && !is_prefix,
         };
@@ -190,7 +190,7 @@ impl Grant {
 #[serde(from = "Vec<Grant>", into = "Vec<Grant>")]
 pub struct Grants(OrdMap<Resource, Operations>);
 
-/// Each granted operation, with its [`Grant::has_short_name`].
+/// The operations that are granted on one resource. Each maps to its grant's [`Grant::has_short_name`] flag.
 type Operations = BTreeMap<Operation, bool>;
 
 fn implies(granted: &Operations, wanted: Operation) -> bool {
@@ -216,7 +216,7 @@ impl Grants {
         })
     }
 
-    /// Like [`Self::allow`], but a grant on all names does not count.
+    /// Like [`Self::allow`], but ignores wildcard grants (Kafka's `*`), which cover all names.
     pub fn allow_explicitly(&self, operation: Operation, kind: ResourceKind, name: String) -> bool {
         any_covering(&self.0, Resource::named(kind, name), |resource, granted| {
             !resource.name.is_empty() && implies(granted, operation)
@@ -269,7 +269,8 @@ impl From<Grants> for Vec<Grant> {
     }
 }
 
-/// Whether `holds` is true for the entry with the name in `key`, or for a prefix entry that covers this name.
+/// Whether `map` has an entry that covers the name in `key` and satisfies the predicate `holds`. An entry covers a name
+/// if it has exactly that name, or is a prefix of it.
 pub(super) fn any_covering<V>(
     map: &OrdMap<Resource, V>,
     mut key: Resource,
@@ -279,8 +280,9 @@ pub(super) fn any_covering<V>(
         return true;
     }
     key.is_prefix = true;
-    // All prefixes of the name sort before the name. A prefix that sorts before `nearest` is also a prefix of
-    // `nearest`, so the search continues with the common prefix of both.
+    // Search the sorted map backwards for prefixes of the name. `nearest` is the closest entry at or before the name.
+    // Any prefix of the name that sorts before `nearest` is also a prefix of `nearest`, so the search can skip to their
+    // common prefix.
     while let Some((nearest, value)) = map.get_prev(&key).filter(|(at, _)| at.is_prefix && at.kind == key.kind) {
         let common = key.name.chars().zip(nearest.name.chars()).take_while(|(a, b)| a == b);
         key.name

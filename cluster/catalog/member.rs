@@ -104,13 +104,15 @@ pub struct Member {
     /// The id of the member's node. `None` if the declaration names no node, and the node at `at` has not reported its
     /// id yet.
     pub node: Option<NodeId>,
-    /// Whether `node` was discovered at the member's address, rather than named by a statement.
+    /// Whether the node id in `node` was learned by contacting the member's address, rather than given in `DEFINE
+    /// REPLICA`.
     pub was_found: bool,
     /// Whether a forced recovery has declared the member's node lost. The row stays until it gets a new node or is
     /// dropped.
     pub is_lost: bool,
-    /// The member's peer address in the store's previous incarnation, which may still run there. It is cleared when the
-    /// operator declares that address again, or when the row gets another node.
+    /// The peer address that this member had before a forced recovery began a new incarnation. A node of the old
+    /// incarnation may still run at that address. Cleared when the operator declares the address again, or when the
+    /// member gets another node.
     pub inherited_at: Option<String>,
     /// The member's name. `None` for the first node of a store, until `DEFINE REPLICA` names it.
     pub name: Option<String>,
@@ -203,9 +205,9 @@ pub struct MemberSpec {
     pub listeners: BTreeMap<String, Option<String>>,
     /// The node id. `None` means the node that is found at `at`.
     pub node: Option<NodeId>,
-    /// `None` means all roles.
+    /// The member's roles. `None` means all roles.
     pub roles: Option<Roles>,
-    /// `None` means the rack that the node reports.
+    /// The member's rack. `None` means the rack that the node reports.
     pub rack: Option<String>,
 }
 
@@ -251,10 +253,11 @@ pub enum MemberCommand {
         /// The node that the row is bound to now.
         node: NodeId,
     },
-    /// Bans the nodes that a forced recovery has given up. Their rows stay in the catalog.
+    /// Marks the nodes that a forced recovery leaves behind as lost, and bans them from the store. Their member rows
+    /// stay in the catalog.
     DeclareLost { nodes: Vec<NodeId> },
-    /// Begins a new [incarnation](super::CatalogState::incarnation). Forgets all Kafka addresses, because the old
-    /// incarnation may still serve there.
+    /// Begins a new [incarnation](super::CatalogState::incarnation) of the store. Clears the members' Kafka addresses,
+    /// because nodes of the old incarnation may still serve clients at those addresses.
     BeginIncarnation { id: Uuid },
     /// Marks a node that now holds the catalog as joined.
     Joined { node: NodeId },
@@ -270,7 +273,8 @@ pub enum MemberCommand {
     MarkLost { range: RangeId },
     /// Removes a range that holds nothing, and that has lost its majority for good.
     RemoveRange { range: RangeId },
-    /// Removes an empty range that its pool does not need. `term` is the range's last Raft term.
+    /// Removes an empty range that its pool does not need. `term` is the range's last Raft term. A range that later
+    /// takes over the partitions of a recreated topic must exceed that term, so that leader epochs don't fall.
     RetireRange { range: RangeId, term: u64 },
     /// Creates a child of a range, and chooses `partitions` partitions for the child. `voters` must be the range's
     /// current voters. Parent and child keep these voters until the split is complete.
@@ -279,8 +283,8 @@ pub enum MemberCommand {
         voters: Vec<NodeId>,
         partitions: u32,
     },
-    /// Completes a split by giving the chosen partitions to the child. For `index`, see
-    /// [`RangeRow::split_index`](super::RangeRow::split_index).
+    /// Completes a split: the partitions that `BeginSplit` chose now belong to the child. `index` is the position of
+    /// the split in the parent's Raft log: see [`RangeRow::split_index`](super::RangeRow::split_index).
     FinishSplit {
         range: RangeId,
         child: RangeId,
@@ -289,7 +293,8 @@ pub enum MemberCommand {
     /// Changes a setting of reassignments.
     #[serde(rename = "alter_moves")]
     AlterReassignments(ReassignmentChange),
-    /// Keeps the store version as it is, or lets it rise again.
+    /// Sets whether the store version is held. A held version does not rise, so that an upgrade can still be rolled
+    /// back.
     HoldVersion { is_held: bool },
     /// Raises the store version, unless it is higher already.
     RaiseVersion {

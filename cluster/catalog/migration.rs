@@ -7,8 +7,8 @@ use std::ops::Range;
 use storage::ids::TopicId;
 use uuid::Uuid;
 
-/// The Kafka topic that a migrated topic comes from. This value is part of the topic's row, so it is charged and
-/// dropped with the topic.
+/// The Kafka topic that a migrated topic is copied from. This value is stored in the topic's catalog row, so it counts
+/// against the tenant's share of the catalog, and is dropped with the topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KafkaSource {
@@ -16,14 +16,16 @@ pub struct KafkaSource {
     pub cluster: String,
     /// Kafka's topic id.
     pub uuid: Uuid,
-    /// The start of the last complete round, or else of the first round, in milliseconds since the epoch.
+    /// When the migrator began its last completed round of copying this topic from Kafka, in milliseconds since the
+    /// epoch. Until a round completes, this is the start of the first round.
     pub round_ms: i64,
-    /// The highest start offset and end offset that a migrator has declared for each partition. No migrator trims or
-    /// writes beyond these offsets.
+    /// For each partition, the highest start offset and end offset in Kafka that a migrator has recorded in the
+    /// catalog. Migrators delete records only below this start, and write records only below this end.
     pub offsets: Vec<Range<i64>>,
 }
 
-/// A Kafka topic, as a migrator has found it in one round.
+/// A Kafka topic to migrate, with the settings and offsets that the migrator has read from Kafka for one round of
+/// copying.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MigratingTopic {
@@ -32,30 +34,33 @@ pub struct MigratingTopic {
     /// The topic's settings. The default retention of the namespace or store does not apply.
     pub spec: TopicSpec,
     pub source: KafkaSource,
-    /// The id of the hidden topic that the migrator has seen under this name, if any. The command is refused if that
-    /// topic no longer has the name.
+    /// The id of the partly migrated topic that the migrator expects under this name in the store, if any. The command
+    /// is refused if the name no longer belongs to that topic.
     pub known: Option<TopicId>,
-    /// Whether to replace the `known` topic with an empty topic.
+    /// Whether to start the migration of this topic again: the partly migrated topic `known` is dropped, and replaced
+    /// by an empty topic.
     pub starts_anew: bool,
-    /// A random id: for a new restore, and for a new topic that can't have Kafka's id.
+    /// A random id, used where needed: as the id of the restore that tracks a new migration, and as the topic's uuid if
+    /// its uuid in Kafka is zero or already taken in this store.
     pub spare_uuid: Uuid,
     /// The proposer's clock, milliseconds since the epoch.
     pub now_ms: i64,
 }
 
-/// A change of the hidden topics of a migration. The topics from one Kafka cluster belong to one restore, which ends
-/// when its last topic is finished or discarded.
+/// A change of a topic that is being migrated from Kafka, and is still hidden from clients. The catalog tracks all
+/// topics from one Kafka cluster as one restore, which ends when its last topic is finished or discarded.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum MigrationCommand {
-    /// Adds, changes or replaces a topic.
+    /// Declares a topic to migrate, hidden from clients. If it exists already, updates its settings and offsets, or
+    /// replaces it with an empty topic.
     Declare(Box<MigratingTopic>),
-    /// Raises [`KafkaSource::round_ms`].
+    /// Records that the migrator has completed a round of copying this topic, begun at `started_ms`.
     NoteRound { topic: TopicId, started_ms: i64 },
-    /// Drops a topic.
+    /// Abandons the migration of a topic, and drops the partly copied topic.
     Discard(TopicId),
-    /// Starts serving a migrated topic whose partitions have these offsets. The command is refused if other offsets
-    /// were declared meanwhile.
+    /// Completes the migration of a topic, and makes it visible to clients. `offsets` has the start and end of each
+    /// partition. The command is refused if they differ from the catalog's, as after another migrator has changed them.
     Finish { topic: TopicId, offsets: Vec<Range<i64>> },
 }
 

@@ -58,7 +58,7 @@ pub struct Topic {
     pub name: String,
     /// The range of each partition, by partition number.
     pub partitions: Vec<RangeId>,
-    /// The field by which TessariQL assigns messages to partitions.
+    /// The message field (`BY`) whose value chooses the partition when TessariQL writes a message.
     pub by: Option<String>,
     /// Messages older than this many milliseconds may be deleted; `None` keeps them.
     pub retain_ms: Option<u64>,
@@ -76,19 +76,19 @@ pub struct Topic {
     pub min_in_sync: Option<u8>,
     /// Whether the topic is compacted, and how.
     pub cleanup: Cleanup,
-    /// The settings that Kafka clients have made, under Kafka's names, so that clients read back what they have set.
-    /// This map is only for display: the other fields decide how the topic behaves.
+    /// The topic configs that Kafka clients have set, under Kafka's names, so that clients read back what they have
+    /// set. This map is only for display: the other fields decide how the topic behaves.
     pub kafka_configs: BTreeMap<String, String>,
     /// When the topic was declared, in milliseconds since the epoch.
     pub created_ms: i64,
-    /// The dropped topic that had the same name, and whose clients may continue with this topic. `None` if the catalog
-    /// remembers no such topic.
+    /// Set if this topic was declared under the name of a dropped topic that the catalog still remembered. Kafka
+    /// clients address topics by name, so clients of the dropped topic may carry on with this one.
     pub previous: Option<PreviousTopic>,
     /// Set while a restore fills the topic. The topic's name is taken, but the topic can be found only by [`Self::id`].
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_restoring: bool,
-    /// Set if the topic was restored from this store's backup. The backup then reuses the saved objects for the
-    /// restored topic.
+    /// Set if the topic was restored from this store's own backup: the restore point and topic that it came from. The
+    /// backup then reuses the objects in the bucket instead of uploading the restored records again.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restored_from: Option<RestoreSource>,
     /// Set if the topic is being migrated from Kafka, or has been.
@@ -107,19 +107,21 @@ pub struct RestoreSource {
     pub topic: TopicId,
 }
 
-/// A dropped topic whose clients continue with the next topic of its name.
+/// A dropped topic whose name a new topic has taken. Kafka clients address topics by name, so they may carry on with
+/// the new topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreviousTopic {
     pub topic: TopicId,
-    /// Producers with lower ids may have written to the dropped topic. They continue their sequence numbers in the new
-    /// topic.
+    /// The next unallocated producer id at the time when the new topic was declared. Producers with lower ids may have
+    /// written to the dropped topic, so their sequence numbers in the new topic need not start at 0.
     pub producers: i64,
 }
 
 impl Topic {
-    /// Replaces all settings. The partitions stay, because only the catalog's state can place them.
+    /// Replaces all settings with those of `spec`, except the partition count: only `CatalogState` can place new
+    /// partitions on ranges.
     pub(super) fn set_settings(&mut self, spec: TopicSpec) {
-        // The pattern has no `..`, so that a new setting needs a decision here.
+        // This pattern lists every field, so that adding a topic setting fails to compile until it is handled here.
         TopicSpec {
             partitions: _,
             by: self.by,
@@ -145,11 +147,11 @@ impl Topic {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RangeRow {
     pub id: RangeId,
-    /// The initial voters, which are the same on every member that creates the range. The list is emptied when the
-    /// voters change, and no member may create the range after that. Otherwise founders that have lost their replicas
-    /// could elect a leader with an empty log.
+    /// The range's initial voters. Each of them creates its replica with this same list as the Raft configuration. The
+    /// list is emptied once the voters change, and no member may create the range from scratch after that. Otherwise
+    /// initial voters that have lost their replicas could elect a leader with an empty log.
     pub founders: Vec<NodeId>,
-    /// Whether the range was ever reassigned to other voters than its founders.
+    /// Whether the range's voters have ever changed from its initial voters (`founders`).
     pub moved: bool,
     /// The members that should hold the range.
     pub voters: Vec<NodeId>,
@@ -172,8 +174,8 @@ pub struct RangeRow {
     pub split: Option<Split>,
     /// The index in the range's log at which its last split was completed; 0 if the range was never split.
     pub split_index: LogIndex,
-    /// The range's term must exceed this value, because clients may have seen this leader epoch for one of its
-    /// partitions.
+    /// The range's Raft term must exceed this value. Kafka clients see the term as the leader epoch, and ignore a
+    /// leader whose epoch is below one that they have already seen for the partition.
     pub min_term: u64,
 }
 
@@ -219,13 +221,15 @@ pub struct User {
     pub old_hash: Option<PasswordHash>,
     /// The sequence number of the current password. It grows with each change of the password.
     pub credential: u64,
-    /// Grows with each change that may remove a permission.
+    /// A counter that grows with each change that may remove one of the user's permissions. A command that was
+    /// authorized at an older revision is refused.
     pub revision: u64,
     pub grants: Grants,
 }
 
 impl User {
-    /// The valid passwords with their numbers, the newest first.
+    /// The user's valid passwords, the newest first: two during a rotation, else one. Each hash comes with its sequence
+    /// number (see `credential`).
     pub fn passwords(&self) -> impl Iterator<Item = (u64, &PasswordHash)> {
         let old = self.old_hash.iter().map(|hash| (self.credential - 1, hash));
         [(self.credential, &self.hash)].into_iter().chain(old)
@@ -247,7 +251,8 @@ pub enum Scope {
     Database(DatabaseId),
 }
 
-/// A [`Scope`] as the number under which a coordinator range stores the committed offsets of its readers.
+/// A [`Scope`] encoded as one number. A coordinator range stores the committed offsets of the scope's readers under
+/// this key.
 ///
 /// The key of a database is its id. The key of the store is 2³¹, and that of a namespace is 2³¹ plus its id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

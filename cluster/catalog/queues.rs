@@ -21,14 +21,14 @@ pub struct Queue {
     /// The name of the group.
     pub group: Arc<str>,
     pub kind: QueueKind,
-    /// The first offset in each partition. Partitions beyond the list begin at 0, so the queue skips no records in
-    /// partitions that are added later (KAFKA-20742).
+    /// The offset at which the queue starts to consume, by partition number. Partitions beyond the list start at 0, so
+    /// the queue skips no records in partitions that are added later (KAFKA-20742).
     pub starts: Vec<i64>,
     /// Set if a Redis client has created the queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stream_start: Option<StreamStart>,
-    /// The account that is charged for the declaration and for the unfinished records. Propose the creator's account:
-    /// the catalog replaces it with the creator's account in the topic's database.
+    /// The account that is charged for the queue's declaration and its unfinished records. In a `DefineQueue` command,
+    /// set this to the creator's account. The catalog then stores the same user's account in the topic's database.
     pub account: Account,
 }
 
@@ -40,7 +40,8 @@ pub struct StreamStart {
     pub partition: u32,
     /// The two numbers of the stream entry id after which the group begins.
     pub last_id: (u64, u64),
-    /// The value of ENTRIESREAD.
+    /// The `ENTRIESREAD` argument: how many entries the group counts as already read. Redis computes the group's lag
+    /// from it.
     pub entries_read: Option<i64>,
 }
 
@@ -66,8 +67,8 @@ pub struct QueueRules {
     pub lock_ms: Option<u64>,
     /// The maximum number of deliveries of a record.
     pub max_deliveries: Option<u32>,
-    /// The maximum number of records per partition that are delivered but not finished. Delayed records count only if
-    /// this limit is 1.
+    /// The maximum number of records per partition that are delivered but not finished. A record that waits for a
+    /// delayed redelivery counts only if this limit is 1.
     pub max_unfinished: Option<u32>,
     /// The topic for records that were rejected or have used up their deliveries. With `None`, such records are only
     /// counted.
@@ -90,7 +91,8 @@ pub enum DeadLetterFault {
     /// The topic was dropped, or never declared.
     #[error("the dead-letter topic does not exist")]
     Missing,
-    /// A compacted topic would lose dead letters, and the queue's own topic would deliver them again.
+    /// The topic is compacted, and would lose dead letters. Or it is the topic that the queue consumes, so the dead
+    /// letters would be delivered again.
     #[error("the dead-letter topic is compacted, or is the queue's own topic")]
     Unfit,
 }

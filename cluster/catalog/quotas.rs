@@ -36,8 +36,9 @@ pub enum QuotaName {
     Named(String),
 }
 
-/// The clients that a quota applies to. At least one field is set. Clients that differ only in a field that is `None`
-/// share one rate.
+/// The clients that a quota applies to, selected by user, client id or scope. At least one field is set. A field that
+/// is `None` does not distinguish clients: for example, with only a user set, all client ids of that user share one
+/// rate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct QuotaEntity {
     /// The database or namespace of the clients. If it is set, the other fields are `None`. The scope is stored by
@@ -146,7 +147,8 @@ impl CatalogState {
     ) -> Result<(), CatalogError> {
         entity.check()?;
         match &entity.scope {
-            // The quota of a dropped database can only be removed.
+            // Removing an existing quota is allowed even if its database or namespace was dropped. Any other change
+            // needs the scope to exist.
             Some(_) if self.quotas.contains_key(&entity) && changes.iter().all(|(_, value)| value.is_none()) => {}
             Some(scope) => {
                 self.find_scope(scope)?;

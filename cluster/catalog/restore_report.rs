@@ -5,7 +5,8 @@ use std::fmt;
 
 /// The maximum number of missing offset ranges that a report lists. Further ranges are only counted.
 const MAX_LACKS: usize = 10_000;
-/// The maximum number of other differences that a report lists. Further differences are only counted.
+/// The maximum number of differing declarations and committed offsets that a restore report lists. Further differences
+/// are only counted.
 const MAX_DIFFERENCES: usize = 1000;
 
 /// Consecutive offsets whose records a restored partition does not have.

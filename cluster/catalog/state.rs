@@ -70,7 +70,8 @@ pub struct CatalogState {
     topics_by_id: OrdMap<TopicId, Arc<Topic>>,
     topics_by_uuid: OrdMap<Uuid, Arc<Topic>>,
     ranges: OrdMap<RangeId, Arc<RangeRow>>,
-    /// The highest term of a range that was retired.
+    /// The highest Raft term among the empty ranges that were removed as unneeded. A range that takes over a recreated
+    /// topic's partitions from such a range must exceed this term, so that leader epochs don't fall.
     retired_term: u64,
     reassignments: ReassignmentSettings,
     pub(super) backup: BackupState,
@@ -78,19 +79,21 @@ pub struct CatalogState {
     queues: DeclaredQueues,
     dropped: Dropped,
     pub(super) users: OrdMap<String, Arc<User>>,
-    /// An index of the grants that close groups (see `Grant::closes_groups`). It counts these grants by the grantee's
-    /// scope, the group or prefix, and the grantee's name.
+    /// An index of the `read` grants on specific groups, which close those groups to viewers (see
+    /// `Grant::closes_groups`). It maps the grantee's scope, then the group name or prefix, then the grantee's name, to
+    /// the number of such grants.
     pub(super) closed_groups: OrdMap<Scope, OrdMap<Resource, OrdMap<String, i32>>>,
     /// The memory that each tenant's declarations use.
     pub(super) charges: Charges,
-    /// Whether a statement has declared or changed a user. The first owner from a node's settings does not count.
+    /// Whether a statement has ever declared or changed a user. Creating the initial owner from a node's configuration
+    /// does not set this flag.
     has_changed_users: bool,
     pub(super) quotas: OrdMap<QuotaEntity, QuotaRates>,
     pub(super) authentication_history: AuthenticationHistory,
     pub(super) next: NextIds,
     first_producer_id: i64,
     version: u64,
-    /// The version of the last change of users or their permissions.
+    /// The catalog version at which users or their permissions last changed.
     pub(super) permissions_version: u64,
     /// The members that new partitions avoid. Set only while [`CatalogCommand::Avoiding`] is applied.
     avoided: Vec<NodeId>,
@@ -124,12 +127,13 @@ impl Default for NextIds {
     }
 }
 
-/// The versions that a replica of the catalog has reached.
+/// How far a replica of the catalog has advanced: its catalog version, and the version of its last change of
+/// permissions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CatalogProgress {
     /// See [`CatalogState::version`].
     pub version: u64,
-    /// The version of the last change of users or their permissions.
+    /// The catalog version at which users or their permissions last changed.
     pub permissions_version: u64,
 }
 
@@ -152,7 +156,8 @@ impl CatalogState {
         self.next.producer_id
     }
 
-    /// The lowest producer id that this store allocates. Lower ids belong to an earlier store whose clients still run.
+    /// The lowest producer id that this store allocates. A client with a lower id got it from another store, such as
+    /// the one that this store was restored from.
     pub fn first_producer_id(&self) -> i64 {
         self.first_producer_id
     }
@@ -225,17 +230,19 @@ impl CatalogState {
         commands
     }
 
-    /// All served topics, sorted by database and name.
+    /// All topics that clients can see, sorted by database and name. Topics that are being restored or migrated are
+    /// left out.
     pub fn topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
         self.topics.values().filter(is_served)
     }
 
-    /// All served topics, the oldest first.
+    /// All topics that clients can see, the oldest first. Topics that are being restored or migrated are left out.
     pub fn topics_by_age(&self) -> impl Iterator<Item = &Arc<Topic>> {
         self.topics_by_id.values().filter(is_served)
     }
 
-    /// The served topics of a database, sorted by name.
+    /// The topics of a database that clients can see, sorted by name. Topics that are being restored or migrated are
+    /// left out.
     pub fn topics_in(&self, database: DatabaseId) -> impl Iterator<Item = &Arc<Topic>> {
         self.declared_topics_in(database).filter(is_served)
     }

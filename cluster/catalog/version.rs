@@ -42,7 +42,8 @@ impl CatalogState {
             let node = member.node?;
             match supported(node) {
                 Some(version) => to = to.min(version),
-                // Don't wait for a dropped member: its row stays for ever if a range was lost with it.
+                // Don't wait for a dropped member to report its version. If it held the last replica of a range, its
+                // row may stay in the catalog for ever.
                 None if member.phase == MemberPhase::Leaving => continue,
                 None => return None,
             }
@@ -51,7 +52,8 @@ impl CatalogState {
         (!members.is_empty() && to > self.store_version).then_some(MemberCommand::RaiseVersion { to, members })
     }
 
-    /// Applies [`MemberCommand::RaiseVersion`]. The proposer's view may have lacked a member, so this checks again.
+    /// Applies [`MemberCommand::RaiseVersion`]. Checks that `members`, the nodes that support version `to`, covers all
+    /// current members, because one may have joined that the proposer did not know of.
     pub(super) fn raise_version(&mut self, to: u32, members: &[NodeId]) -> Result<(), CatalogError> {
         if self.is_version_held {
             return Err(CatalogError::InvalidValue("the store version is held".to_owned()));

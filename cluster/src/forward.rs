@@ -62,7 +62,8 @@ const MAX_MESSAGE: usize = MAX_COMMAND + (2 << 20);
 /// Pause before a refused command is tried again, unless the leaders change earlier.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Refuses commands for a range that this node leads but can't write to now.
+/// A check that runs before a command is accepted for a range that this node leads. It returns an error if the node
+/// can't write to the range now.
 pub type CommandCheck = Arc<dyn Fn(RangeId, &Payload) -> Result<(), ProposeError> + Send + Sync>;
 
 /// The dependencies of [`Forward`].
@@ -74,7 +75,8 @@ pub struct ForwardParts {
     pub leaders: Routes,
     /// Connections to other members, if there are any.
     pub peers: Option<Peers>,
-    /// The tenures of this node, shared with the client ports.
+    /// Tracks this node's tenures: the periods in which it was neither frozen nor cut off. The client ports use the
+    /// same tracker.
     pub tenures: Tenures,
     /// Called before a command is accepted for a range of this node.
     pub check_command: CommandCheck,
@@ -88,13 +90,13 @@ pub struct Forward {
 
 struct Inner {
     parts: ForwardParts,
-    /// A random id for this run of the process.
+    /// A random id that distinguishes this process from earlier and later starts of the same node.
     run: Uuid,
     /// The number of forwarding streams that this process has opened.
     opened: AtomicU64,
-    /// The latest stream for each range.
+    /// For each range, the latest forwarding stream that this node has opened to the range's leader.
     streams: Mutex<HashMap<RangeId, Arc<ForwardStream>>>,
-    /// The latest stream that each member has opened for each range.
+    /// The latest incoming forwarding stream, by sending member and range.
     sessions: Mutex<HashMap<(NodeId, RangeId), ForwardSession>>,
     handlers: RwLock<HashMap<ForwardEndpoint, Handler>>,
     leases: Arc<Leases>,
@@ -226,8 +228,8 @@ impl Forward {
             match remote {
                 Some((ticket, stream)) => match stream.submit(command, ticket).await {
                     Ok(outcome) => return Ok(outcome),
-                    // The stream ended before it took the command. Yield, so that the stream can fail its commands in
-                    // flight.
+                    // The forwarding stream ended before it accepted the command. Yield before retrying, so that the
+                    // stream's task can first fail the commands that were in flight.
                     Err(unsent) => {
                         command = unsent;
                         tokio::task::yield_now().await;
@@ -263,8 +265,8 @@ impl Forward {
             };
             match outcome {
                 Err(ProposeError::NotLeader { .. }) if Instant::now() < deadline && self.has_majority() => {
-                    // Retry after a pause even if the routes don't change: the refusing member may learn of the new
-                    // leader first.
+                    // Wait for a route change, but retry after `RETRY_DELAY` even without one: the member that refused
+                    // the command may have better information about the leader by then.
                     let _ = timeout_at(deadline.min(Instant::now() + RETRY_DELAY), changed.changed()).await;
                 }
                 outcome => return outcome,
@@ -283,7 +285,8 @@ impl Forward {
         let stream = streams.get(&range);
         let local = parts.host.range(range);
         let refused = ProposeError::NotLeader { range, leader: None };
-        // Commands submitted while this node led may still be refused. No later command may overtake them.
+        // Commands that were submitted locally while this node was the leader may still be pending, and be refused.
+        // Forward nothing until they have an outcome, so that no later command overtakes them.
         let is_local_idle = local.as_ref().is_none_or(|local| local.is_idle());
         let forwarded = |stream: &Arc<ForwardStream>| {
             if is_local_idle {

@@ -57,13 +57,15 @@ const MAX_IN_FLIGHT: usize = 12;
 /// soon.
 const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The interval between two renewals. A member can stall for the rest of the lease without harm.
+/// The interval between two renewals of a lease with the duration `lease`. It is a small part of that duration, so that
+/// a member can stall briefly without losing the lease.
 pub(crate) fn renewal_interval(lease: Duration) -> Duration {
     MAX_RENEWAL_INTERVAL.min(lease / 5)
 }
 
-/// How long a renewal keeps tickets valid, counted from the response to the previous renewal. If the time were counted
-/// from a renewal's arrival, the holder could not tell when a delayed renewal stops having an effect.
+/// How long the granting member accepts tickets after a renewal. It counts this time from its response to the previous
+/// renewal, not from the renewal's arrival. The lease's holder has seen that response, so it knows when its tickets
+/// expire at the latest, even if a renewal is delayed.
 fn validity(lease: Duration) -> Duration {
     lease + renewal_interval(lease)
 }
@@ -115,15 +117,16 @@ impl Leases {
         self.acquired.subscribe()
     }
 
-    /// Issues a ticket for a change that the current task forwards to `to`. Returns `None` if there is no lease from
-    /// `to`, or if the task's origin is late.
+    /// Issues a ticket for a change that the current task forwards to `to`. Returns `None` if this node has no valid
+    /// lease from `to`, or if the client that requested the change may have given up (`Origin::is_late`).
     pub(crate) fn ticket(&self, to: NodeId) -> Option<Ticket> {
         self.lease_from(to)?.ticket(Origin::current())
     }
 
     /// A token that is cancelled when the lease from `node` expires next.
     pub fn expiry(&self, node: NodeId) -> CancellationToken {
-        // A call may go to a new member before the renewals have begun.
+        // A call may go to a new member before this node has begun to renew a lease there, so create the lease's entry
+        // if it is missing.
         self.lease_from(node).unwrap_or_else(|| self.add_member(node)).expiry()
     }
 
@@ -136,7 +139,8 @@ impl Leases {
         }
     }
 
-    /// The origin of a change that `from` has forwarded with this ticket.
+    /// The `Origin` for a change that `from` has forwarded. Work with this origin may be proposed only while `ticket`
+    /// is valid.
     pub(crate) fn origin(&self, from: NodeId, ticket: proto::Ticket) -> Origin {
         Origin::member(self.granted.clone(), from, ticket)
     }
@@ -151,7 +155,8 @@ impl Leases {
         let (lease, clock_ms) = self.granted.renew(to, request);
         if lease != known {
             self.publish_silent();
-            // The member has started or returned, so this node probably needs a new lease, too.
+            // The member got a new lease, so it has just started or reconnected. This node's own lease from that member
+            // has probably expired too, so renew it at once.
             if let Some(lease) = self.lease_from(to) {
                 lease.hurry();
             }
@@ -271,8 +276,8 @@ impl Leases {
         Err(silent())
     }
 
-    /// Handles the response to a renewal. If the tenure must end, it ends before the lease becomes usable, so that the
-    /// old tenure's requests get no new tickets.
+    /// Handles the response to a lease renewal. The response may show that this node was frozen or cut off, which ends
+    /// its tenure. That is done before the lease becomes usable, so that requests of the old tenure get no new tickets.
     fn accept(&self, lease: &AcquiredLease, sequence: u64, sent: Instant, reply: RenewResponse) {
         let was_expired = lease.check_expiry().is_none();
         if lease.shows_stopped_clock(reply) {

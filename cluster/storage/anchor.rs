@@ -20,20 +20,23 @@ use std::sync::Arc;
 const MAGIC: &[u8; 8] = b"TSDB-ANC";
 const LEN: usize = 32;
 
-/// The content of an anchor: the owner of the anchored files, and how far they had been written.
+/// The content of an anchor file, which reveals lost writes: an id of the write-ahead log or metadata store that it
+/// guards, and how far that log or store had been written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct AnchorPoint {
-    /// A random number that the anchored files contain, too. A mismatch reveals files of another member.
+    /// A random id that is also stored in the write-ahead log or metadata store that this anchor guards. A mismatch
+    /// reveals files of another member.
     pub owner: u64,
     /// The sequence number of the log's newest segment, or the number of writes to the metadata store. 0 before the
     /// first write.
     pub sequence: u64,
-    /// The offset at which the log ends within its newest segment. Always 0 for the metadata store.
+    /// The byte position at which the write-ahead log ends within its newest segment. Always 0 for the metadata store.
     pub offset: u32,
 }
 
 impl AnchorPoint {
-    /// The anchor's content for files that are about to be created: a new owner, and nothing written.
+    /// The initial anchor of a new write-ahead log or metadata store: a fresh random `owner` id, and nothing written
+    /// yet.
     pub fn first() -> Self {
         Self {
             owner: rand::random(),
@@ -69,13 +72,14 @@ impl AnchorPoint {
 pub(crate) struct Anchor {
     file: Arc<dyn File>,
     point: AnchorPoint,
-    /// The last sequence that this process has made durable.
+    /// The last value of `AnchorPoint::sequence` that this process has synced to the anchor file. The file is synced
+    /// again only when that value changes.
     synced: Option<u64>,
 }
 
 impl Anchor {
-    /// The anchor's path for a file or directory. The anchor lies outside of the directory, so it remains if the
-    /// directory is not mounted.
+    /// The path of the anchor file that records how far the file or directory `anchored` was written. It lies outside
+    /// of that directory, so it remains if the directory is not mounted.
     pub fn path(anchored: &Path) -> PathBuf {
         anchored.with_extension("anchor")
     }
@@ -112,8 +116,8 @@ impl Anchor {
 
     /// Repairs the anchor's file: writes it again if it is missing, damaged or outdated.
     pub fn restore(&mut self, files: &dyn FileSystem, anchored: &Path) -> io::Result<()> {
-        // A file with the same content may have replaced the open file. Such a file misses later writes, so the next
-        // call finds it outdated.
+        // Comparing the content is enough. If the open anchor file was replaced by an identical copy, this check passes
+        // once. But the copy misses later writes, so a later call finds it outdated and rewrites it.
         if !matches!(Self::open(files, anchored), Ok(Some(stored)) if stored.point == self.point) {
             tracing::warn!(file = %Self::path(anchored).display(), "the file is damaged: rewriting it");
             *self = Self::create(files, anchored, self.point)?;
@@ -125,9 +129,11 @@ impl Anchor {
         self.point
     }
 
-    /// Records that the anchored files are durable up to `sequence` and `offset`. A new sequence is durable when this
-    /// returns. A new offset is not synced: it survives the end of the process, but a power cut may leave an earlier
-    /// offset.
+    /// Records in the anchor file how far the write-ahead log or metadata store is durable. `sequence` is the log's
+    /// segment number or the store's write count, and `offset` is the byte position in that segment.
+    ///
+    /// A new sequence is durable when this returns. A new offset is not synced: it survives the end of the process, but
+    /// a power cut may leave an earlier offset.
     ///
     /// # Errors
     /// If the disk is full, the call may be repeated. Any other error is fatal.
@@ -141,7 +147,8 @@ impl Anchor {
         self.point.offset = offset;
         self.file.write_all_at(&self.point.encode(), 0)?;
         if self.synced != Some(sequence) {
-            // A failed sync must not look like a full disk.
+            // The error's kind is replaced, so that a failed sync never looks like a full disk. Callers retry after a
+            // full disk, but a failed sync is fatal.
             self.file.sync_data().map_err(io::Error::other)?;
             self.synced = Some(sequence);
         }

@@ -49,12 +49,14 @@ struct ClockComparison {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Times {
     now: i64,
-    /// A time that has surely passed. It is earlier than `now` only if two clocks disagree and neither can be trusted.
+    /// The time that decides which data has expired. It equals `now`, unless two members' clocks disagree and neither
+    /// can be trusted: it is then the earlier of the two, and `now` is the later.
     passed: i64,
 }
 
 impl Clock {
-    /// The clock of a node that starts and may have peers.
+    /// The clock of a starting node that may have peers. It is not trusted until it has been compared with another
+    /// member's clock.
     pub fn unconfirmed() -> Self {
         Self {
             is_unconfirmed: AtomicBool::new(true),
@@ -174,7 +176,8 @@ fn choose_times(own: i64, others: &[i64], expected: Option<i64>) -> Times {
         [other] => match expected {
             Some(expected) if agree(own, expected) => believed(own),
             Some(expected) if agree(other, expected) => believed(other),
-            // Records that are stamped too late are kept too long, those stamped too early are deleted too early.
+            // Neither clock can be trusted, so both choices err towards keeping records: the later clock stamps new
+            // records, and the earlier clock decides what has expired.
             _ => Times {
                 now: own.max(other),
                 passed: own.min(other),
@@ -201,9 +204,9 @@ pub fn own_ms() -> i64 {
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// The next instant at which the system clock shows a multiple of `period`. Periodic work that starts at such instants
-/// wakes a member together with the periodic messages of other members. That matters because wake-ups are most of an
-/// idle member's CPU time.
+/// The next instant at which the system clock shows a multiple of `period`. If all members schedule periodic work this
+/// way, a member's own timers fire at about the time when the others' messages arrive, and one wake-up serves both.
+/// Wake-ups are most of an idle member's CPU time.
 ///
 /// The multiples count from the full hour, so that a rounded period such as a third of a second stays aligned with full
 /// seconds.

@@ -54,7 +54,7 @@ impl<'de> Deserialize<'de> for NodeId {
     }
 }
 
-/// Identifies one declaration of a queue. Queue ids count from 1.
+/// Identifies a queue. A queue that is declared again gets a new id. Queue ids count from 1.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct QueueId(pub u64);
 
@@ -69,7 +69,7 @@ pub struct NamespaceId(pub u32);
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct DatabaseId(pub u32);
 
-/// Identifies one incarnation of a topic, across all databases. A recreated topic gets a new id.
+/// Identifies a topic, across all databases. A topic that is recreated under the same name gets a new id.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct TopicId(pub u64);
 
@@ -84,7 +84,7 @@ pub struct BrokerId(pub i32);
 /// The range that holds the catalog.
 pub const SYSTEM_RANGE: RangeId = RangeId(0);
 
-/// One partition of one topic incarnation.
+/// Identifies a partition by its topic's id and its number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, Display)]
 #[display("{topic}-{index}")]
 pub struct PartitionId {

@@ -14,40 +14,42 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
 
-/// A command for the log: a small head in the machine's own encoding, and bulk parts by reference.
+/// A command in a range's log. It consists of a small `head`, which the state machine encodes, and of `parts`, the
+/// record batches, which are shared by reference.
 ///
-/// The log copies the bytes at most once. Reading returns slices of one buffer. Cloning copies
-/// references only.
+/// The log copies the bytes at most once. Reading returns slices of one buffer. Cloning copies references only.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug, derive_more::Display)]
 #[debug("{self}")]
 #[display("Payload({} bytes in {} parts)", self.size(), parts.len())]
 pub struct Payload {
-    /// The command in the machine's encoding; refers to parts by number.
+    /// The command without its record batches, in the state machine's encoding. It refers to the batches by their index
+    /// in `parts`.
     pub head: Bytes,
-    /// Bulk bytes (record batches), in the order the head names them.
+    /// The command's record batches, in the order in which `head` refers to them.
     pub parts: Arc<[Bytes]>,
-    /// Where this node's write-ahead log has the parts on disk. It is set only for [`Machine::apply`], and only if a
-    /// part is large. The location differs between replicas.
+    /// Where this node's write-ahead log has the command's record batches on disk, so that they can stay there as
+    /// extents. It is set only for [`Machine::apply`], and only if a batch is large. The location differs between
+    /// replicas.
     #[serde(skip)]
     pub stored: Option<StoredParts>,
 }
 
-/// The location of a command's parts in the write-ahead log. The parts follow each other without gaps.
+/// The location of a command's record batches in the write-ahead log. The batches follow each other without gaps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoredParts {
     /// The sequence number of the log segment.
     pub segment: u64,
-    /// Position of the first part in the segment.
+    /// The byte position of the command's first record batch in the segment file.
     pub position: u32,
 }
 
 impl Payload {
-    /// A command without bulk parts.
+    /// A command without record batches.
     pub fn head(head: impl Into<Bytes>) -> Self {
         Self::new(head, [])
     }
 
-    /// A command with bulk parts.
+    /// A command with the record batches `parts`.
     pub fn new(head: impl Into<Bytes>, parts: impl Into<Arc<[Bytes]>>) -> Self {
         Self {
             head: head.into(),
@@ -56,27 +58,28 @@ impl Payload {
         }
     }
 
-    /// Whether the command appends records. Only such commands have parts.
+    /// Whether the command appends records, that is, whether it carries record batches.
     pub fn has_records(&self) -> bool {
         !self.parts.is_empty()
     }
 
-    /// Bytes of head and parts together.
+    /// The command's size in bytes, including its record batches.
     pub fn size(&self) -> usize {
         self.head.len() + self.parts.iter().map(Bytes::len).sum::<usize>()
     }
 }
 
-/// What a command uses disk space for. As a disk fills up, it refuses the variants in reverse order: `Records` first.
+/// What a command uses disk space for. As the disk fills up, a node refuses commands from the last variant to the
+/// first: `Records` first, and `Deletion` never.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SpaceUse {
     /// The command frees space, or a deletion has to wait for the command.
     Deletion,
     /// The command keeps the store running and secure, and adds little state.
     Maintenance,
-    /// The command replaces existing state of clients.
+    /// The command overwrites state that is already stored for clients, and so needs little additional space.
     Update,
-    /// The command adds new state of clients.
+    /// The command stores additional state for clients, other than records.
     Growth,
     /// The command appends records.
     Records,
@@ -92,13 +95,13 @@ pub struct SpaceNeed {
 }
 
 impl SpaceNeed {
-    /// The need of a command that causes no writes beyond its own size.
+    /// The disk space for a command that causes no writes beyond its own size.
     pub fn of(command: &Payload, purpose: SpaceUse) -> Self {
         let bytes = command.size() as u64;
         Self { purpose, bytes }
     }
 
-    /// The need of two commands together.
+    /// The disk space that two commands need together.
     pub fn and(self, other: Self) -> Self {
         Self {
             purpose: self.purpose.max(other.purpose),
@@ -118,7 +121,7 @@ pub struct LogIndex(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryPosition {
     pub index: LogIndex,
-    /// Raft term of the entry: the leader epoch of what it appends.
+    /// The entry's Raft term, which is also the leader epoch of the records that the entry appends.
     pub term: u64,
     /// The least number of replicas that had the entry when it was committed. All replicas compute the same value.
     pub quorum: u32,
@@ -144,9 +147,9 @@ pub trait Machine: Send + 'static {
     /// can continue from it.
     fn apply(&mut self, at: EntryPosition, command: Payload) -> Result<Bytes, NewerVersion>;
 
-    /// Whether a command may delete data that the last checkpoint refers to. Before such a command is applied, the log
-    /// records on disk that it is committed. A restart can then repeat the command without the other members, which may
-    /// be waiting for this node's data.
+    /// Whether a command may delete data that the last checkpoint refers to. Before such a command is applied, the
+    /// commit index is synced to disk. After a crash, the node can then repeat the deletion on its own. It can't rely
+    /// on the other members to confirm the commit, because they may be waiting to fetch data from this node.
     fn deletes(&self, command: &Payload) -> bool {
         let _ = command;
         false
@@ -179,17 +182,17 @@ pub trait Machine: Send + 'static {
         None
     }
 
-    /// The marker of the last durable checkpoint (log id and membership, opaque to the machine); `None` before the
-    /// first.
+    /// The `marker` that was saved with the last durable checkpoint: its log id and membership, which the machine does
+    /// not interpret. `None` if there is no checkpoint yet.
     fn recovered(&self) -> Option<Vec<u8>>;
 
-    /// Collects what must be written so that the current state survives a crash, together with `marker`, which
-    /// `recovered` returns afterwards. Called between applies; must be quick. The returned job runs on the blocking
-    /// pool while further entries are applied.
+    /// Prepares a checkpoint: collects what must be written so that the current state survives a crash. `marker` (the
+    /// log id and membership) is saved with it, and `recovered` returns it afterwards. Called between `apply` calls;
+    /// must be quick. The returned job writes the checkpoint on the blocking pool while further entries are applied.
     fn checkpoint(&mut self, marker: Vec<u8>) -> CheckpointJob;
 
-    /// The current state without bulk data, in a versioned encoding, for another member. Called between applies; must
-    /// be quick.
+    /// Encodes the current state, without the records, as a snapshot for another member. The encoding is versioned.
+    /// Called between `apply` calls; must be quick.
     fn snapshot(&mut self) -> io::Result<Bytes>;
 
     /// Replaces the state by another member's snapshot. The job fetches the data that the snapshot leaves out, then
@@ -216,10 +219,11 @@ pub struct RangeUsage {
     pub largest_traffic: u64,
 }
 
-/// Serves bulk data to other members in chunks, while the machine keeps applying entries.
+/// Serves the records that snapshots leave out to other members, in chunks, while the state machine keeps applying
+/// entries.
 pub trait BulkSource: Send + Sync + 'static {
-    /// Reads the chunk that `chunk` names (the machine's encoding). May block. After an error the caller asks another
-    /// member.
+    /// Reads a chunk of records for another member. `chunk` says which one, in an encoding that the state machine
+    /// defines. May block. After an error, the requesting member tries a different member.
     fn read(&self, chunk: &[u8]) -> io::Result<Bytes>;
 
     /// How much data this replica stores, and how much traffic it serves. Must be quick.
@@ -233,7 +237,7 @@ pub trait BulkSource: Send + Sync + 'static {
     }
 }
 
-/// Fetches chunks from other members. Blocks.
+/// Fetches the records that a snapshot leaves out from other members, in chunks. Its calls block.
 pub trait BulkFetcher: Send {
     /// Fetches the chunk that `chunk` names from another member. Returns `None` if the fetch had to wait, or if that
     /// member does not have the chunk. Call this again if the chunk is still needed: the fetcher pauses as necessary,

@@ -133,9 +133,10 @@ pub struct MetaStore {
     /// The lock is held during every read and write. A concurrent user would otherwise see only that the database has
     /// failed, and not why.
     db: Mutex<Option<Database>>,
-    /// Used only under the lock of `db`.
+    /// The small file that counts the store's writes, so that a missing or outdated database file is detected. Used
+    /// only under the lock of `db`.
     anchor: Mutex<Anchor>,
-    /// Used only under the lock of `db`.
+    /// Whether the store was closed, so that the database must not be reopened. Used only under the lock of `db`.
     closed: AtomicBool,
     version: DirectoryVersion,
 }
@@ -157,7 +158,8 @@ impl MetaStore {
         })
     }
 
-    /// The store version of the data directory. Each write first makes this version durable.
+    /// The store version that is recorded in the data directory. Each write to the metadata store first makes this
+    /// version durable.
     pub fn version(&self) -> &DirectoryVersion {
         &self.version
     }
@@ -314,8 +316,8 @@ impl MetaStore {
             self.version.persist()?;
             let mut anchor = self.anchor.lock();
             let writes = rows::apply(db, changes, anchor.point())?;
-            // The changes are already applied, so an error of the anchor must not look like a full disk, which means
-            // that nothing was applied.
+            // The changes are already durable, so an error while updating the anchor file is changed to the kind
+            // `Other`. `StorageFull` would tell the caller that nothing was applied.
             Ok(anchor.advance(writes, 0).map_err(io::Error::other)?)
         })
     }

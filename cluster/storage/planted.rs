@@ -23,7 +23,7 @@ pub enum Bug {
     ReadWithoutLeadership,
     /// A leader serves queries for offsets without a read index.
     UnconfirmedOffsets,
-    /// A member gives definitive responses from its own catalog without a read index.
+    /// A member answers from its own, possibly outdated copy of the catalog where it should first pass a read barrier.
     UnconfirmedCatalog,
     /// A member acknowledges a topic's new settings without a write, if its own catalog already has these settings.
     ComparesLocally,
@@ -35,7 +35,7 @@ pub enum Bug {
     NeverReady,
     /// A member that lost its disk returns under its old id, although it has forgotten its votes.
     OldIdReturns,
-    /// The sweeper frees an extent that is still needed.
+    /// The sweeper, which frees unused space in old WAL files, frees an extent that is still needed.
     SweptExtent,
     /// Compaction keeps the oldest record of a key instead of the newest.
     KeepsOldest,
@@ -43,7 +43,8 @@ pub enum Bug {
     TrustsDisk,
     /// A member removes tombstones without checking with the other replicas.
     DeletesAlone,
-    /// A member whose write-ahead log has lost its end goes on under its old id.
+    /// A member that has lost the end of its write-ahead log continues under its old node id, as if it had lost
+    /// nothing.
     ForgetsQuietly,
     /// A repair leaves out the damaged batches instead of fetching them.
     RepairsWithoutReplica,
@@ -57,39 +58,45 @@ pub enum Bug {
     SplitForgetsProducers,
     /// The parent of a split still stores records in the partitions that it has given away.
     SplitKeepsAppending,
-    /// A forced recovery keeps the store's incarnation, and bans no member.
+    /// A forced recovery of the catalog starts no new incarnation, so the members that it left out can come back.
     KeepsIncarnation,
-    /// A damaged data directory replaces a member, whichever store it belongs to.
+    /// A node with a damaged data directory may take over a member without a check that the directory belongs to this
+    /// store and member.
     AdoptsAnyDataDir,
     /// A member starts from an old copy of its data directory.
     StartsOutdated,
-    /// A replica is given up although the remaining replicas are damaged or can't be written.
+    /// A range drops one of its replicas although the remaining replicas are damaged or can't be written.
     IgnoresRemainingReplicas,
-    /// No member offers to relay calls.
+    /// No member offers to relay calls between two members that can't reach each other directly.
     NeverRelays,
-    /// A member that was away keeps its client connections, and executes their late requests.
+    /// A member that was frozen or cut off for longer than a lease keeps its client connections, and executes the stale
+    /// requests that wait in them.
     KeepsTenure,
-    /// A leader executes forwarded changes that their sender has given up.
+    /// A leader executes a forwarded change although the forwarding member has revoked its ticket.
     IgnoresTickets,
-    /// An expired lease starts no election, and ends no wait for the silent member.
+    /// The expiry of a member's lease is ignored: it triggers no election, and requests keep waiting for that silent
+    /// member.
     WaitsForSilentLeader,
-    /// The backup leader confirms a manifest without checking that its predecessor is still in the bucket.
+    /// After writing a manifest, the backup leader does not check that the previous manifest is still in the bucket. It
+    /// can thus miss that another store has taken over the bucket.
     SkipsFence,
-    /// A round of the backup reads the committed offsets after the records.
+    /// A round of the backup reads the committed offsets after the records instead of before, so a saved offset can
+    /// point beyond the saved records.
     ReadsOffsetsLast,
-    /// A round of the backup reads the starts of the logs after their ends.
+    /// A round of the backup reads each partition's log start offset after its end offset, instead of before.
     ReadsStartsLast,
     /// A dropped topic is deleted before the backup has saved it.
     DropsUnsaved,
     /// An upload that can't be finished forgets the runs that it has uploaded, and leaves its objects in the bucket.
     DiscardsProgress,
-    /// A partial round of the backup saves no committed offsets.
+    /// A round of the backup that leaves some partitions behind saves no committed offsets at all.
     PartialSavesNoOffsets,
-    /// No restore point expires while the rounds of the backup are partial.
+    /// No restore point expires as long as each round of the backup leaves some partitions behind.
     PartialNeverExpires,
-    /// A manifest that is lost or damaged is not read from its mirror.
+    /// A manifest is read only from its primary object in the bucket. Its second copy, the mirror, is not used even if
+    /// the primary is lost or damaged.
     TrustsManifests,
-    /// A restored topic does not adopt the objects that it was restored from.
+    /// The backup of a restored topic does not reuse the objects in the bucket from which the topic was restored.
     SkipsAdoption,
     /// A migration from Kafka serves its topics without storing the committed offsets of their groups.
     MigratesNoOffsets,
@@ -107,8 +114,8 @@ pub enum Bug {
     TrustsOwnEnd,
     /// A follower serves records without knowing whether the leader has deleted them.
     TrustsOwnStart,
-    /// A tombstone's retention starts with the compaction of one replica, although another replica still has the
-    /// deleted value.
+    /// A tombstone's retention period starts as soon as one replica has compacted the partition, although another
+    /// replica still has the deleted value.
     TombstoneExpiresAlone,
 }
 
@@ -123,7 +130,7 @@ pub const fn has(_bug: Bug) -> bool {
 #[cfg(feature = "testing")]
 static PLANTED: std::sync::atomic::AtomicU8 = std::sync::atomic::AtomicU8::new(0);
 
-/// Plants a bug into this process for good.
+/// Switches a planted bug on for the rest of this process's life.
 #[cfg(feature = "testing")]
 pub fn plant(bug: Bug) {
     PLANTED.store(bug as u8 + 1, std::sync::atomic::Ordering::Relaxed);

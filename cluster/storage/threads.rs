@@ -108,7 +108,8 @@ pub fn wait<F: Future>(runtime: &Handle, until: F) -> F::Output {
     runtime.block_on(until)
 }
 
-/// How long a thread may spin before it sleeps: `time`, or zero in a simulation, where no time passes meanwhile.
+/// How long a thread may busy-wait before it sleeps: `time`, or zero in a simulation, whose clock does not advance
+/// while a thread runs.
 pub fn spin_time(time: Duration) -> Duration {
     #[cfg(feature = "testing")]
     if simulated::is_on() {

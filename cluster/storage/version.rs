@@ -28,7 +28,8 @@ pub fn check_supported(what: impl Display, version: u32) -> Result<(), NewerVers
     Ok(())
 }
 
-/// Writes a version durably to the file that each build reads first.
+/// Writes a store version durably to the data directory's node file, which a build checks before it reads any other
+/// data.
 type VersionWriter = Box<dyn Fn(u32) -> io::Result<()> + Send>;
 
 /// The store version that a build must support to open this node's data directory.
@@ -63,7 +64,7 @@ impl DirectoryVersion {
         self.require(written);
     }
 
-    /// The highest version of any state that this node holds.
+    /// The highest store version that any of this node's data requires. It may not be on disk yet.
     pub fn get(&self) -> u32 {
         self.required.load(SeqCst)
     }
@@ -86,7 +87,8 @@ impl DirectoryVersion {
         Ok(())
     }
 
-    /// Like [`Self::persist`], but also if the version has not risen. This repairs a damaged file.
+    /// Like [`Self::persist`], but writes the store version even if it has not risen. This repairs a damaged version
+    /// file.
     pub fn rewrite(&self) -> io::Result<()> {
         let write = self.writer.lock();
         let version = self.get();

@@ -84,7 +84,7 @@ pub struct Vote {
     pub term: u64,
     /// The candidate that got the vote.
     pub node: NodeId,
-    /// Whether a quorum granted the same vote.
+    /// Whether a quorum has voted for this candidate in this term, so that the candidate is the leader.
     pub committed: bool,
 }
 
@@ -95,12 +95,13 @@ pub enum Body {
     Blank,
     /// A command for the state machine.
     Normal(Payload),
-    /// A membership of the group, in the caller's encoding.
+    /// A Raft membership configuration (voters and learners), in the caller's encoding.
     Membership(Bytes),
 }
 
 impl Body {
-    /// The body's bytes in their stored order: the head, then the parts.
+    /// The body's bytes as slices, in their stored order. For a command, that is the `head` of its `Payload`, then each
+    /// of the payload's parts.
     fn slices(&self) -> impl Iterator<Item = &[u8]> {
         let (head, parts): (&[u8], &[Bytes]) = match self {
             Body::Blank => (&[], &[]),
@@ -131,7 +132,7 @@ pub struct GroupLogState {
     pub purged: Option<LogId>,
     /// The last entry, or `purged` if the log is empty.
     pub last: Option<LogId>,
-    /// The last entry that Raft has reported as committed. After a restart, this may be an earlier entry.
+    /// The last entry that Raft has reported as committed. It is written to disk lazily, so a restart can set it back.
     pub committed: Option<LogId>,
     /// Index of the first entry, or of the next one if the log is empty.
     pub first: u64,
@@ -157,22 +158,25 @@ impl GroupLogState {
 pub struct WalConfig {
     /// Length of a segment. Default 16 MiB. At least 64 KiB, below 2 GiB.
     pub segment_bytes: u64,
-    /// The least number of segments that are kept for reuse. With 0, no segment is prepared ahead of its use either.
-    /// Default 4.
+    /// How many WAL segment files are kept for reuse, at least, once their entries are no longer needed. 0 also turns
+    /// off creating the next segment in advance. Default 4.
     pub spare_segments: usize,
-    /// If more segments than this are in use, entries of idle groups are copied forward to release old segments.
-    /// Default 32.
+    /// If more segments than this are in use, the entries of idle Raft groups are copied from the oldest segment to the
+    /// newest, so that the oldest can be released. Default 32.
     pub live_segments: usize,
-    /// Bytes of entries cached per group, although they could be read from disk. Default 16 MiB.
+    /// The size of each Raft group's in-memory cache of recent entries. Entries that are not yet on disk stay cached
+    /// even beyond this size. Default 16 MiB.
     pub cache_bytes: usize,
     /// Free disk space below which new work is refused. Default 256 MiB.
     pub headroom: u64,
     /// The node's other directories, which may be on other disks. The disk with the least free space decides whether
     /// the node counts as full. Default: none.
     pub other_dirs: Vec<PathBuf>,
-    /// Parts of payloads from this size on can be claimed as [`Extents`]. Default 12 KiB.
+    /// The minimum size of an extent (see [`Extents`]). Smaller record batches are copied into their partition's log.
+    /// Default 12 KiB.
     pub extent_bytes: usize,
-    /// Commands and writes from this size on are large for the [`WriteScheduler`]. Default 64 KiB.
+    /// The [`WriteScheduler`] treats a command or write of at least this size as large, and may delay it in favor of
+    /// small ones. Default 64 KiB.
     pub large_bytes: usize,
 }
 
@@ -200,10 +204,10 @@ pub enum WalError {
     /// Fatal: the log was closed.
     #[error("the write-ahead log is closed")]
     Closed,
-    /// Invalid: data that was once durable is damaged.
+    /// Data that was once durable is damaged. Retrying does not help.
     #[error("the write-ahead log is damaged: {0}")]
     Corrupt(String),
-    /// Invalid: the call violates the order of the log, or the entry is too long.
+    /// The call violates the order of the log, or the entry is too long. Retrying does not help.
     #[error("invalid write to the write-ahead log: {0}")]
     Invalid(&'static str),
 }
@@ -224,10 +228,10 @@ pub type OnDurable = Box<dyn FnOnce(Result<(), WalError>) + Send>;
 /// How long the log's writes and syncs take. Clones share the measurements.
 #[derive(Clone, Debug, Default)]
 pub struct WalTimes {
-    /// The durations of the writes of batches, without their syncs. While the disk is full, they include the wait for
-    /// space.
+    /// For each fdatasync, the time spent in the write calls before it. While the disk is full, this includes the wait
+    /// for space.
     pub writes: Arc<DurationHistogram>,
-    /// The durations of the syncs (fdatasync), one for each batch.
+    /// The duration of each fdatasync.
     pub syncs: Arc<DurationHistogram>,
 }
 
@@ -243,8 +247,8 @@ struct WalShared {
     groups: RwLock<BTreeMap<RangeId, SharedLog>>,
     queue: Mutex<WriteQueue>,
     wake: WakeSignal,
-    /// The writer thread takes this lock for each write. `None` before the start, after an error, and once the log is
-    /// closed.
+    /// The state of the writer thread, which takes this lock for each write. `None` before the thread starts, after an
+    /// error, and once the log is closed.
     writer: Mutex<Option<Writer>>,
     scheduler: WriteScheduler,
     /// Notified after each sync.
@@ -265,7 +269,8 @@ impl Wal {
     /// Checks that a log exists in `dir`, so that [`Self::open`] will not silently create an empty one.
     ///
     /// # Errors
-    /// [`OpenError::Corrupt`] if the log's anchor or its directory is missing.
+    /// [`OpenError::Corrupt`] if the directory is missing, or the log's anchor (the file that records how far the log
+    /// was written).
     pub fn check_exists(files: &dyn FileSystem, dir: &Path) -> Result<(), OpenError> {
         for path in [dir, &Anchor::path(dir)] {
             if !fs::exists(files, path)? {
@@ -354,7 +359,7 @@ impl Wal {
         self.shared.segments.space()
     }
 
-    /// An empty reservation of disk space.
+    /// Returns a reservation of zero bytes, which the caller can grow to set disk space aside for later writes.
     pub fn reserve_space(&self) -> SpaceReservation {
         SpaceReservation::new(self.shared.segments.reserved.clone())
     }
@@ -385,7 +390,7 @@ impl Wal {
         self.shared.fatal.subscribe()
     }
 
-    /// Size of all segments that hold needed data.
+    /// The total size in bytes of the WAL segments that are in use.
     pub fn span(&self) -> u64 {
         self.shared.segments.live_bytes()
     }

@@ -99,8 +99,8 @@ pub async fn run(config: &ConnectorConfig) -> Result<(), ConnectError> {
     }
 }
 
-/// Checks whether missing permissions caused `error`, and if so adds the commands that grant them. Client errors are
-/// checked too, because some refusals reach the client as a timeout.
+/// Checks whether missing permissions caused `error`, and if so adds the commands that grant them to the error. Errors
+/// of the Kafka client are checked too, because some refusals reach the client as a timeout.
 pub async fn explain(kafka: &KafkaProperties, needs: Needs, error: EngineError) -> ConnectError {
     let commands = permissions(kafka, needs).await.commands;
     match error {

@@ -32,7 +32,7 @@ pub struct ConnectorConfig {
     pub deliver: Option<Deliver>,
     /// The HTTP endpoint that publishes records.
     pub produce: Option<Produce>,
-    /// Metrics, readiness, state and the trace.
+    /// `[observe]`: the HTTP endpoint for metrics, readiness and state, and the log of delivery attempts.
     #[serde(default)]
     pub observe: Observe,
     /// The file's name without its extension. It names the connector in dead letters and metrics.
@@ -55,7 +55,7 @@ pub struct Source {
     /// The maximum number of deliveries in flight, over all partitions of this process: 1 to 10,000.
     #[serde(default = "default_concurrency")]
     pub concurrency: usize,
-    /// Memory for records that are read and not yet accepted.
+    /// The memory limit for records that were read from Kafka, but that the handler has not accepted yet.
     #[serde(default = "default_buffer")]
     pub buffer: ByteSize,
     /// How record values are decoded.
@@ -64,7 +64,8 @@ pub struct Source {
     /// How record keys are decoded.
     #[serde(default = "default_key_format")]
     pub key: Format,
-    /// How long a partition that moves to another process waits for deliveries in flight.
+    /// How long the connector waits for a partition's deliveries in flight before it gives up the partition, for
+    /// example in a rebalance.
     #[serde(default = "default_drain", deserialize_with = "duration")]
     pub drain: Duration,
 }
@@ -130,7 +131,8 @@ pub enum Encoding {
 pub struct Deliver {
     /// HTTP endpoint that gets one POST per record.
     pub url: Option<String>,
-    /// Command that reads one event per line from its standard input, and prints one verdict per line.
+    /// The handler as a command with its arguments. It reads one event per line from its standard input, and prints one
+    /// line with the result for each.
     pub exec: Option<Vec<String>>,
     /// A PEM file with the CA certificates to trust instead of the system's.
     pub ca: Option<PathBuf>,
@@ -143,7 +145,8 @@ pub struct Deliver {
     /// The number of delivery attempts, and the pauses between them.
     #[serde(default)]
     pub retry: Retry,
-    /// Topic for records that are refused or cannot be decoded. Without this topic, such a record blocks its key.
+    /// Topic for records that the handler refuses, or that cannot be decoded. Without this topic, such a record holds
+    /// up all later records with the same key.
     pub dead_letter: Option<String>,
 }
 
@@ -159,7 +162,8 @@ pub struct Retry {
     pub max: Duration,
     /// Attempts before a record counts as refused: 1 to 1,000. Counted only with a dead-letter topic.
     pub attempts: u32,
-    /// How many different records the handler must refuse in a row to count as broken: 2 or more.
+    /// If the handler refuses this many different records in a row, it counts as broken: the records are then retried
+    /// instead of becoming dead letters. 2 or more.
     pub refusals: u32,
 }
 
@@ -193,19 +197,19 @@ pub struct Produce {
     pub token: Option<Secret>,
 }
 
-/// `[observe]`: metrics, readiness, state and the trace.
+/// `[observe]`: the HTTP endpoint for metrics, readiness and state, and the trace, a log of all delivery attempts.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Observe {
     /// Address of `/metrics`, `/ready` and `/state`.
     pub listen: Option<SocketAddr>,
-    /// Where the trace is written: `stdout`, or a file. If absent, tracing is off.
+    /// Where the trace, one JSON line per delivery attempt, is written: `stdout`, or a file. If absent, tracing is off.
     pub trace: Option<String>,
-    /// How the trace shows record keys.
+    /// How record keys appear in the log of delivery attempts.
     pub key: KeyTrace,
 }
 
-/// How the trace shows record keys.
+/// How record keys appear in the log of delivery attempts (`observe.trace`).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum KeyTrace {

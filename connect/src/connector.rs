@@ -80,7 +80,7 @@ async fn publish(
 
 type Serving = tokio::task::JoinHandle<std::io::Result<()>>;
 
-/// Waits until the publishing endpoint has responded to its last requests.
+/// Waits until the stopping HTTP endpoint for publishing records has responded to its last requests.
 async fn ended(endpoint: Option<Serving>) -> Result<(), ConnectError> {
     let Some(endpoint) = endpoint else { return Ok(()) };
     match endpoint.await {

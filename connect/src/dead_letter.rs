@@ -16,9 +16,11 @@ pub const ADDED_HEADERS: [&str; 2] = ["__connect.errors.", "tessari."];
 const TOPIC_HEADER: &str = "__connect.errors.topic";
 /// Holds the time of the original record, in milliseconds since 1970.
 pub const TIMESTAMP_HEADER: &str = "tessari.timestamp";
-/// The header that marks a dead letter as a reference. It holds the [`Record::digest`] of the original record.
+/// The header that marks a dead letter as a reference: a placeholder for a record that is too large for the dead-letter
+/// topic. The header holds the [`Record::digest`] of that record.
 const REFERENCE_HEADER: &str = "tessari.too-large";
-/// The record value of a dead letter that is only a reference. Without a value, the dead letter would be a tombstone.
+/// The value of a dead letter that only refers to a record that was too large to copy. Without a value, the dead letter
+/// would be a tombstone.
 const REFERENCE_VALUE: &[u8] = br#"{"error":"the record is too large for this topic"}"#;
 /// The maximum length of the failure reason in a dead letter. A decoder's error may quote the whole record.
 const MAX_REASON_CHARS: usize = 1000;
@@ -37,7 +39,8 @@ pub struct DeadLetterOrigin {
     pub reason: String,
     /// The record's time, in milliseconds since 1970.
     pub timestamp: Option<i64>,
-    /// The record's digest, if the dead letter is only a reference to it.
+    /// The original record's digest. Set only if the record was too large to copy, so that the dead letter merely
+    /// refers to it.
     pub reference: Option<String>,
 }
 
@@ -125,8 +128,8 @@ impl DeadLetters {
         })
     }
 
-    /// Writes a record with its original key, value and headers, or only a reference if no compression codec makes it
-    /// fit. The dead letter is durable when this returns.
+    /// Writes a dead letter with the record's key, value and headers. If no compression codec makes it fit the topic's
+    /// size limit, writes only the record's location and digest. The dead letter is durable when this returns.
     pub async fn write(&self, record: &Record, stage: Stage, failures: Option<&Failures>) -> Result<(), String> {
         let origin = self.origin(record);
         let details = self.details(record, stage, failures);
@@ -158,7 +161,8 @@ impl DeadLetters {
             headers: [&origin, details].concat(),
             ..OutgoingRecord::default()
         };
-        // The key keeps the dead letters of one key in order, so it is left out only if it must be.
+        // Try with the record's key first, because that keeps the dead letters of one key in order. The key is dropped
+        // only if the dead letter is too large with it.
         let mut stored = self
             .publisher
             .store(&self.topic, &reference(record.key.clone(), details))
@@ -188,7 +192,8 @@ impl DeadLetters {
         ]
     }
 
-    /// The optional headers. A reference omits them if it is too large otherwise.
+    /// The headers that describe the failure, such as its stage and reason. They are omitted if even a dead letter
+    /// without the record's key and value is too large with them.
     fn details(&self, record: &Record, stage: Stage, failures: Option<&Failures>) -> Vec<Header> {
         let reason = failures.map_or_else(String::new, |f| f.reason.chars().take(MAX_REASON_CHARS).collect());
         let mut headers = vec![

@@ -71,7 +71,7 @@ impl Binary {
         }
     }
 
-    /// `None` if the JSON has another form.
+    /// Parses `{"base64": ".."}`. `None` if the JSON has any other form.
     pub fn from_json(json: &RawValue) -> Option<Self> {
         json.get()
             .starts_with('{')

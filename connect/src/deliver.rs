@@ -22,7 +22,7 @@ use crate::observe::Terminal;
 pub enum Run {
     /// One POST per event.
     Http(http::HttpRun),
-    /// One line per event.
+    /// A local command, which gets each event as one line on its standard input.
     Exec(exec::ExecRun),
 }
 

@@ -84,7 +84,7 @@ struct Environment {
     retry: Retry,
     observer: Arc<Observer>,
     uses_consumer_protocol: bool,
-    /// Sends signals to the driver from any thread.
+    /// Sends notifications from any thread to the engine's event loop (`Driver`).
     signals: mpsc::Sender<Signal>,
 }
 

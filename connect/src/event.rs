@@ -155,7 +155,7 @@ struct Body<'a> {
     kafkagroup: Option<String>,
     kafkatopic: &'a str,
     kafkapartition: i32,
-    /// A string, because CloudEvents integers have only 32 bits.
+    /// The record's offset. It is a string, because CloudEvents integers have only 32 bits.
     kafkaoffset: String,
     datacontenttype: &'static str,
     data: Data<'a>,

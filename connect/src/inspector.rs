@@ -153,7 +153,8 @@ fn check_code(code: RDKafkaErrorCode, subject: &str, needed: &str) -> Result<(),
 struct Callbacks {
     /// The last error that the client reported, other than "all brokers are down".
     last_error: Mutex<Option<(RDKafkaErrorCode, String)>>,
-    /// `None` for a client that is not polled continuously, because the watchdog needs regular statistics.
+    /// Ends the process if the client's statistics stop arriving, which indicates a deadlock. `None` for a client that
+    /// is not polled continuously, and so has no regular statistics.
     watchdog: Option<Watchdog>,
 }
 

@@ -35,24 +35,26 @@ pub struct Ledger {
     order: Order,
     /// The topic that the offsets belong to, once it is known.
     topic: Option<TopicTag>,
-    /// Offsets that were taken and are not finished, with the keys and times of their records.
+    /// The records that were read and are not finished: for each offset, the record's key and timestamp.
     open: BTreeMap<i64, (OrderingKey, i64)>,
-    /// The offsets in `open`, grouped by key.
+    /// The offsets of the unfinished records, grouped by key.
     by_key: HashMap<OrderingKey, BTreeSet<i64>>,
-    /// A former owner has finished the records below this offset, except the `inherited` ones.
+    /// How far the partition's former owner had read. It finished all records below this offset, except those that
+    /// `inherited` marks as unfinished.
     inherited_end: i64,
-    /// The offset from which the former owner left each key unfinished.
+    /// For each key that the partition's former owner left unfinished, the offset of its first unfinished record.
     inherited: HashMap<OrderingKey, i64>,
-    /// The number of failed attempts for each open offset, and for offsets that a former owner tried.
+    /// The number of failed deliveries of each unfinished record, by offset. It includes the counts restored from the
+    /// former owner's commit.
     attempts: BTreeMap<i64, u32>,
-    /// All records below this offset were taken.
+    /// The next offset to read. All records below it have been registered with `take`.
     next: i64,
     /// Offset, time and size of the record that was read last.
     last_read: Option<(i64, i64, usize)>,
 }
 
 impl Ledger {
-    /// A ledger that begins at `offset`, with nothing known beyond it.
+    /// A ledger in which all records below `offset` are finished, and no later record has been read.
     pub fn new(offset: i64, order: Order) -> Self {
         Self {
             order,
@@ -61,8 +63,8 @@ impl Ledger {
         }
     }
 
-    /// Restores a ledger from a committed offset and its metadata. Fails unless a ledger wrote the metadata for this
-    /// offset and order.
+    /// Restores a ledger from a committed offset and its metadata. Fails if the metadata is damaged, comes from another
+    /// program, or was written for a different offset or `source.order`.
     pub fn restore(offset: i64, order: Order, metadata: &str) -> Result<Self, MetadataError> {
         let (rest, topic) = TopicTag::split(metadata).unzip();
         let Progress { end, heads } = metadata::decode(offset, order, rest.unwrap_or(metadata))?;
@@ -86,7 +88,8 @@ impl Ledger {
         valid
     }
 
-    /// A ledger that begins again at `offset`. It stays bound to its topic, except at 0, which is valid in any topic.
+    /// An empty ledger that restarts at `offset`. It keeps the topic id, unless `offset` is 0: that offset is also
+    /// valid in a recreated topic, so the ledger may then be bound to a new id.
     pub fn restarted_at(&self, offset: i64) -> Self {
         Self {
             topic: self.topic.filter(|_| offset > 0),
@@ -94,8 +97,9 @@ impl Ledger {
         }
     }
 
-    /// Takes the record at `offset`, written at `time` (milliseconds since 1970), and returns its ordering key. Returns
-    /// `None` if it is finished already, or was taken before. Records must come in the order of their offsets.
+    /// Registers the record at `offset` as read and unfinished, and returns the key by which its delivery is ordered.
+    /// `time` is its timestamp, in milliseconds since 1970. Returns `None` if the record is already finished or
+    /// registered. Records must come in offset order.
     pub fn take(&mut self, offset: i64, key: Option<&[u8]>, time: i64) -> Option<OrderingKey> {
         if offset < self.next {
             return None;
@@ -110,12 +114,14 @@ impl Ledger {
         is_new.then_some(key)
     }
 
-    /// Notes that no record below `offset` is left to take. Aborted records and transaction markers have offsets, too.
+    /// Moves the read position forward to `offset`. This skips offsets without a deliverable record, such as those of
+    /// aborted records and transaction markers.
     pub fn advance(&mut self, offset: i64) {
         self.next = self.next.max(offset);
         if self.next >= self.inherited_end && !self.inherited.is_empty() {
             self.inherited.clear();
-            // Records that the former owner tried may be gone from the log.
+            // Drop the attempt counts restored for records that were not read again, because compaction or retention
+            // has removed them.
             self.attempts.retain(|offset, _| self.open.contains_key(offset));
         }
     }
@@ -133,7 +139,7 @@ impl Ledger {
         (offset < self.next).then(|| offset.min(self.frontier()))
     }
 
-    /// Finishes the record at `offset`. An offset that is not open is ignored.
+    /// Marks the record at `offset` as finished. Does nothing if it was not read, or is already finished.
     pub fn finish(&mut self, offset: i64) {
         let Some((key, _)) = self.open.remove(&offset) else {
             return;
@@ -167,7 +173,7 @@ impl Ledger {
         self.open.first_key_value().map_or(self.next, |(offset, _)| *offset)
     }
 
-    /// All records below this offset were taken.
+    /// The next offset to read. All records below it have been registered with `take`.
     pub fn next(&self) -> i64 {
         self.next
     }
@@ -179,7 +185,8 @@ impl Ledger {
             .by_key
             .iter()
             .filter_map(|(key, offsets)| Some((*offsets.first()?, *key)));
-        // An inherited key may have more records among those that were not read again yet.
+        // Keep listing the keys that the former owner left unfinished, because their records may lie in offsets that
+        // this process has not read yet.
         let unread = self.inherited.iter().filter_map(|(key, from)| match key {
             _ if self.by_key.contains_key(key) => None,
             OrderingKey::Single(offset) if *offset < self.next => None,
@@ -203,17 +210,17 @@ impl Ledger {
         self.by_key.len()
     }
 
-    /// When the record at the frontier was written, in milliseconds since 1970.
+    /// The timestamp of the first unfinished record, in milliseconds since 1970.
     pub fn oldest(&self) -> Option<i64> {
         self.open.first_key_value().map(|(_, (_, time))| *time)
     }
 
-    /// How many records were taken and are not finished.
+    /// How many records were read and are not finished.
     pub fn open(&self) -> usize {
         self.open.len()
     }
 
-    /// How far taken records reach beyond the frontier, in offsets.
+    /// The number of offsets from the first unfinished record to the next offset to read.
     pub fn gap(&self) -> i64 {
         self.next - self.frontier()
     }

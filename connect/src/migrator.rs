@@ -74,7 +74,8 @@ struct Migrator {
 /// Runs a step, and prints its findings. Every failure except an invalid configuration is [`ConnectError::Incomplete`].
 #[allow(unsafe_code)]
 pub async fn run(step: MigrationStep, config: MigrationConfig, terminal: Option<Terminal>) -> Result<(), ConnectError> {
-    // By default, glibc keeps the freed buffers of large records, separately for each thread.
+    // Make glibc return large freed buffers to the operating system. By default it keeps them for each thread, so large
+    // records would inflate the memory use.
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     // SAFETY: the calls only change limits of the allocator.
     unsafe {

@@ -51,7 +51,7 @@ impl Observer {
         }
     }
 
-    /// Counts and traces a step.
+    /// Records a delivery attempt or dead-letter write in the metrics, and in the trace if one is configured.
     pub fn attempt(&self, attempt: &Attempt) {
         self.metrics.count(attempt);
         if let Some(trace) = &self.trace {

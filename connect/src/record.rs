@@ -87,7 +87,7 @@ impl Record {
     }
 }
 
-/// Why a record was not accepted so far.
+/// The history of the failed attempts to deliver one record to the handler.
 #[derive(Debug, Clone, PartialEq, serde::Serialize)]
 pub struct Failures {
     /// When the first attempt failed.

@@ -28,7 +28,8 @@ const MAX_IN_FLIGHT: usize = 1000;
 /// Time between two commits.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The group that remembers which dead letters were copied back.
+/// The id of the consumer group whose committed offsets record which dead letters were already copied back to their
+/// source topics.
 fn group(config: &ConnectorConfig) -> String {
     format!("{}-redrive", config.group())
 }
@@ -97,8 +98,8 @@ fn copy_back(config: &ConnectorConfig, topic: &str, sources: &[String], dry_run:
             }),
             (Some(_), None) => None,
             (Some(_), Some(_)) => {
-                // Commit the earlier copies first, so that the next run does not repeat them if reading the original
-                // fails.
+                // This dead letter only refers to its original record, and reading that record may fail. First commit
+                // the dead letters copied so far, so that running the command again does not copy them twice.
                 if !dry_run {
                     copies.settle(0);
                     copies.commit(&dead_letters)?;
@@ -121,7 +122,8 @@ fn copy_back(config: &ConnectorConfig, topic: &str, sources: &[String], dry_run:
             listed += 1;
             continue;
         };
-        // Wait for a large record at once: it may need several tries, and later records must not overtake it.
+        // A large record may need several attempts. Wait until it is stored before submitting the next record, which
+        // could otherwise overtake it.
         let is_large = record.size() > FittingPublisher::BATCH_BYTES;
         let copy = PendingCopy::submit(publisher, origin.topic, partition, record);
         copies.waiting.push_back((location, Some(copy)));
@@ -149,23 +151,26 @@ fn copy_back(config: &ConnectorConfig, topic: &str, sources: &[String], dry_run:
     Ok(())
 }
 
-/// Tracks the copies in flight, and the offsets of the dead-letter topic that may be committed.
+/// Tracks the dead letters that are being copied back to their source topics, and which offsets of the dead-letter
+/// topic may be committed.
 #[derive(Default)]
 struct Copies<'a> {
-    /// Dead letters by partition and offset, in the order in which they were read. An entry without a copy was skipped,
-    /// and counts as done.
+    /// The dead letters in progress, in the order in which they were read: each one's partition and offset, and its
+    /// pending write to the source topic. `None` marks a dead letter that was skipped, and so needs no write.
     waiting: VecDeque<((i32, i64), Option<PendingCopy<'a>>)>,
     /// The offset of the next dead letter to copy, by partition.
     done: BTreeMap<i32, i64>,
     committed: BTreeMap<i32, i64>,
     commit_due: Option<Instant>,
     stored: u64,
-    /// The topic and error of the first copy that failed. No later dead letter counts as done.
+    /// The topic and error of the first dead letter that could not be copied back. No offset beyond that dead letter is
+    /// committed.
     failed: Option<(String, PublishError)>,
 }
 
 impl Copies<'_> {
-    /// Waits for outcomes, oldest first, until at most `left` entries are still waiting.
+    /// Waits for the pending writes of dead letters to their source topics, oldest first, until at most `left` dead
+    /// letters remain in progress.
     fn settle(&mut self, left: usize) {
         while self.waiting.len() > left
             && let Some(((partition, offset), copy)) = self.waiting.pop_front()
@@ -183,7 +188,8 @@ impl Copies<'_> {
         }
     }
 
-    /// Waits for all outcomes, commits, and returns the number of stored copies.
+    /// Waits for all pending writes, and commits the progress in the dead-letter topic. Returns the number of dead
+    /// letters that were copied back.
     fn finish(mut self, dead_letters: &DeadLetterReader) -> Result<u64, ConnectError> {
         self.settle(0);
         self.commit(dead_letters)?;

@@ -17,8 +17,8 @@ pub struct Assignment(pub u64);
 /// Identifies a set of records in one partition that must be delivered in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum OrderingKey {
-    /// All records whose key has this CRC-32C. Different keys with the same hash share a queue, which only reduces
-    /// parallelism.
+    /// All records whose key has this CRC-32C. Different keys with the same hash are ordered together, which is
+    /// harmless but reduces parallelism.
     Key(u32),
     /// Only the record at this offset, which is not ordered with any other record.
     Single(i64),
@@ -46,13 +46,13 @@ pub struct Scheduler<T> {
     partitions: HashMap<Assignment, Partition<T>>,
     /// The round-robin order of the partitions that have a ready queue. Each partition appears once.
     turns: VecDeque<Assignment>,
-    /// Queues that are held after a failure, with the time at which each becomes ready again.
+    /// The per-key (or per-partition) queues that are paused after a failed delivery, each with the time of its retry.
     delayed: BinaryHeap<Reverse<(Instant, Assignment, OrderingKey)>>,
 }
 
 #[derive(Debug)]
 struct Partition<T> {
-    /// Queues with records that wait or are being delivered.
+    /// For each ordering key with a waiting or in-flight record: the records that wait for delivery, in order.
     queues: HashMap<OrderingKey, VecDeque<T>>,
     ready: VecDeque<OrderingKey>,
 }
@@ -81,7 +81,7 @@ impl<T> Scheduler<T> {
         self.turns.retain(|turn| *turn != from);
     }
 
-    /// Adds a record behind the others of its queue. Records of unknown assignments are dropped.
+    /// Appends a record to the queue of its ordering key. The record is dropped if its partition is no longer assigned.
     pub fn push(&mut self, (to, queue_key): QueueId, record: T) {
         let Some(partition) = self.partitions.get_mut(&to) else {
             return;
@@ -94,7 +94,8 @@ impl<T> Scheduler<T> {
         self.make_ready(to, queue_key);
     }
 
-    /// Takes the record to deliver next. Its queue is blocked until [`Scheduler::release`] or [`Scheduler::hold`].
+    /// Takes the record to deliver next. Later records with the same ordering key are blocked until the caller reports
+    /// the outcome with [`Scheduler::release`] or [`Scheduler::hold`].
     pub fn take(&mut self) -> Option<T> {
         loop {
             let turn = self.turns.pop_front()?;
@@ -135,7 +136,7 @@ impl<T> Scheduler<T> {
         self.take()
     }
 
-    /// Lets a queue continue after its record is finished.
+    /// Reports that the record taken for this ordering key is finished, so that the key's next record can be taken.
     pub fn release(&mut self, (of, queue_key): QueueId) {
         let Some(partition) = self.partitions.get_mut(&of) else {
             return;
@@ -147,7 +148,7 @@ impl<T> Scheduler<T> {
         }
     }
 
-    /// Puts a record back at the head of its queue, which continues at `until`.
+    /// Puts a record back for a retry at `until`. Later records with the same ordering key keep waiting behind it.
     pub fn hold(&mut self, (of, queue_key): QueueId, record: T, until: Instant) {
         let Some(queue) = self.partitions.get_mut(&of).and_then(|p| p.queues.get_mut(&queue_key)) else {
             return;
@@ -156,7 +157,7 @@ impl<T> Scheduler<T> {
         self.delayed.push(Reverse((until, of, queue_key)));
     }
 
-    /// Makes the held queues ready whose delay has passed.
+    /// Makes the records whose retry delay has passed by `now` available for delivery again.
     pub fn wake(&mut self, now: Instant) {
         while let Some(Reverse((until, of, queue_key))) = self.delayed.peek().copied()
             && until <= now
@@ -166,12 +167,12 @@ impl<T> Scheduler<T> {
         }
     }
 
-    /// When the next held queue continues.
+    /// The earliest time at which a retry delay ends; `None` if no record waits for a retry.
     pub fn next_wake(&self) -> Option<Instant> {
         self.delayed.peek().map(|Reverse((until, ..))| *until)
     }
 
-    /// The first record of each queue that waits after a failure.
+    /// The records that wait for a retry after a failed delivery.
     pub fn delayed(&self) -> impl Iterator<Item = &T> {
         let delayed = self.delayed.iter();
         delayed.filter_map(|Reverse((_, of, queue_key))| self.partitions.get(of)?.queues.get(queue_key)?.front())

@@ -8,12 +8,14 @@ use crate::exit::exit_at_once;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
-/// Seconds without a heartbeat until an error is logged. This exceeds the timeouts of the engine's blocking calls.
+/// An error is logged after the Kafka client has shown no sign of life for this many seconds. This is longer than the
+/// timeout of any blocking call that the connector makes to the client.
 const REPORT_SECONDS: u32 = 60;
-/// Further seconds without a heartbeat until the process exits.
+/// After logging that the Kafka client is unresponsive, the watchdog waits this many more seconds for a sign of life,
+/// and then ends the process.
 const GRACE_SECONDS: u32 = 60;
 
-/// Watches one client from a thread of its own. Dropping it ends the thread.
+/// Ends the process if one Kafka client hangs. It watches from its own thread, which ends when this value is dropped.
 #[derive(Debug)]
 pub(crate) struct Watchdog(SyncSender<()>);
 
@@ -41,8 +43,8 @@ fn watch(client: &str, heartbeats: &Receiver<()>) {
             Err(RecvTimeoutError::Disconnected) => return,
         }
         if silent_seconds == REPORT_SECONDS {
-            // If the client is only stuck on a blocked standard error, this call blocks too, and the grace period
-            // starts afterwards.
+            // The client may only be stuck writing to a blocked stderr. This log call then blocks too, so the countdown
+            // to ending the process pauses until stderr accepts output again.
             tracing::error!("{client} has been unresponsive for {REPORT_SECONDS} seconds");
         }
         if silent_seconds == REPORT_SECONDS + GRACE_SECONDS {

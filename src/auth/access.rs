@@ -193,7 +193,8 @@ impl<'v> Permissions<'v> {
         })
     }
 
-    /// True if `action` is allowed on the user's scope, taken as a Kafka cluster of its own.
+    /// True if `action` is allowed on the user's scope as a whole. For Kafka's cluster-level operations, that scope
+    /// stands in for the cluster.
     pub fn may_on_own_scope(&self, action: Action) -> bool {
         self.role() >= action.role() || self.has_store_grant(action)
     }

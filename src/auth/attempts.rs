@@ -18,15 +18,17 @@ use storage::tasks;
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
-/// An address stays known for this long after an authentication. Connections may last for weeks.
+/// How long an address is remembered as one that a user has authenticated from. The time is long because a client may
+/// stay connected for weeks without authenticating again.
 const KNOWN_LIFETIME_MS: i64 = 90 * DAY_MS;
 
-/// The count that a wrong password adds to.
+/// Selects which of a user name's counters of wrong passwords applies to an authentication attempt.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Count {
-    /// The user name's count, shared by all addresses that the user has not authenticated from.
+    /// The user name's shared counter of wrong passwords, for all addresses that the user has not authenticated from.
     Name,
-    /// The user name's count for this address.
+    /// The user name's separate counter of wrong passwords for this address, from which the user has authenticated
+    /// before.
     Address(IpAddr),
 }
 
@@ -77,7 +79,8 @@ impl Attempts {
         }
     }
 
-    /// Returns the count that applies to the client, or `Throttled` if the client must wait because of wrong passwords.
+    /// Decides whether the client may try a password now. Returns the counter that a wrong password would add to, or
+    /// `Throttled` if the client must wait because of earlier wrong passwords.
     pub fn admit(&self, client: &AuthClient) -> Result<Count, AuthenticationError> {
         let count = client
             .address
@@ -123,7 +126,8 @@ impl Attempts {
         }
     }
 
-    /// Resets the client's count, and makes its address known.
+    /// Records a successful authentication: resets the client's counter of wrong passwords, and remembers that the user
+    /// has authenticated from this address.
     pub async fn record_success(&self, client: &AuthClient, count: Count) {
         let name = client.name.to_string();
         let now_ms = (self.clock)();

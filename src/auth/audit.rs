@@ -26,8 +26,8 @@ struct RateLimit {
 }
 
 impl RateLimit {
-    /// Takes one line of this second's allowance. Returns how many lines were suppressed
-    /// before it; `None` if the allowance is used up.
+    /// Asks to log one denied request, within the limit per second. Returns `None` if the limit is reached. Otherwise
+    /// returns how many lines were suppressed since the last logged one.
     fn take(&mut self, now: Instant) -> Option<u64> {
         if self
             .since
@@ -64,7 +64,7 @@ fn shortened(what: &str) -> &str {
         .map_or(what, |(end, _)| &what[..end])
 }
 
-/// The outcome of a change that may have been applied.
+/// The outcome that the audit log shows if it is unknown whether a change was applied.
 const UNKNOWN: &str = "unknown";
 
 /// A change in progress. The entry is logged when it is dropped, so a client can't hide a change by disconnecting.
@@ -73,7 +73,7 @@ pub struct AuditEntry {
     subject: Subject,
     origin: Origin,
     what: String,
-    /// `None` if nothing was changed.
+    /// The outcome to log. `None` if the change has certainly failed, in which case nothing is logged.
     outcome: Option<&'static str>,
 }
 

@@ -70,10 +70,10 @@ pub enum AuthenticationError {
         /// Time until a password is checked again.
         wait: Duration,
     },
-    /// The queue is full, mostly with authentications from one address. This password was not checked.
+    /// The queue for password checks is full, mostly with requests from one address. This password was not checked.
     #[error("too many clients are authenticating from the same address; try again in a moment")]
     Crowded,
-    /// The queue was too long. This password was not checked in time.
+    /// The request timed out in the queue for password checks. This password was not checked.
     #[error("too many clients are authenticating; try again in a moment")]
     Busy,
     /// The password is wrong according to this member's catalog, which may be outdated.
@@ -115,12 +115,16 @@ pub struct Auth {
 
 /// The outcome that is logged and counted if a user authenticates with its previous password, which is still valid.
 const OLD_PASSWORD: &str = "old_password";
-/// Maximum number of different hash costs that are computed to equalise the time of a wrong password.
+/// After a wrong password, dummy hashes are computed so that the response time does not reveal the user. They cover at
+/// most this many different Argon2 cost settings.
 const MAX_COSTS: usize = 4;
 
-/// The costs of the dummy hashes that make a wrong password take the same time for all names. `done` lists the costs of
-/// the hashes already computed. Each cost in the store is paid once, or twice if any user has two passwords. Only the
-/// highest [`MAX_COSTS`] costs are used.
+/// Returns the Argon2 costs of the dummy hashes to compute after a wrong password, so that the response takes the same
+/// time for every user name.
+///
+/// Every failed check computes one hash for each cost setting in the store, or two if any user has two passwords. Only
+/// the highest [`MAX_COSTS`] settings count. `done` lists the costs of the hashes that this check has already computed,
+/// which are left out.
 fn other_costs(view: &CatalogState, done: &[Cost]) -> Vec<Cost> {
     let hashes = view
         .users()
@@ -197,7 +201,8 @@ impl Auth {
         self.authenticate_as(ClientClass::Known, name, password, origin).await
     }
 
-    /// A client that has authenticated before counts as known, whatever `class` says.
+    /// Authenticates by name and password. `class` selects the queue in which the password check waits. A client that
+    /// has authenticated before always uses the queue for known clients.
     async fn authenticate_as(
         self: &Arc<Self>,
         class: ClientClass,
@@ -242,13 +247,15 @@ impl Auth {
         let auth = self.clone();
         let from = client.clone();
         let check = move || {
-            // Other authentications may have failed in the meantime.
+            // Check the throttle again: more wrong passwords may have been counted while this request waited in the
+            // queue.
             let count = auth.attempts.admit(&from)?;
             let checked = auth.check_password(&owned, &password);
             if checked.is_ok() {
                 auth.hasher.mark_known(&from);
             }
-            // Only a new guess is recorded.
+            // Count a wrong password on this node. If the same wrong password was already counted, drop it, so that it
+            // is not recorded in the catalog again.
             let checked =
                 checked.map_err(|guess| guess.filter(|guess| auth.attempts.note_failure(&from, count, *guess)));
             Ok((checked, count))
@@ -318,7 +325,8 @@ impl Auth {
         self.hash_for(Account::default(), password).await
     }
 
-    /// Like [`Self::hash`], but on behalf of a client. The hash is scheduled as work of the client's `account`.
+    /// Like [`Self::hash`], but on behalf of a client. The work is attributed to `account` in the queue for password
+    /// checks, where tenants take turns.
     ///
     /// # Errors
     /// See [`HashError`].
@@ -377,7 +385,8 @@ impl Auth {
             return Account::default();
         };
         Account {
-            // A user that was just dropped must not get the limits of a store without users.
+            // Set the user id even if the user was just dropped from the catalog. An account without a user would get
+            // the limits of a store without users.
             user: Some(user.id),
             ..self.account_of(&user.name)
         }
@@ -388,7 +397,8 @@ impl Auth {
         view.account(view.user(name).map(|user| &**user))
     }
 
-    /// The holder of the response memory quota that a client's responses are charged to.
+    /// Whose share of the response pool this client's responses are charged to: the user's database or tenant, or the
+    /// IP address if there is no user.
     pub fn quota_holder(&self, subject: &Subject, address: IpAddr) -> QuotaHolder {
         match subject {
             Subject::User(_) => {

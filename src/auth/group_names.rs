@@ -70,7 +70,9 @@ impl TopicNames {
         name: &'n str,
     ) -> Result<(Scope, &'n str), GroupNameError> {
         let Some((path, id)) = split(name) else {
-            // Plain names reach no topic before their database exists, so there are no offsets to lose.
+            // Refuse a bare group id until the default database is declared: the group's scope would change then, and
+            // it would lose its offsets. With plain names this is unnecessary, because no topic can be read before the
+            // database exists.
             if self.plain_database().is_none() && self.undeclared_group_scope(state, scope).is_some() {
                 return Err(GroupNameError::NoDefaultDatabase);
             }

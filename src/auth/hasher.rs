@@ -9,7 +9,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-/// Length of the queue for known clients, relative to that for strangers.
+/// The queue for password checks of clients that have authenticated before is this many times as long as the queue for
+/// all other clients.
 const KNOWN_QUEUE_FACTOR: usize = 8;
 
 pub(super) struct Hasher {
@@ -19,7 +20,7 @@ pub(super) struct Hasher {
 }
 
 struct HasherState {
-    /// Number of threads that may still start. They end when the queue is empty.
+    /// How many more hashing threads may be started. A thread ends when it finds the queue empty.
     idle: usize,
     queue: Queue<Job>,
 }
@@ -82,7 +83,8 @@ impl Hasher {
             }
             state.queue.push(class, client.clone(), job)
         };
-        // The displaced client gets no result, and so learns that the queue is full.
+        // If the queue was full, `push` has evicted a job. Dropping that job closes its result channel, so its client
+        // fails with `Crowded`.
         drop(dropped);
         let waiting = Waiting { hasher: self, ticket };
         let limit = match class {
@@ -97,7 +99,8 @@ impl Hasher {
         result.map_err(|_| AuthenticationError::Crowded)
     }
 
-    /// Reports that `client` has authenticated. Waiting clients with the same name and address become known clients.
+    /// Reports that `client` has authenticated. Queued password checks with the same user name and address move to the
+    /// queue for known clients, which has priority.
     pub(super) fn mark_known(&self, client: &AuthClient) {
         self.state.lock().queue.mark_known(client);
     }
@@ -126,7 +129,7 @@ pub(super) mod tests {
     use std::pin::pin;
     use std::sync::mpsc;
 
-    /// Occupies a thread until the result is dropped.
+    /// Occupies one hashing thread until the returned sender is dropped.
     pub(crate) async fn occupy(hasher: &Hasher) -> mpsc::Sender<()> {
         let (held, released) = mpsc::channel();
         let (begun, has_begun) = oneshot::channel();

@@ -16,13 +16,15 @@ use std::sync::Arc;
 
 /// If more clients than this wait at one address, the newest is served first.
 const LIFO_THRESHOLD: usize = 16;
-/// Strangers get one out of this many checks.
+/// Clients that have not authenticated recently get one out of this many password checks, if known clients are waiting
+/// too.
 const STRANGER_INTERVAL: u8 = 4;
 
-/// The number of round-robin levels: tenant, database and address.
+/// The number of levels at which waiting clients take turns for password checks: by tenant, then by database, then by
+/// address.
 const LEVELS: usize = 3;
 
-/// A set of clients that the round-robin treats as one unit on one level.
+/// A tenant, database or address whose waiting clients share one turn in the round-robin of password checks.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Party {
     Tenant(Tenant),
@@ -30,13 +32,13 @@ enum Party {
     Address(Option<IpAddr>),
 }
 
-/// The origin of an authentication.
+/// A client that tries to authenticate, described by its address and the user name that it gave.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct AuthClient {
     /// The client's address. IPv6 addresses count by their /64, which belongs to one customer.
     pub address: Option<IpAddr>,
     pub name: Arc<str>,
-    /// The account of the user with that name.
+    /// The account of the user whose name the client gave.
     account: Account,
 }
 
@@ -84,7 +86,8 @@ struct Waiter<T> {
     ticket: u64,
     class: ClientClass,
     client: AuthClient,
-    /// For each level: the logical time of the client's arrival, or of its party's last check if that is later.
+    /// For the client's tenant, database and address: the logical time since which it has waited for its turn. That is
+    /// the time of its last password check, or this client's arrival if that is later.
     since: [u64; LEVELS],
     value: T,
 }
@@ -115,8 +118,9 @@ impl<T> Queue<T> {
         }
     }
 
-    /// Adds a client, and returns its ticket. If the queue is full, also evicts a client of the party with the most
-    /// clients, and returns the evicted value. The evicted client may be the new one.
+    /// Adds a client, and returns the id of its entry. If the queue is full, also evicts a client of the tenant,
+    /// database or address with the most waiting clients, and returns the evicted value. The evicted client may be the
+    /// new one.
     pub(super) fn push(&mut self, class: ClientClass, client: AuthClient, value: T) -> (u64, Option<T>) {
         self.clock += 1;
         let ticket = self.clock;
@@ -135,7 +139,8 @@ impl<T> Queue<T> {
         (ticket, dropped)
     }
 
-    /// Removes the client to serve next. It belongs to the party that has waited longest since its last check.
+    /// Removes the client to serve next. Tenants, databases and addresses take turns: the one that has waited longest
+    /// since its last password check goes first.
     pub(super) fn pop(&mut self) -> Option<T> {
         self.checks = (self.checks + 1) % STRANGER_INTERVAL;
         let (first, second) = match self.checks {
@@ -166,7 +171,8 @@ impl<T> Queue<T> {
         Some(self.waiting.swap_remove(at).value)
     }
 
-    /// Reports that `client` has authenticated. Waiting clients with the same name and address become known clients.
+    /// Reports that `client` has authenticated. Queued password checks with the same user name and address move to the
+    /// queue for known clients, which has priority.
     pub(super) fn mark_known(&mut self, client: &AuthClient) {
         let same = self.waiting.iter_mut().filter(|w| w.client == *client);
         same.for_each(|w| w.class = ClientClass::Known);
@@ -181,7 +187,8 @@ impl<T> Queue<T> {
         self.waiting.iter().filter(move |w| w.class == class)
     }
 
-    /// Finds the party with the most clients, and evicts the client of that party that would be served last.
+    /// Evicts one client from the tenant, database or address with the most waiting clients: the client that would be
+    /// served last there.
     fn drop_one(&mut self, class: ClientClass) -> Option<T> {
         let mut chosen: Vec<_> = self.of(class).collect();
         for level in 0..LEVELS {

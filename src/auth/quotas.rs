@@ -17,15 +17,17 @@ use std::time::Duration;
 use storage::ids::DatabaseId;
 use tokio::time::Instant;
 
-/// A client that was idle may send this much time's worth of its quota in one burst.
+/// After being idle, a client may transfer in one burst as many bytes as its quota allows in this time.
 const BURST_WINDOW: Duration = Duration::from_secs(1);
-/// A shorter delay is not imposed until it has added up to this length, so that small requests still come in batches.
+/// A client is not throttled until its delay has added up to this length. Pausing after every small request would keep
+/// such requests from being handled in batches.
 const MIN_DELAY: Duration = Duration::from_millis(10);
-/// The longest wait, and the largest debt at which a request is served. librdkafka times out after 60 s.
+/// The longest delay that a quota imposes on a client, chosen to stay below librdkafka's timeout of 60 s. If a client
+/// would have to wait longer to get back within its quota, its request is refused.
 const MAX_DELAY: Duration = Duration::from_secs(50);
-/// The largest debt that one charge can add. The limit prevents an overflow of `Instant`.
+/// The longest throttling time that one request can add to a token bucket. The limit prevents an overflow of `Instant`.
 const MAX_CHARGE: Duration = Duration::from_secs(24 * 3600);
-/// Maximum number of buckets. Beyond it, new clients of a default quota share one bucket per database.
+/// Maximum number of token buckets. Beyond it, new clients of a default quota share one token bucket per database.
 const MAX_BUCKETS: usize = 100_000;
 /// Kafka's name for the user of clients that have not authenticated.
 const ANONYMOUS: &str = "ANONYMOUS";
@@ -38,8 +40,8 @@ pub struct QuotaClient<'a> {
     pub id: Option<&'a str>,
 }
 
-/// A request was refused because its quota is too far in debt. The clients that share the quota have ignored their
-/// delays, or are too many.
+/// A request was refused because its quota is exceeded by more than the longest delay can make up for. The clients that
+/// share the quota have ignored their delays, or are too many.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the client is too far above its quota; try again later")]
 pub struct AboveQuota;
@@ -48,7 +50,8 @@ pub struct AboveQuota;
 pub struct Quotas {
     catalog: Catalog,
     metrics: AuthMetrics,
-    /// Buckets are found by a hash, because a client chooses the length of its id.
+    /// Hashes a client's names into the key of its token bucket. A hash has a fixed size, whereas a client could choose
+    /// a very long client id.
     hasher: RandomState,
     buckets: Mutex<Buckets>,
 }
@@ -59,7 +62,8 @@ struct Limit {
     /// Bytes per second.
     rate: u64,
     bucket: u64,
-    /// The fallback bucket if `MAX_BUCKETS` is reached. All clients of the quota with the same scope share it.
+    /// The key of the token bucket to use once `MAX_BUCKETS` buckets exist. It is shared by all clients that have this
+    /// quota and the same user scope.
     shared_bucket: u64,
 }
 
@@ -81,8 +85,8 @@ impl Quotas {
         self.limits(client, kind).iter().flatten().map(|limit| limit.rate).min()
     }
 
-    /// Returns the time until a client's debt is repaid, or an error if that exceeds 50 s. Call this before serving a
-    /// request.
+    /// Returns how long a client must wait to be within its quota again, or an error if that exceeds 50 s. Call this
+    /// before serving a request.
     pub fn admit(&self, client: QuotaClient<'_>, kind: QuotaKind) -> Result<Duration, AboveQuota> {
         self.admit_to(self.limits(client, kind))
     }
@@ -120,7 +124,7 @@ impl Quotas {
         delay.min(MAX_DELAY)
     }
 
-    /// Charges `bytes` to each limit, and returns the largest resulting debt.
+    /// Charges `bytes` to the token bucket of each limit. Returns the time until all of these buckets are out of debt.
     fn add_debt(&self, limits: Limits, bytes: usize) -> Duration {
         let debts = limits
             .into_iter()
@@ -147,8 +151,9 @@ impl Quotas {
             );
             Limit {
                 rate,
-                // With the rate in the key, a changed quota starts without the debt of the old one. With the scope,
-                // a team can't use up the quota of another team's client id.
+                // The token bucket's key includes the rate, so that a changed quota starts with a fresh bucket. It
+                // includes the user's scope, so that a team can't use up another team's quota by sending the same
+                // client id.
                 bucket: self.hasher.hash_one((kind, rate, scope, names)),
                 shared_bucket: self.hasher.hash_one((kind, rate, scope, &entity, "shared")),
             }
@@ -181,8 +186,8 @@ impl Quotas {
 }
 
 struct Buckets {
-    /// When the debt of each bucket is repaid. A bucket is full [`BURST_WINDOW`] later. A bucket without an entry is
-    /// full.
+    /// For each token bucket: the time at which its balance is back at zero. The bucket is full [`BURST_WINDOW`] later.
+    /// A bucket without an entry is full.
     repaid: HashMap<u64, Instant>,
     swept: Instant,
 }

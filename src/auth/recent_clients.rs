@@ -16,7 +16,8 @@ const MAX_CLIENTS: usize = 10_000;
 pub(super) struct RecentClients(HashMap<AuthClient, i64>);
 
 impl RecentClients {
-    /// Returns false if the client was added less than [`REFRESH_MS`] ago.
+    /// Records that `client` has authenticated at `now_ms`. Does nothing and returns false if that was already recorded
+    /// less than [`REFRESH_MS`] ago.
     pub(super) fn add(&mut self, client: AuthClient, now_ms: i64) -> bool {
         if self
             .0

@@ -91,7 +91,8 @@ impl Auth {
 
 impl Sessions {
     fn evict_if_full(&mut self, principal: &Principal, now_ms: i64) {
-        // Only the last two passwords can be valid.
+        // Remove expired sessions, and this user's outdated ones: those from before it was dropped and declared again,
+        // or from two or more password changes ago. Only a user's last two passwords can be valid.
         self.0.retain(|_, open| {
             let is_outdated = open.principal.id != principal.id || open.principal.credential + 1 < principal.credential;
             now_ms < open.expires_ms && !(open.principal.name == principal.name && is_outdated)

@@ -27,7 +27,7 @@ pub(super) fn wait(wrong: WrongPasswords, now_ms: i64) -> Option<Duration> {
 pub(super) struct UnrecordedFailures(BTreeMap<String, WrongPasswords>);
 
 impl UnrecordedFailures {
-    /// Returns false if the guess is counted already.
+    /// Counts a wrong password for `name`. Returns false if the same wrong password is already counted.
     pub(super) fn add(&mut self, name: &str, guess: Guess, now_ms: i64) -> bool {
         if self.0.len() >= MAX_NAMES {
             // The table fills up only while the catalog accepts no writes. To bound its memory, remove the expired

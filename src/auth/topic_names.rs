@@ -81,7 +81,8 @@ pub struct TopicNames {
 }
 
 impl TopicNames {
-    /// Full names, and names of one part if there is a `database`.
+    /// Creates a resolver that accepts full names. If `database` is given, it also accepts short names, which refer to
+    /// that database.
     pub fn new(database: Option<(String, String)>) -> Self {
         Self {
             database,
@@ -89,7 +90,8 @@ impl TopicNames {
         }
     }
 
-    /// Plain names in `database`, or in the default one. Other databases can't be reached.
+    /// Creates a resolver for plain names in `database`, or in `main.main` if that is `None`. Other databases can't be
+    /// reached.
     pub fn plain(database: Option<(String, String)>) -> Self {
         let (namespace, name) = DEFAULT_DATABASE;
         Self {
@@ -98,7 +100,8 @@ impl TopicNames {
         }
     }
 
-    /// Extends plain names so that full names also reach all databases. Has no effect without plain names.
+    /// Accepts full names (`namespace.database.topic`) in addition to plain names, so that clients can reach other
+    /// databases. Has no effect unless plain names are enabled.
     pub fn with_full_names(mut self) -> Self {
         if self.form == NameForm::Plain {
             self.form = NameForm::PlainOrFull;
@@ -157,7 +160,7 @@ impl TopicNames {
         is_valid.then_some(path).ok_or(NameError::Invalid)
     }
 
-    /// Whether a valid name of a Kafka client lacks the database.
+    /// Whether `name`, a valid topic name from a Kafka client, is a short or plain name rather than a full name.
     pub fn is_short(&self, name: &str) -> bool {
         self.form == NameForm::Plain || !name.contains('.')
     }
@@ -177,7 +180,7 @@ impl TopicNames {
         }
     }
 
-    /// Whether the topic has a valid name.
+    /// Whether clients can refer to `topic` by any name that this resolver accepts.
     pub fn reaches(&self, topic: &Topic) -> bool {
         match self.form {
             NameForm::Parts => is_part(&topic.name),

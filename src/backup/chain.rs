@@ -22,20 +22,24 @@ use tokio::time::Instant;
 /// The end of a store's chain of manifests, to which the backup leader appends.
 pub(crate) struct Chain {
     pub bucket: Bucket,
-    /// The last confirmed restore point, with the staged updates and the pending manifest.
+    /// The restore point of the last manifest known to be in the bucket, plus the changes that are waiting to be
+    /// written.
     pub point: RestorePoint,
     pub confirmed: ManifestId,
     /// Set if the next manifest must be full, so that it does not depend on earlier manifests.
     pub needs_full: bool,
     /// Updates for the next manifest.
     staged: Vec<PartitionUpdate>,
-    /// The next manifest, while it is not known whether the bucket has it.
+    /// The encoded next manifest, while it is unknown whether its write has reached the bucket. A retry writes the same
+    /// bytes.
     pending: Option<Bytes>,
-    /// Set if the confirmed manifest is not the last manifest in the bucket. The chain must then be opened again.
+    /// Set if the manifest that this backup leader last wrote or read is damaged, or is no longer the newest one in the
+    /// bucket. The chain must then be opened again.
     pub is_broken: bool,
     /// When the chain was opened, and the `elapsed_ms` of its last manifest at that moment.
     opened: (Instant, i64),
-    /// The time of the last manifest when the chain was opened. After damage, `point` is older than that manifest.
+    /// The time of the bucket's last manifest when the chain was opened. New manifests must have later times. `point`
+    /// alone can't ensure that, because it is an older restore point if a manifest was damaged.
     last_time_ms: i64,
 }
 
@@ -44,8 +48,9 @@ impl Chain {
         let history = loop {
             let history = History::read(bucket).await?;
             check_owner(&history.last_header, catalog)?;
-            // The previous backup leader may have stopped between writing a manifest and its mirror. A delayed repair
-            // may bring back a deleted manifest, so the history is read again after a repair.
+            // Repair the last manifest's second copy (its mirror): the previous backup leader may have stopped before
+            // writing it. A slow repair could recreate a manifest that was deleted meanwhile, so read the history again
+            // after a repair.
             if separate_damage(mirror::repair(bucket, history.last_number).await)? != Ok(true) {
                 break history;
             }
@@ -55,7 +60,8 @@ impl Chain {
         if let Some(damage) = &read.damage {
             tracing::warn!(%damage, "the backup continues from the last restore point that can be read");
             let name = manifest_name(history.last_number);
-            // Fencing needs a previous manifest in the bucket, even if only its damaged mirror is left.
+            // A new manifest counts only if its predecessor exists in the bucket, which fences off former backup
+            // leaders. If the last manifest is missing and only its damaged mirror is left, write a placeholder for it.
             if separate_damage(bucket.get(&name, None).await)?.is_err() {
                 bucket
                     .put(&name, vec![Bytes::from_static(b"lost")], WriteMode::Create)
@@ -96,7 +102,7 @@ impl Chain {
         Ok(())
     }
 
-    /// Checks that the bucket still has the confirmed manifest.
+    /// Checks that the bucket still has the last manifest that this backup leader wrote or read.
     pub async fn check_confirmed(&mut self) -> Result<()> {
         let result = self.confirmed.expect_in(&self.bucket).await;
         self.break_on_damage(result)
@@ -125,7 +131,8 @@ impl Chain {
         self.needs_full || !self.staged.is_empty()
     }
 
-    /// The header of the next manifest, for a partial round.
+    /// The header of the next manifest. It assumes that the backup round is incomplete, so the times up to which the
+    /// backup is complete keep their previous values.
     pub fn next_header(&self, catalog: &CatalogState, clock_ms: i64) -> Header {
         Header {
             number: self.confirmed.number + 1,
@@ -152,8 +159,8 @@ impl Chain {
             .changed_to(scheduled_ms, oldest_ms, self.elapsed_ms())
     }
 
-    /// Writes a manifest with the changes of a round, or with the whole restore point if a full manifest is needed.
-    /// [`Self::settle`] must have succeeded before.
+    /// Writes a manifest with the changes of a backup round, or with the whole restore point if a full manifest is
+    /// needed. The previous manifest's write must have been completed by [`Self::settle`].
     pub async fn append(&mut self, mut changes: Manifest) -> Result<()> {
         self.assert_continued_by(&changes);
         let mut point = std::mem::take(&mut self.point);
@@ -171,8 +178,9 @@ impl Chain {
         self.settle().await
     }
 
-    /// Panics before a manifest is written that would break the chain, or let the clean-up delete running uploads.
-    /// It compares only values derived from [`Self::confirmed`], so a damaged bucket can't make it fail.
+    /// Panics unless `changes` is a valid next manifest. Writing an invalid one would break the chain, or allow the
+    /// deletion of objects that are still being uploaded. The checks use only values from memory, so a damaged bucket
+    /// can't cause the panic.
     fn assert_continued_by(&self, changes: &Manifest) {
         let header = &changes.header;
         assert!(self.pending.is_none(), "the last manifest is settled");
@@ -182,7 +190,8 @@ impl Chain {
             "a manifest follows the confirmed one"
         );
         assert!(header.open_since <= header.number, "{header:?}");
-        // The runs come from other members, which must not be able to stop a release build.
+        // Check the backup runs only in builds that check invariants. They come from other members, whose bad data must
+        // not crash a release build.
         if storage::CHECKS_INVARIANTS {
             for update in self.staged.iter().chain(&changes.partitions) {
                 let is_ordered = update.runs.is_sorted_by_key(|run| run.to);
@@ -194,12 +203,14 @@ impl Chain {
         }
     }
 
-    /// Writes and confirms the pending manifest, if there is one.
+    /// Completes the write of the next manifest, if one is pending: writes it, checks that its predecessor still exists
+    /// (fencing), and writes its second copy.
     pub async fn settle(&mut self) -> Result<()> {
         let Some(object) = self.pending.clone() else {
             return Ok(());
         };
-        // The prefix may have been emptied, and claimed by another store.
+        // Check before writing that the previous manifest still exists. An operator may have emptied the bucket's
+        // prefix, and another store may be using it now.
         self.check_confirmed().await?;
         let id = ManifestId::of(self.confirmed.number + 1, &object);
         self.create(&manifest_name(id.number), &object).await?;

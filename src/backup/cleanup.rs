@@ -15,14 +15,16 @@ const PARALLEL_PROBES: usize = 16;
 /// Up to this many objects are looked up one by one. For more objects, listing the bucket is quicker.
 const MAX_PROBES: usize = 512;
 
-/// The facts about the last confirmed restore point that a clean-up needs.
+/// One pass that deletes expired objects from the bucket and looks for lost ones. The fields describe what the retained
+/// restore points need.
 pub(crate) struct CleanUp {
     /// The numbers of the kept manifests. The first kept manifest is full.
     kept: RangeInclusive<u64>,
-    /// Whether older manifests may be deleted. After damage, `kept` may lack earlier manifests that have not expired.
+    /// Whether the manifests before `kept` have certainly expired, and may be deleted. After damage to a manifest,
+    /// `kept` may start too late and omit manifests that have not expired.
     may_delete: bool,
     base: u64,
-    /// The restore point's objects, with the sizes of their runs.
+    /// The data objects that the newest restore point needs, each with the size in bytes of the backup runs in it.
     needed: BTreeMap<ObjectId, u64>,
     adopted: Vec<ObjectId>,
 }
@@ -108,7 +110,8 @@ impl CleanUp {
             .into_iter()
             .partition(|name| name.starts_with(MIRRORS));
         delete_all(bucket, mirrors).await?;
-        // Manifests are deleted one by one, oldest first. Fencing relies on this order.
+        // Delete manifests one by one, oldest first. A former backup leader that recreates a deleted manifest then
+        // finds the predecessor gone, and knows that it was replaced.
         for name in manifests {
             bucket.delete(name).await?;
         }
@@ -122,7 +125,8 @@ impl CleanUp {
     }
 }
 
-/// The objects that are missing or cut short. `needed` has the sizes of their runs.
+/// Returns the objects in `needed` that are missing from the bucket or truncated. `needed` maps each object to the size
+/// in bytes of the backup runs in it.
 pub(crate) async fn find_lost(bucket: &Bucket, needed: BTreeMap<ObjectId, u64>) -> Result<BTreeSet<ObjectId>> {
     if needed.len() > MAX_PROBES {
         return Ok(lost_in(&sizes(bucket.list(DATA).await?), &needed));
@@ -140,7 +144,7 @@ pub(crate) async fn find_lost(bucket: &Bucket, needed: BTreeMap<ObjectId, u64>) 
 }
 
 fn lost_in(listed: &BTreeMap<String, u64>, needed: &BTreeMap<ObjectId, u64>) -> BTreeSet<ObjectId> {
-    // An index follows the runs, so a complete object is larger than its runs.
+    // An object holds its backup runs followed by an index. So an object that is no larger than its runs is truncated.
     let lost = needed
         .iter()
         .filter(|(id, bytes)| listed.get(&id.name()) <= Some(*bytes));

@@ -17,7 +17,7 @@ use std::fmt::Display;
 use storage::ids::{DatabaseId, NamespaceId};
 use uuid::Uuid;
 
-/// Equal declarations have equal encodings.
+/// Encodes declarations for the backup. Equal declarations always give the same bytes.
 pub(crate) fn encode(saved: &SavedCatalog) -> Bytes {
     let rows = saved.saved_rows();
     let stored = proto::Declarations {
@@ -36,7 +36,7 @@ pub(crate) fn encode(saved: &SavedCatalog) -> Bytes {
     stored.encode_to_vec().into()
 }
 
-/// Fails with [`BackupError::Invalid`] if a value is unknown to this build.
+/// Decodes declarations from the backup. Fails with [`BackupError::Invalid`] if a value is unknown to this build.
 pub(crate) fn decode(bytes: &[u8]) -> Result<SavedCatalog> {
     let stored = proto::Declarations::decode(bytes).map_err(|error| unknown("encoding", error))?;
     Ok(SavedCatalog::from(SavedRows {

@@ -24,24 +24,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage::ids::{RangeId, TopicId};
 
-/// The kept topics of one round.
+/// One backup round's work on the kept topics: dropped topics that stay on disk until the backup has saved them.
 #[derive(Default)]
 pub(crate) struct Drops {
     kept: Vec<Arc<KeptTopic>>,
-    /// The ranges that have closed the kept topics in this round.
+    /// The ranges that have confirmed in this backup round that they accept no more writes to the kept topics.
     closed: BTreeSet<RangeId>,
     committed_offsets: BTreeMap<u64, TopicCommittedOffsets>,
 }
 
 impl Drops {
-    /// Closes the kept topics, except in the ranges that have `failed` in this round. Call this before the round reads
-    /// the topics' end offsets.
+    /// Makes the ranges refuse further writes to the kept topics, and collects the topics' final committed offsets.
+    /// Skips the ranges that have `failed` in this backup round. Call this before the round reads the topics' end
+    /// offsets, so that those are final.
     pub async fn close(backup: &Backup, catalog: &CatalogState, failed: &BTreeSet<RangeId>) -> Self {
         let mut drops = Self {
             kept: catalog.kept_topics().cloned().collect(),
             ..Self::default()
         };
-        // The groups of any namespace may read a topic.
+        // Ask the coordinator range of every namespace, because a group of any namespace may have committed offsets in
+        // a dropped topic.
         let coordinators: BTreeSet<_> = catalog.namespaces().map(|namespace| namespace.coordinator).collect();
         let mut by_range: BTreeMap<RangeId, Vec<u64>> = BTreeMap::new();
         for kept in &drops.kept {
@@ -72,8 +74,9 @@ impl Drops {
         kept.ranges().is_subset(&self.closed)
     }
 
-    /// Adds the newly closed, changed and released topics to the manifest `changes`. This may raise the manifest's time
-    /// by a few milliseconds.
+    /// Updates the dropped topics in the manifest `changes`: adds new ones, updates those whose committed offsets have
+    /// changed, and removes those that the catalog no longer keeps. May raise the manifest's time by a few
+    /// milliseconds, to give each dropped topic a restore time before it.
     pub fn add_to(&mut self, changes: &mut Manifest, point: &RestorePoint, catalog: &CatalogState) {
         for (id, closed) in &point.closed {
             if catalog.kept_topic(*id).is_none_or(|kept| !closed.is(&kept.topic)) {
@@ -96,7 +99,8 @@ impl Drops {
                 }
                 continue;
             }
-            // A name may have been dropped several times since the last round.
+            // Several topics with this name may have been dropped since the last backup round. Give each its own
+            // millisecond, so that a restore can select it by time.
             let time_ms = next_ms.entry(topic.full_name()).or_insert(first_ms);
             changes.closed.push(ClosedTopic {
                 topic: topic.id.0,
@@ -112,8 +116,8 @@ impl Drops {
         }
     }
 
-    /// Marks the partitions and group scopes of the kept topics that are not closed yet as lagging, because they may
-    /// still change.
+    /// Marks as not completely saved the partitions and committed offsets of kept topics that some range has not yet
+    /// closed to writes, because they may still change.
     pub fn note_lags(&self, uploaded: &mut Uploaded, failed_group_scopes: &mut Vec<u32>) {
         for kept in self.kept.iter().filter(|kept| !self.is_closed(kept)) {
             for partition in PartitionAddress::all_of(&kept.topic) {
@@ -129,7 +133,8 @@ impl Drops {
         }
     }
 
-    /// The kept topics that `point` has in full. `point` must be the confirmed restore point of this round.
+    /// The kept topics that `point` has saved completely. `point` must be this backup round's restore point, and its
+    /// manifest must already be in the bucket.
     fn saved_in(&self, point: &RestorePoint) -> BTreeSet<TopicId> {
         let closed = self.kept.iter().filter(|kept| self.is_closed(kept));
         closed
@@ -138,15 +143,16 @@ impl Drops {
             .collect()
     }
 
-    /// Finds the objects of the saved topics that the bucket has lost. They can be replaced only while the topics' logs
-    /// are still kept.
+    /// Finds missing or truncated objects of the kept topics that `point` has saved completely. This is the last chance
+    /// to upload them again, before the topics' logs are deleted.
     pub async fn find_lost(&self, bucket: &Bucket, point: &RestorePoint) -> Result<BTreeSet<ObjectId>> {
         let runs = self.saved_in(point).into_iter().flat_map(|id| point.runs_of(id));
         let needed = runs.map(|run| (run.object, run.object_bytes)).collect();
         cleanup::find_lost(bucket, needed).await
     }
 
-    /// Releases the saved topics that need none of the `damaged` objects.
+    /// Lets the ranges delete each kept topic that `point` has saved completely, unless the topic needs one of the
+    /// `damaged` objects.
     pub async fn release_saved(
         &self,
         backup: &Backup,
@@ -196,8 +202,8 @@ fn declarations_of(kept: &KeptTopic, readers: &[SavedReader], point: &RestorePoi
 }
 
 impl Backup {
-    /// Serves a `CloseRequest` on the range's leader: closes the topics, and returns their final committed offsets and
-    /// queue starts.
+    /// Serves a `CloseRequest` on the range's leader: stops all writes to the given dropped topics. Returns their final
+    /// committed offsets, and the first unfinished offsets of their queues.
     pub(crate) async fn close_topics(&self, request: CloseRequest) -> Result<CloseResponse> {
         let topics = request.topics.into_iter().map(TopicId).collect();
         let led_range = self.confirm_leadership(RangeId(request.range)).await?;

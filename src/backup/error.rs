@@ -9,13 +9,14 @@ pub type Result<T> = std::result::Result<T, BackupError>;
 /// Why a step of the backup failed. The messages are for operators, and contain no credentials.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
-    /// Rejected or unknown: the bucket or a member failed, or did not respond. Every step may be repeated.
+    /// The bucket or a member failed, or did not respond. The step may or may not have taken effect, and is safe to
+    /// retry.
     #[error("{0}")]
     Unavailable(String),
-    /// Invalid: the step fails until an operator changes something.
+    /// Retrying does not help: the step fails until an operator changes something.
     #[error("{0}")]
     Invalid(String),
-    /// Invalid: an object is missing, or is not what was written.
+    /// An object in the bucket is missing, or differs from what was written. Retrying does not help.
     #[error("the object {object} of the backup {why}")]
     Damaged {
         /// The object's name below the bucket's prefix.
@@ -37,7 +38,8 @@ impl BackupError {
         }
     }
 
-    /// The error for a store whose data no longer continues its backup.
+    /// The error for a store whose data has diverged from its backup, for example because it has lost records that the
+    /// backup has.
     pub(crate) fn diverged(how: impl Display) -> Self {
         Self::Invalid(format!(
             "{how}. Restore what you need from the backup; then BACKUP STORE FORCE saves the store as it is now"

@@ -3,12 +3,13 @@
 
 use crate::generated::{FullManifest, Keep};
 
-/// For at least this many milliseconds after `KEEP` was shortened, the new value deletes nothing that the old value
-/// would have kept.
+/// After the backup's retention (`KEEP`) is shortened, the old value still applies for at least this many milliseconds,
+/// so that an operator can undo a mistake.
 const MIN_GRACE_MS: u64 = 60_000;
 
 impl Keep {
-    /// How far back restore points are kept at the elapsed time `now_ms`.
+    /// The backup's retention in milliseconds that is in effect at `now_ms`. `now_ms` is on the backup's clock, which
+    /// counts only the time in which a backup leader runs.
     pub fn duration_ms(self, now_ms: i64) -> u64 {
         if now_ms < self.grace_end_ms {
             self.grace_ms.max(self.scheduled_ms)
@@ -17,13 +18,14 @@ impl Keep {
         }
     }
 
-    /// The time of the oldest state that is kept.
+    /// The expiry cutoff for restore points: `now_ms` minus the backup's retention.
     pub fn horizon_ms(self, now_ms: i64) -> i64 {
         now_ms.saturating_sub_unsigned(self.duration_ms(now_ms))
     }
 
-    /// Applies a new `KEEP` from the schedule. A shorter `KEEP` may be an operator error, so the restore points from
-    /// `oldest_ms` on still expire no faster than they were made. The shorter value takes effect once they are gone.
+    /// Changes the backup's retention to `scheduled_ms`. A shorter retention may be an operator error, so it takes
+    /// effect only after a grace period. That period is the age of the oldest restore point, made at `oldest_ms`, so
+    /// the existing restore points expire gradually instead of all at once.
     pub fn changed_to(self, scheduled_ms: u64, oldest_ms: i64, now_ms: i64) -> Self {
         if scheduled_ms >= self.scheduled_ms {
             return Self { scheduled_ms, ..self };
@@ -40,8 +42,9 @@ impl Keep {
     }
 }
 
-/// How many of the kept full manifests have expired. The last full manifest up to the horizon stays, because the
-/// restore point at the horizon builds on it. `needed` is the oldest manifest that a restore reads.
+/// How many full manifests at the start of `kept` have expired. The last full manifest at or before the expiry cutoff
+/// `horizon_ms` stays, because later restore points build on it. So does the base of manifest number `needed`, the
+/// oldest one that a restore uses.
 pub(crate) fn expired(kept: &[FullManifest], horizon_ms: i64, needed: u64) -> usize {
     let old = kept
         .iter()

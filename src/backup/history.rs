@@ -19,14 +19,17 @@ pub(crate) const MAX_SKEW_MS: i64 = 120_000;
 #[derive(Clone, Copy)]
 struct Until {
     time_ms: i64,
-    /// A time that no correct clock has reached yet.
+    /// A timestamp, in milliseconds, that no correct clock has reached yet. A restore point with a later time results
+    /// from a clock that was ahead.
     future_ms: i64,
 }
 
 impl Until {
-    /// Whether a restore point with these times lies within the limit. The times of restore points never decrease, so
-    /// they stay in the future after a clock was ahead. A search for a past time compares such restore points by
-    /// `clock_ms`, the time that the clock showed.
+    /// Whether a restore point lies within this time limit. `time_ms` is the restore point's time, and `clock_ms` is
+    /// what the wall clock showed when it was made.
+    ///
+    /// `time_ms` never decreases, so it stays in the future after a wrong clock is corrected. A search for a past time
+    /// compares such restore points by `clock_ms` instead.
     fn includes(self, time_ms: i64, clock_ms: i64) -> bool {
         if self.time_ms < self.future_ms && self.future_ms < time_ms {
             clock_ms <= self.time_ms

@@ -17,8 +17,11 @@ pub(crate) struct Lack {
 }
 
 impl Lags {
-    /// The lags of the restore point that follows `point`, at the elapsed time `now_ms`. A dropped topic does not make
-    /// its namespace lag, because the topic may lag forever, and a restored store does not contain it.
+    /// Builds the list of partitions and namespaces that are not completely saved in the restore point after `point`.
+    /// `partitions` lists the partitions that this backup round left incomplete, and `now_ms` is on the backup's clock.
+    ///
+    /// A dropped topic does not mark its namespace as incomplete: the topic may never be completed, and a restored
+    /// store does not contain it.
     pub(crate) fn after(
         point: &RestorePoint,
         catalog: &CatalogState,
@@ -67,7 +70,8 @@ impl Lags {
         !self.of_topic(topic).is_empty()
     }
 
-    /// The elapsed time since which a namespace lags.
+    /// Since when the namespace has had partitions that are not completely saved; `None` if it has none. The time is on
+    /// the backup's clock, which counts only the time in which a backup leader runs.
     pub fn since_ms(&self, namespace: u32) -> Option<i64> {
         let lag = self.namespaces.iter().find(|lag| lag.namespace == namespace);
         lag.map(|lag| lag.since_ms)

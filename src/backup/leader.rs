@@ -23,7 +23,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 /// The pause after an incomplete round grows up to this limit, or up to the schedule's interval if that is shorter.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
-/// A full manifest is written after this many milliseconds, or after a quarter of `KEEP` if that is shorter.
+/// A full manifest is written after this many milliseconds, or after a quarter of the backup's retention if that is
+/// shorter.
 const FULL_AFTER_MS: u64 = 20 * 60 * 1000;
 /// A full manifest is also written after this many incremental manifests.
 const FULL_AFTER_MANIFESTS: u64 = 1000;
@@ -187,8 +188,9 @@ impl BackupLeader {
             self.maintenance.damaged.extend(repair.objects);
             self.chain.needs_full = true;
         }
-        // Only a dropped topic that does not lag causes a check of the links. A topic may lag for days, and listing all
-        // manifests in each round would be too slow.
+        // Before a dropped topic is deleted, check that the bucket has all manifests that the restore point builds on.
+        // Skip the check while the topic's upload is behind: that may last for days, and listing all manifests in each
+        // backup round would be too slow.
         let catalog = self.backup.broker.catalog().view();
         let has_drops = catalog
             .kept_topics()
@@ -212,7 +214,8 @@ impl BackupLeader {
             }
             self.chain.append(round.changes).await?;
         } else if round.problem.is_some() {
-            // Members upload nothing while the last manifest is damaged.
+            // The backup round may have failed because the last manifest is damaged, since members then refuse to
+            // upload. Check that manifest, so that the chain is reopened if necessary.
             self.chain.check_confirmed().await?;
         }
         let lost = round
@@ -249,7 +252,8 @@ impl BackupLeader {
         let horizon_ms = self.horizon_ms();
         let interval_ms = FULL_AFTER_MS.min(next.keep.duration_ms(next.elapsed_ms) / 4);
         let point = &mut self.chain.point;
-        // A search by time expects that the clock does not fall between two full manifests.
+        // If the wall clock has jumped back, write a full manifest. The search for a restore point by time assumes that
+        // the clock does not go back between two full manifests.
         self.chain.needs_full |= next.clock_ms < point.header.clock_ms - MAX_SKEW_MS;
         self.chain.needs_full |= point.kept.last().is_none_or(|full| {
             next.clock_ms.abs_diff(full.clock_ms) >= interval_ms || next.number - full.number > FULL_AFTER_MANIFESTS
@@ -266,8 +270,8 @@ impl BackupLeader {
         }
     }
 
-    /// The elapsed time `KEEP` ago. `KEEP` is read from the current catalog, because it may have been raised during a
-    /// long round.
+    /// The expiry cutoff for restore points: the backup's clock minus its retention. The retention is read from the
+    /// current catalog, because it may have been raised during a long backup round.
     fn horizon_ms(&self) -> i64 {
         let keep = self.chain.keep(&self.backup.broker.catalog().view());
         keep.horizon_ms(self.chain.elapsed_ms())
@@ -277,7 +281,8 @@ impl BackupLeader {
         let mut status = self.backup.status.lock();
         status.damaged = self.maintenance.damaged.first().map(|object| object.name());
         if status.contents.manifest != self.chain.point.header.number {
-            // Rounds without changes write no manifest, but have advanced `newest_ms`.
+            // Never move the reported time of the newest backup back. A backup round without changes advances that time
+            // but writes no manifest, so the manifest's time may be older.
             let newest_ms = status.contents.newest_ms.max(self.chain.point.header.complete_ms);
             status.contents = self.chain.point.contents();
             status.contents.newest_ms = newest_ms;

@@ -62,7 +62,7 @@ const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause before a step that failed is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// What to do if the store no longer continues its backup, as after a forced recovery.
+/// What to do if the store's data has diverged from its backup, for example after a forced recovery has lost records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IfDiverged {
     /// Stop: the backup may have the only copy of some records.
@@ -178,7 +178,7 @@ impl Backup {
             if let Some(found) = find() {
                 return found;
             }
-            // The broker keeps both senders alive.
+            // `changed` can't fail here, because the broker keeps the senders of both watch channels alive.
             tokio::select! {
                 _ = catalog.changed() => {}
                 _ = routes.changed() => {}

@@ -16,8 +16,8 @@ use storage::version::{FIRST_STORE_VERSION, check_supported};
 pub(crate) const MANIFESTS: &str = "manifest";
 pub(crate) const MIRRORS: &str = "mirror";
 pub(crate) const DATA: &str = "data";
-/// Every release must keep the checksum, the magic and the store version in their places, so that older builds can tell
-/// a newer manifest from a damaged one.
+/// The bytes that identify a manifest. Every release must keep these bytes, the checksum and the store version at the
+/// same byte positions, so that older builds can tell a newer manifest from a damaged one.
 const MAGIC: &[u8] = b"TSDB-MAN";
 
 pub(crate) fn mirror_name(number: u64) -> String {
@@ -131,12 +131,14 @@ impl PartitionUpdate {
         PartitionId::new(self.topic, self.index)
     }
 
-    /// Whether the update replaces all runs up to its end.
+    /// Whether the partition was uploaded again as a whole, so that this update replaces all saved backup runs up to
+    /// the update's end offset.
     pub fn is_whole(&self) -> bool {
         self.replaces_from == i64::MIN
     }
 
-    /// Whether the update also discards all later runs, because the log does not continue them.
+    /// Whether this update also discards the saved backup runs beyond its end offset, because the partition's log has
+    /// diverged from them.
     pub fn is_forced(&self) -> bool {
         self.replaces_to == i64::MAX
     }

@@ -10,7 +10,8 @@ use futures::future::try_join;
 /// The result of reading both copies of a manifest, at least one of which is intact.
 pub(crate) struct Copies {
     pub manifest: Manifest,
-    /// Set if the other copy is missing, damaged or different. The error names that copy.
+    /// Set if one of the manifest's two copies is missing, damaged, or different from the copy that is used. The error
+    /// names the bad copy.
     pub damage: Option<BackupError>,
     intact: Bytes,
 }

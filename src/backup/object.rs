@@ -13,11 +13,12 @@ use std::io;
 use std::ops::Range;
 use storage::ids::PartitionId;
 
-/// Consecutive batches, encoded as a run or a part of one.
+/// Consecutive record batches of one partition, encoded for upload. One or more chunks form a backup run.
 pub(crate) struct Chunk {
     pub bytes: Bytes,
     pub offsets: Range<i64>,
-    /// The offsets from the first to the last batch that has fewer records than offsets.
+    /// The smallest offset range that covers all batches with missing offsets, such as compacted batches and fillers.
+    /// `None` if no batch has any.
     pub gaps: Option<Range<i64>>,
     pub last: Option<BatchStamp>,
 }
@@ -78,7 +79,8 @@ impl Run {
         let decoded: io::Result<Vec<_>> = decode_chunk(bytes).and_then(|(_, batches)| batches.collect());
         let mut batches = decoded.map_err(|_| damaged("has a batch that can't be read"))?;
         batches.retain(|batch| batch.last_offset.0 >= self.from);
-        // The upload of a whole partition may have replaced the beginning of this filler, so trim it.
+        // This backup run may begin inside its first batch, a filler, if a later upload has replaced the filler's first
+        // offsets. Trim the filler to begin at `self.from`.
         if let Some(first) = batches
             .first()
             .filter(|first| first.rest.is_empty() && first.base_offset.0 < self.from)
@@ -97,7 +99,7 @@ impl Run {
 }
 
 impl ObjectIndex {
-    /// `names` maps topic ids to full names.
+    /// Builds the index that lists the backup runs in an object, by topic. `names` maps topic ids to full names.
     pub fn new(store: String, object: ObjectId, runs: &[(PartitionId, Run)], names: &BTreeMap<u64, String>) -> Self {
         let mut topics: BTreeMap<u64, Vec<IndexedRun>> = BTreeMap::new();
         for (id, run) in runs {

@@ -46,7 +46,8 @@ impl PackSize {
         if time > WRITE_TIME {
             self.0.fetch_min(fitting.max(MIN_PACK_BYTES), Relaxed);
         } else {
-            // A small write may have been quick only because a buffer was empty, so the size grows in steps.
+            // Raise the object size to at most eight times this write's size. A small write may have been quick only
+            // because it fitted into a buffer, which says little about the link's speed.
             self.0.fetch_max(fitting.min(8 * bytes).min(MAX_PACK_BYTES), Relaxed);
         }
     }
@@ -56,7 +57,7 @@ impl PackSize {
     }
 }
 
-/// The limits on a packer's writes.
+/// The limits on writing data objects to the bucket during one upload.
 #[derive(Clone, Copy)]
 pub(crate) struct WriteLimits {
     /// The maximum number of concurrent writes. The packer holds these objects in memory, plus the object that it is
@@ -76,18 +77,19 @@ pub(crate) struct Packer<'c> {
     runs: Vec<(PartitionId, Run)>,
     parts: Vec<Bytes>,
     bytes: u64,
-    /// The running checksum of the last run.
+    /// The running checksum of the last backup run in the object that is being filled.
     checksum: Digest,
     writes: JoinSet<Result<(ObjectId, u64)>>,
     begun: BTreeSet<ObjectId>,
-    /// The size of the runs in each object that is durable.
+    /// The objects that were written successfully, each with the size in bytes of the backup runs in it.
     durable: BTreeMap<ObjectId, u64>,
     /// The error of a failed write. No write begins after a failure.
     failure: Option<BackupError>,
 }
 
 impl<'c> Packer<'c> {
-    /// Fails unless this member's bucket has the backup leader's last confirmed manifest.
+    /// Creates a packer. Fails unless this member's bucket has the backup leader's last manifest, which detects a
+    /// member that was started with a different `--bucket`.
     pub async fn open(backup: &Backup, context: &'c UploadContext, limits: WriteLimits) -> Result<Self> {
         let bucket = backup.bucket()?.clone();
         let member = backup.name_of(backup.broker.node());
@@ -122,7 +124,7 @@ impl<'c> Packer<'c> {
         })
     }
 
-    /// The best size for the next chunk.
+    /// How many bytes of batches the caller should pass to the next call of `push`.
     pub fn chunk_bytes(&self) -> usize {
         (self.size.get() / 8) as usize
     }
@@ -132,7 +134,8 @@ impl<'c> Packer<'c> {
         self.failure.clone().map_or(Ok(()), Err)
     }
 
-    /// Adds a chunk to the last run of `update`, or to a new run. The runs are valid only after [`Self::confirm`].
+    /// Adds a chunk of batches to the last backup run of `update`, or to a new run. The runs may enter a manifest only
+    /// after [`Self::confirm`] has checked that they are in the bucket.
     pub async fn push(&mut self, update: &mut PartitionUpdate, chunk: Chunk) -> Result<()> {
         self.check()?;
         let open = update

@@ -159,7 +159,8 @@ impl Backup {
             .await?
             .changed_readers(query.since, query.token);
         let readers = changed.readers.into_iter().map(|(scope, name, mut reader)| {
-            // Idle consumers commit the same offsets again and again, which must not cause a manifest.
+            // Clear the commit times. Idle consumers commit the same offsets again and again, and a new time alone must
+            // not make the backup write a manifest.
             for committed in reader.committed_offsets.values_mut() {
                 committed.commit_ms = 0;
             }

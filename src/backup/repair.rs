@@ -92,7 +92,8 @@ pub(crate) async fn objects(
 struct Repair<'b> {
     backup: &'b Backup,
     bucket: &'b Bucket,
-    /// Runs that overlap a damaged run. They may have the same records because of a merge.
+    /// Other backup runs whose offsets overlap those of a damaged run. Merging runs copies their records, so these may
+    /// supply the damaged run's records.
     others: BTreeMap<PartitionId, Vec<Run>>,
 }
 

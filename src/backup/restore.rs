@@ -31,9 +31,11 @@ use std::time::Duration;
 use tokio::time::sleep;
 use uuid::Uuid;
 
-/// The saved store may have held this many elections after its last manifest.
+/// How many Raft terms a restore adds to the last term saved in the backup. The original store may have held more
+/// elections after its last manifest, and leader epochs must not go back.
 const TERM_MARGIN: u64 = 1000;
-/// The saved store may have issued this many producer ids after its last manifest.
+/// How many producer ids a restore skips after the last one saved in the backup. The original store may have issued
+/// more ids after its last manifest, and they must not be issued again.
 const PRODUCER_ID_MARGIN: i64 = 1 << 24;
 /// A command without a result after this time is proposed again.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);

@@ -35,8 +35,8 @@ pub(crate) struct RestorePoint {
     pub dropped: Vec<DroppedTopic>,
     pub closed: BTreeMap<TopicId, ClosedTopic>,
     pub lags: Lags,
-    /// The objects that restored topics have adopted. Each entry stays until the oldest kept manifest refers to its
-    /// objects.
+    /// The objects of older restore points that restored topics reuse instead of uploading their records again. Listing
+    /// them protects them from deletion, until the oldest retained manifest refers to them itself.
     pub adoptions: Vec<Adoption>,
 }
 
@@ -48,9 +48,11 @@ pub(crate) struct SavedPartition {
     pub runs: Vec<Run>,
     /// How often the partition was replaced as a whole since the restore point was read from the bucket.
     pub replacements: u64,
-    /// The partition's append clock at its saved end, or a little later.
+    /// The state of the clock that gives the partition's records their append times, as of the saved end offset or a
+    /// little later. The ids of Redis entries depend on it.
     pub clock: AppendClockRow,
-    /// See `compacted_end` of [`PartitionUpdate`].
+    /// Set once the topic has been compacted. Below this offset, the logs from which the backup runs were read had each
+    /// key only once.
     pub compacted_end: Option<i64>,
 }
 
@@ -93,14 +95,16 @@ impl SavedPartition {
     }
 
     fn apply(&mut self, update: &PartitionUpdate) {
-        // A rewrite may be older than the newest runs.
+        // Take the update's append clock only if the update reaches the saved end offset. A background re-upload of
+        // older offsets may carry an outdated clock.
         if update.replaces_to >= self.end() {
             self.clock = update.clock.clone();
         }
         let first = self.runs.partition_point(|run| run.to <= update.replaces_from);
         let kept = self.runs.partition_point(|run| run.to <= update.replaces_to).max(first);
-        // A run must begin at a batch boundary. So the next run is not trimmed if all replaced offsets are deleted:
-        // they then end at the log start, which may be inside a batch.
+        // Trim the first remaining backup run, so that it begins where the replaced offsets end. Skip this if the
+        // replaced offsets all lie before the log start: that boundary may be inside a batch, and a run must begin at a
+        // batch boundary.
         if update.replaces_to > update.start
             && let Some(overlapped) = self.runs.get_mut(kept)
         {

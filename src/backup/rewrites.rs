@@ -1,9 +1,10 @@
-//! Plans which offsets are uploaded again, in the background. A rewrite replaces runs.
+//! Plans rewrites: background uploads that save offsets again, and replace their old backup runs. `KEEP` is the
+//! backup's retention time. A run's level rises by one with each merge.
 //!
 //! | reason | what is uploaded |
 //! |---|---|
 //! | an object is damaged, and can't be repaired in place | its runs |
-//! | an object is older than `KEEP`, and has records that the restore point no longer needs | its other runs |
+//! | an object is older than `KEEP`, and has records that the restore point no longer needs | the runs still needed |
 //! | eight small runs of one level follow each other | one run of the next level |
 //! | a compacted log has half the size of its runs, or they are older than `KEEP` | the whole partition |
 //! | compaction may have removed a tombstone that was not saved | the whole partition |
@@ -18,14 +19,16 @@ use std::sync::Arc;
 use storage::ids::PartitionId;
 
 const MERGED_RUNS: usize = 8;
-/// Runs of this size are not merged.
+/// Backup runs of at least this size are not merged with their neighbours.
 const LARGE_RUN_BYTES: u64 = 1 << 20;
-/// A merge takes no further run once it has this size, because the merged run is held in memory.
+/// Stop adding backup runs to a merge once they total this size, because the merged run is held in memory.
 const MERGE_BYTES: u64 = MERGED_RUNS as u64 * LARGE_RUN_BYTES;
-/// The approximate maximum number of runs in a plan, which limits the size of its requests.
+/// One call of `plan` selects at most about this many backup runs to upload again. This limits the size of the upload
+/// requests.
 const PLAN_RUNS: usize = 200_000;
 
-/// Plans rewrites that do not overlap. `old_ms` is the elapsed time `KEEP` ago.
+/// Selects saved offsets to upload again, as rewrites that do not overlap. `old_ms` is the expiry cutoff: the backup's
+/// clock minus its retention.
 pub(crate) fn plan<'t>(
     point: &RestorePoint,
     topics: impl Iterator<Item = &'t Arc<Topic>>,
@@ -49,7 +52,8 @@ pub(crate) fn plan<'t>(
             }
             planned.extend(rewrites.into_iter().map(|rewrite| Rewrite {
                 task: UploadTask::new(topic, partition, Some(saved)),
-                // A merge may copy records that compaction has removed. They must still leave the bucket in time.
+                // In a compacted topic, the new run inherits the old upload time. It may contain records that
+                // compaction has removed, and merging must not postpone their expiry from the bucket.
                 keeps_age: compacts,
                 ..rewrite
             }));
@@ -88,7 +92,8 @@ fn shrinkable(point: &RestorePoint, old_ms: i64) -> BTreeSet<ObjectId> {
     unneeded.into_keys().collect()
 }
 
-/// The rewrites of one partition, without their tasks.
+/// Selects the backup runs of one partition to upload again: adjacent small runs to merge, and runs in `shrinkable` or
+/// `damaged` objects. The caller fills in each rewrite's `task`.
 fn rewrites_of(saved: &SavedPartition, shrinkable: &BTreeSet<ObjectId>, damaged: &BTreeSet<ObjectId>) -> Vec<Rewrite> {
     let is_mergeable = |run: &Run| run.bytes < LARGE_RUN_BYTES && !damaged.contains(&run.object);
     let is_obsolete = |run: &Run| shrinkable.contains(&run.object) || damaged.contains(&run.object);

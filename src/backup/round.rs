@@ -1,10 +1,13 @@
-//! Collects the changes for one manifest, in this order: log starts, committed offsets, declarations, records.
+//! One round of the backup, which collects the changes for one manifest. It reads in this order: log starts, committed
+//! offsets, declarations, records.
 //!
-//! A pipeline writes its output, commits, and deletes its input. A round reads in the opposite order, so a restore
-//! point has the output for each commit and deletion in it. A restored pipeline may repeat work, but skips none.
+//! A client's pipeline writes its output, commits its offsets, and deletes its input. A round reads in the opposite
+//! order, so a restore point has the output for each commit and deletion in it. A restored pipeline may repeat work,
+//! but skips none.
 //!
-//! Any partition that lags may be such an output. So the saved log starts and committed offsets of its namespace do not
-//! advance until it catches up, or until `KEEP` has passed. Other namespaces are not affected.
+//! A partition *lags* if a round could not save it completely. It may contain such output. So the saved log starts and
+//! committed offsets of its namespace do not advance until it catches up, or until the backup's retention (`KEEP`) has
+//! passed. Other namespaces are not affected.
 
 mod adoption;
 mod committed_offsets;
@@ -34,14 +37,16 @@ use storage::planted::{self, Bug};
 
 type Topics = BTreeMap<TopicId, Arc<Topic>>;
 
-/// What a round remembers from earlier rounds. The default value remembers nothing.
+/// State that one backup round passes to the next, such as the catalog version that is already saved. With the default
+/// value, a round reads all declarations and readers.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Baseline {
     catalog_version: Option<u64>,
-    /// See [`broker::LedRange::changed_readers`].
+    /// The token that the last complete round passed to [`broker::LedRange::changed_readers`]. With it, the next round
+    /// reads only the readers that have changed since.
     readers_token: u64,
-    /// Set while a log does not continue its saved runs. Rounds then upload nothing, because no manifest would refer to
-    /// the objects.
+    /// Set while a partition's log has lost records that the backup has already saved. Backup rounds then upload
+    /// nothing, because they fail before they write a manifest.
     has_diverged: bool,
 }
 
@@ -49,7 +54,8 @@ pub(crate) struct Round {
     pub changes: Manifest,
     /// Why the round is incomplete; `None` if it is complete.
     pub problem: Option<String>,
-    /// These partitions lag until they are uploaded as a whole.
+    /// Partitions in which compaction may have removed a tombstone before the backup saved it. Their backup stays
+    /// incomplete until the whole partition is uploaded again.
     pub overtaken: Vec<PartitionAddress>,
     pub drops: Drops,
 }
@@ -180,7 +186,8 @@ pub(crate) fn topics_to_save(catalog: &CatalogState) -> Topics {
         .collect()
 }
 
-/// The catalog after a read barrier, so with all earlier changes. Fails unless this member leads the catalog.
+/// Returns the catalog after a read barrier, so it has every change committed before the call. Fails unless this member
+/// leads the catalog.
 pub(crate) async fn current_catalog(backup: &Backup) -> Result<Arc<CatalogState>> {
     let catalog = backup.broker.catalog();
     within(SILENCE_TIMEOUT, "the catalog", catalog.confirm_leadership()).await?;
@@ -196,7 +203,7 @@ async fn changed_declarations(point: &RestorePoint, catalog: Arc<CatalogState>) 
     .await
 }
 
-/// Returns a task for each partition.
+/// Returns an upload task for each partition of `topics`, which tells the partition's leader what is already saved.
 fn plan_uploads(
     chain: &Chain,
     topics: &Topics,
@@ -255,15 +262,16 @@ async fn upload(
     uploaded
 }
 
-/// The topics whose saved log starts and committed offsets must not advance, because their namespace lags.
+/// The topics in namespaces where some partition is not completely backed up. Their saved log starts and committed
+/// offsets must not advance, or a restored pipeline could skip input whose output was not saved.
 fn waiting_topics(changes: &Manifest, catalog: &CatalogState) -> BTreeSet<TopicId> {
     let horizon_ms = changes.header.keep.horizon_ms(changes.header.elapsed_ms);
     let waits = |topic: &&Arc<Topic>| changes.lags.since_ms(topic.namespace.0) > Some(horizon_ms);
     catalog.topics().filter(waits).map(|topic| topic.id).collect()
 }
 
-/// Adds the updates to the manifest, without advancing the log starts of `waiting` topics. Returns a lag for each
-/// waiting partition whose last offsets were deleted before a round could save them.
+/// Adds the uploaded partition updates to the manifest. Topics in `waiting` keep their saved log starts. Returns the
+/// partitions of those topics whose unsaved records were deleted, so that the caller marks their backup as incomplete.
 fn add_updates(
     changes: &mut Manifest,
     updates: Vec<PartitionUpdate>,

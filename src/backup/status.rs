@@ -12,12 +12,15 @@ use std::time::Duration;
 /// The backup is late after this many rounds without a complete restore point.
 const LATE_ROUNDS: u64 = 12;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
-/// A new backup leader does not count as late for this many milliseconds, unless a round has failed. It needs that time
-/// for a first round, because the last manifest of an idle store is old.
+/// For this many milliseconds after a new backup leader starts, the status does not report the backup as late, unless a
+/// round has failed. The last manifest of an idle store is old, so the backup would look late until the first round
+/// ends.
 const FIRST_ROUND_MS: u64 = 2_000;
-/// How far the catalog's time of the last restore point may lag while rounds succeed, in milliseconds.
+/// The catalog stores the time of the last restore point. While backup rounds succeed, that value is updated only once
+/// it is this many milliseconds out of date.
 const NOTE_AFTER_MS: u64 = 600_000;
-/// How far the catalog's time of the last restore point may lag while rounds fail, in milliseconds.
+/// The catalog stores the time of the last restore point. While backup rounds fail, that value is updated once it is
+/// this many milliseconds out of date.
 const NOTE_AFTER_FAILURE_MS: u64 = 2_000;
 
 impl Backup {
@@ -55,7 +58,8 @@ impl Backup {
         status
     }
 
-    /// Notes the time of the last restore point in the catalog, for a later backup leader that can't read the bucket.
+    /// Stores the time of the last restore point in the catalog, so that a later backup leader can report it even if it
+    /// can't read the bucket.
     pub(crate) async fn note_restore_point(&self) {
         let (saved_ms, limit_ms) = match &*self.status.lock() {
             Status {

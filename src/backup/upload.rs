@@ -1,4 +1,5 @@
-//! Uploads the new records of the partitions that this member leads. Each partition keeps its progress if a step fails.
+//! Uploads the new records of the partitions that this member leads. If a partition's upload fails midway, the records
+//! uploaded so far still count as saved.
 
 mod holds;
 mod rewrite;
@@ -19,7 +20,7 @@ use std::time::Duration;
 use storage::planted::{self, Bug};
 use tokio::time::Instant;
 
-/// After this time a round takes no more new records, so that a manifest saves its progress.
+/// After this time a backup round stops reading new records, so that it can write a manifest for what it has uploaded.
 const ROUND_TIME: Duration = Duration::from_secs(10);
 const ROUND_WRITES: WriteLimits = WriteLimits {
     parallel: 3,
@@ -32,10 +33,10 @@ enum TaskError {
     Log(BackupError),
     /// The bucket can't be read or written.
     Bucket(BackupError),
-    /// The log does not continue its saved runs: it has lost records that the backup has.
+    /// The log has lost records that the backup has already saved, so new records can't be added after them.
     Diverged,
-    /// The saved runs may have a key whose tombstone compaction has removed. Only an upload of the whole partition can
-    /// replace them.
+    /// Compaction may have removed a tombstone before it was saved, so the backup may still have the deleted key. To
+    /// fix that, the whole partition must be uploaded again.
     Overtaken,
     /// Records were deleted before the upload, and no hold kept them readable.
     Deleted,
@@ -45,7 +46,8 @@ enum TaskError {
 type TaskResult<T> = std::result::Result<T, TaskError>;
 
 impl Uploaded {
-    /// Marks a partition as lagging. `end` is the end of the partition's log, if it is known.
+    /// Records that this round could not back up the partition completely. `end` is the end of the partition's log, if
+    /// it is known.
     pub fn note_lag(&mut self, partition: PartitionAddress, end: Option<i64>) {
         self.lags.push(PartitionLag {
             topic: partition.topic,
@@ -145,7 +147,7 @@ struct Upload<'c> {
 
 impl Upload<'_> {
     async fn run(mut self, context: &UploadContext, mut sources: Vec<Source>, uploaded: &mut Uploaded) {
-        // A large backlog must not keep the other partitions out of the bucket.
+        // Upload the partitions with the least new data first, so that one large backlog can't use up the round's time.
         sources.sort_by_cached_key(backlog_bytes);
         let mut copies = Vec::new();
         for mut source in sources {
@@ -226,13 +228,14 @@ impl Upload<'_> {
             if let Some(gaps) = &chunk.gaps
                 && (update.compacted_end.is_some() || log.compacted_end().0 > 0)
             {
-                // A tombstone below the compacted end deleted no key that the saved runs have, so its removal is
-                // harmless.
+                // Fail if compaction may have removed a tombstone in the gap, because the backup could still have the
+                // deleted key. Below `compacted_end` that is harmless: the saved runs have no key that a tombstone
+                // there deletes.
                 if gaps.start.max(update.compacted_end.unwrap_or(0)) < gaps.end.min(log.purged_end().0) {
                     return Err(TaskError::Overtaken);
                 }
-                // The newer records that replace the compacted ones may be anywhere in the log, so upload up to its
-                // end.
+                // Compaction has removed records here in favour of newer records of the same keys. Those may be
+                // anywhere in the log, so upload up to the log's current end.
                 source.offsets.end = source.offsets.end.max(log.log_end().0);
                 update.clock = encode_clock(&log.clock());
             }

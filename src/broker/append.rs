@@ -44,7 +44,7 @@ struct RangeAppend {
     slots: Vec<ResultSlot>,
 }
 
-/// Identifies the entry in the call's results that belongs to a batch.
+/// Where a batch's result goes: its index in the list that `Appender::append` returns.
 #[derive(Clone, Copy)]
 struct ResultSlot {
     index: u32,
@@ -147,8 +147,8 @@ impl Appender {
     /// `results`.
     fn group(&self, batches: Vec<AppendBatch>, results: &mut [Option<AppendResult>]) -> SmallVec<[RangeAppend; 2]> {
         let append_ms = self.clock.now_ms();
-        // If the members' clocks disagree, `append_ms` may be far ahead, so the expiry is extended by that much. A
-        // producer that is forgotten too early could store its retries twice.
+        // If the members' clocks disagree, `append_ms` may be ahead of the true time, and idle producers would expire
+        // too early. Their retries could then be stored twice. So extend the producer expiry by the possible error.
         let ahead_ms = append_ms.saturating_sub(self.clock.surely_passed_ms()).max(0);
         let count = batches.len();
         let mut groups = SmallVec::<[RangeAppend; 2]>::new();

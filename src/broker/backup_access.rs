@@ -12,7 +12,8 @@ use std::sync::Arc;
 use storage::ids::{PartitionId, RangeId};
 use storage::machine::Payload;
 
-/// Approximate limit on the memory of a [`ReaderJournal`]. Beyond it, the backup reads all readers of the range.
+/// Approximate limit on the memory of a [`ReaderJournal`]. Beyond it, changes are no longer tracked, and the backup's
+/// next round reads all readers of the range.
 const MAX_JOURNAL_BYTES: usize = 4 << 20;
 /// A migration does not close a segment whose records span fewer milliseconds than this.
 const MIN_SEGMENT_MS: u64 = 60_000;
@@ -20,7 +21,8 @@ const MIN_SEGMENT_MS: u64 = 60_000;
 /// The readers of a range that have changed since the backup last read them.
 #[derive(Default)]
 pub(super) struct ReaderJournal {
-    /// Identifies the backup's last read. While it is `None`, changes are not recorded.
+    /// The token that the backup passed when it last read this range's readers. While it is `None`, changes are not
+    /// recorded.
     token: Option<u64>,
     changed: BTreeSet<(ScopeKey, String)>,
     bytes: usize,
@@ -70,8 +72,8 @@ impl LedRange {
         now.serves_here && now.term == self.term && !has_left
     }
 
-    /// The readers that have changed since the last call, if that call's `token` equals `since`. Otherwise returns all
-    /// readers.
+    /// Returns the readers that have changed since the previous call. The caller picks a new `token` for each call, and
+    /// passes it as `since` next time. If `since` is not the previous call's token, all readers are returned.
     pub fn changed_readers(&self, since: u64, token: u64) -> ChangedReaders {
         let committed_offsets = self.replica.view.committed_offsets.lock();
         let next = ReaderJournal {

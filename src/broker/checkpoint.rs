@@ -43,10 +43,10 @@ const DROPPED: &str = "dropped_topics";
 const APPLIED_ENDS: &str = "applied_ends";
 const SPLITS: &str = "splits";
 const GIVEN_UP: &str = "given_up";
-/// The value in [`DROPPED`] of a topic that is kept for the backup.
+/// The value in the table [`DROPPED`] that marks a dropped topic whose data is still kept for the backup.
 const CLOSED: [u8; 1] = [1];
 
-/// The tables with a range's state, without its marker.
+/// The metadata tables that hold a range's checkpoint, except for the table of markers, which has the applied index.
 const STATE: [&str; 7] = [
     LOGS,
     PRODUCERS,
@@ -66,7 +66,8 @@ pub(super) struct RangeState {
     pub(super) windows: WindowTable,
     pub(super) dropped: BTreeSet<TopicId>,
     pub(super) closed: BTreeSet<TopicId>,
-    /// The offset of the next append, for each partition whose log was fetched from another member beyond that offset.
+    /// The offset of the next append, for each partition whose log already extends beyond it. That happens when records
+    /// were copied from another member ahead of the applied Raft index.
     pub(super) applied_ends: BTreeMap<PartitionId, Offset>,
     pub(super) splits: SplitRow,
 }
@@ -114,7 +115,8 @@ impl RangeState {
     }
 }
 
-/// The marker of a data range's last checkpoint, as in [`Machine::recovered`](storage::machine::Machine::recovered).
+/// The marker of a data range's last checkpoint: the encoded Raft position up to which the state is saved. See
+/// [`Machine::recovered`](storage::machine::Machine::recovered).
 pub fn range_marker(meta: &MetaStore, range: RangeId) -> Result<Option<Vec<u8>>, MetaError> {
     meta.get(MARKERS, &range.0.to_be_bytes())
 }
@@ -146,8 +148,8 @@ pub fn given_up(meta: &MetaStore) -> Result<Vec<RangeId>, MetaError> {
         .collect()
 }
 
-/// Whether this node ever gave up the range. Such a range is never bootstrapped here again, even if an outdated catalog
-/// assigns it to this node.
+/// Whether this node ever began to remove its replica of the range. Such a range is never bootstrapped here again, even
+/// if an outdated catalog assigns it to this node.
 pub(super) fn was_given_up(meta: &MetaStore, range: RangeId) -> Result<bool, MetaError> {
     Ok(meta.get(GIVEN_UP, &range.0.to_be_bytes())?.is_some())
 }
@@ -178,8 +180,8 @@ pub fn log_checkpoints(meta: &MetaStore) -> Result<Vec<(PartitionId, LogCheckpoi
     rows.map_err(MetaError::corrupt)
 }
 
-/// Replays the deletions of records since the last checkpoints, without starting the ranges. Afterwards, a missing file
-/// for any offset of a log means that the file is lost.
+/// Replays the deletions of records since the last checkpoints, without starting the ranges. Afterwards, the caller can
+/// treat any missing segment file as data loss rather than as a deletion.
 pub fn replay_trims(host: &RangeHost, meta: &MetaStore, logs: &Logs) -> anyhow::Result<()> {
     for range in host.ranges_in_log().into_iter().filter(|range| *range != SYSTEM_RANGE) {
         host.each_command(range, range_marker(meta, range)?.as_deref(), |_, command| {
@@ -193,8 +195,8 @@ pub fn replay_trims(host: &RangeHost, meta: &MetaStore, logs: &Logs) -> anyhow::
     Ok(())
 }
 
-/// Adds logs that were fetched from another member to the range's last checkpoint, although they are ahead of it. The
-/// logs must be durable. Waits while the disk is full, until `stop` is cancelled.
+/// Saves partition logs that were copied from another member in the range's last checkpoint, although they contain
+/// records beyond its applied index. The logs must be durable. Waits while the disk is full, until `stop` is cancelled.
 pub(super) fn save_fetched_logs(
     meta: &MetaStore,
     range: RangeId,
@@ -218,7 +220,8 @@ pub(super) fn save_fetched_logs(
             Some(end) => Offset(i64::decode(&end[..])?),
             None => applied.log_end,
         };
-        // A replay begins with the clock of the last checkpoint.
+        // Keep the checkpoint's append clock instead of the copied log's newer one, because a replay assigns append
+        // times starting from the checkpoint.
         let fetched = LogCheckpoint {
             clock: applied.clock,
             ..checkpoint.clone()
@@ -278,8 +281,8 @@ impl CheckpointRows {
             .extend([LOGS, PRODUCERS, APPLIED_ENDS].map(|table| Change::delete(table, key.clone())));
     }
 
-    /// Stores `end`, the offset of a partition's next append. The row exists only while the log is ahead of that
-    /// offset.
+    /// Stores `end`, the offset of a partition's next append, if the log already extends beyond it because records were
+    /// copied from another member. Otherwise deletes the row.
     pub(super) fn applied_end(&mut self, id: PartitionId, end: Offset, log_end: Offset) {
         if end < log_end {
             self.put(APPLIED_ENDS, id, end.0.encode_to_vec());
@@ -411,7 +414,8 @@ fn decode_log(row: &[u8]) -> io::Result<LogCheckpoint> {
     })
 }
 
-/// A partition's clock as checkpoints and backups store it.
+/// Encodes a partition's append clock (the state from which its append times are assigned) for a checkpoint or a
+/// backup.
 pub fn encode_clock(clock: &AppendClock) -> AppendClockRow {
     AppendClockRow {
         last_ms: clock.last_ms,

@@ -44,7 +44,8 @@ pub(super) enum RangeCommand {
         voters: BTreeSet<NodeId>,
         partitions: Vec<PartitionId>,
     },
-    /// Discards the initial state of a child range, once a majority of the child's voters has it.
+    /// Discards the parent's copy of a child range's initial state after a split. Proposed once a majority of the
+    /// child's voters has that state.
     ReleaseChild(RangeId),
     /// Appends batches from a backup.
     Restore(RestoreBatches),
@@ -65,8 +66,8 @@ pub(super) fn from_columns(topics: Vec<u64>, indexes: Vec<u32>) -> impl Iterator
 }
 
 impl RangeCommand {
-    /// The lowest store version that can express the command. A new kind needs a new version, and so does a command in
-    /// which a new field is set. The proposer must have seen that version in the catalog.
+    /// The lowest store version that supports this command. A new kind of command needs a new version, and so does a
+    /// command that sets a new field. Propose the command only once the catalog has reached that version.
     pub(super) fn store_version(&self) -> u32 {
         match self {
             Self::Append(_)
@@ -129,7 +130,7 @@ impl RangeCommand {
         proto::RangeCommand { store_version, kind }.encode_to_vec()
     }
 
-    /// `None` if the command is malformed, or of a newer version.
+    /// Decodes a command. Returns `None` if it is malformed, or was written for a newer store version.
     pub(super) fn decode(head: &[u8]) -> Option<Self> {
         let command = proto::RangeCommand::decode(head).ok();
         let trim = |trim: PartitionOffset| (PartitionId::new(trim.topic, trim.index), Offset(trim.offset));
@@ -165,8 +166,8 @@ impl RangeCommand {
         )
     }
 
-    /// Whether a newer version wrote the command. Otherwise, a command that can't be decoded is malformed for all
-    /// versions.
+    /// Whether the command was written for a store version that this build does not know. If not, a command that fails
+    /// to decode is malformed, and no upgrade would help.
     pub(super) fn is_newer(head: &[u8]) -> bool {
         RangeCommandHead::decode(head).is_ok_and(|head| head.store_version > SUPPORTED_STORE_VERSION)
     }
@@ -339,7 +340,7 @@ pub(super) struct RangeResponse {
     /// The log start of each trimmed partition, `None` for a partition that was dropped or split off.
     pub log_starts: Vec<Option<Offset>>,
     pub committed_offsets: Option<OffsetChangeResult>,
-    /// The end of the partition, unless a restore was refused.
+    /// For a `Restore` command: the partition's end offset afterwards, or `None` if the command was refused.
     pub restored_end: Option<Offset>,
 }
 

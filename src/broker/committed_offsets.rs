@@ -30,7 +30,8 @@ pub struct ConsumerOffsets {
     pub committed_offsets: BTreeMap<PartitionId, CommittedOffset>,
     /// Set only for a consumer group that has or once had members.
     pub group: Option<GroupMetadata>,
-    /// The members of the reader's group. The coordinator accounts for their memory, and for the names in `group`.
+    /// The members of the reader's group. Their memory, and that of the names in `group`, is limited by the group
+    /// coordinator, and is not charged to `account`.
     pub members: MemberRows,
     /// The account that is charged for the reader's memory.
     pub account: Account,
@@ -83,8 +84,8 @@ impl ConsumerOffsets {
             .range(PartitionId { topic, index: 0 }..=PartitionId { topic, index: u32::MAX })
     }
 
-    /// Sets a committed offset. All of a reader's offsets in one topic share `has_short_name`, and the last change that
-    /// sets it wins.
+    /// Sets a committed offset. `has_short_name` (whether the client named the topic without its database) is kept per
+    /// topic: if `committed` has a value, it applies to all of this reader's offsets in the topic.
     fn set(&mut self, partition: PartitionId, mut committed: CommittedOffset) {
         let topic = partition.topic;
         let in_topic = PartitionId { topic, index: 0 }..=PartitionId { topic, index: u32::MAX };
@@ -166,7 +167,7 @@ fn growth(name: &str, reader: Option<&ConsumerOffsets>, changes: &[ReaderChange]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct OffsetTable {
     scopes: BTreeMap<ScopeKey, BTreeMap<String, ConsumerOffsets>>,
-    /// The sum of [`charge`] over all readers.
+    /// The memory of all readers, summed by the account that is charged for it.
     charges: Charges,
     /// Readers changed since the last [`Self::take_changed`].
     changed: BTreeSet<(ScopeKey, String)>,
@@ -203,7 +204,8 @@ impl OffsetTable {
         }
         let more = growth(name, reader, &changes);
         let before = reader.map(|reader| charge(name, reader)).unwrap_or_default();
-        // The user who makes a reader grow is charged for the whole reader. So no user can fill another user's account.
+        // A reader moves to the committing user's account if it grows or has no offsets yet. So a user can't fill
+        // another user's account by adding offsets to that user's reader.
         let may_change_account = more > 0 || reader.is_none_or(|reader| reader.committed_offsets.is_empty());
         let account = changes.iter().find_map(|change| match change {
             ReaderChange::ChargeTo(account) if may_change_account => Some(*account),
@@ -236,8 +238,8 @@ impl OffsetTable {
                 ReaderChange::ChargeTo(_) => {}
             }
         }
-        // The last member must always be able to leave a group. If the account has no capacity for the empty group, the
-        // name of its protocol type is dropped.
+        // The last member must always be able to leave a group. So if the empty group would exceed its account's memory
+        // limit, shrink it by dropping its protocol type instead of refusing the change.
         if reader.members.is_empty()
             && charge(name, &reader).1 > capacity.max(before.1)
             && let Some(group) = &mut reader.group

@@ -30,7 +30,8 @@ pub type LiveMembers = Arc<dyn Fn() -> BTreeSet<NodeId> + Send + Sync>;
 /// How long to wait for the other members and for elections. An election takes a second.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The catalog entry and the partition leaders that all members should know before a declaration returns.
+/// What all members should know before a declaration returns: the catalog up to a log index, and the partition leaders
+/// of some topics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeclarationTarget {
     /// The index of the last command in the catalog's log.
@@ -122,7 +123,8 @@ impl Declarations {
             .ranges()
             .filter(|row| status.actual_voters(row.id, &row.voters).len() < view.replicas(row.replication));
         let ranges: Vec<_> = incomplete.map(|row| row.id).collect();
-        // A node without peers knows of no live member.
+        // Leave the command unchanged if there is nothing to avoid, or if `live` is empty, as it is on a node without
+        // peers.
         if members.is_empty() && ranges.is_empty() || live.is_empty() {
             return command;
         }

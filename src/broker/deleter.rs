@@ -30,7 +30,8 @@ impl Deleter {
     ) -> Result<Offset, DeleteError> {
         let ask = |query| self.queries.query_offset(topic, index, query);
         let mut offsets = ask(OffsetQuery::Unconfirmed).await?.offsets;
-        // The end only grows, so an offset below any known end needs no barrier.
+        // Get the current high watermark only if needed. It never falls, so an offset at or below a possibly stale
+        // value is valid without a read barrier.
         if to.is_none_or(|to| to > offsets.high_watermark) {
             offsets = ask(OffsetQuery::Offsets).await?.offsets;
         }

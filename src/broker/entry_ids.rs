@@ -11,7 +11,7 @@ use record::{BatchHeader, TimestampType, split_batches};
 
 pub use proto::EntryId;
 
-/// The id of the record with this id time and offset.
+/// The Redis id of the record at `offset`. `id_ms` is the id's time part.
 pub fn entry_id(id_ms: i64, offset: Offset) -> EntryId {
     EntryId {
         ms: id_ms.max(0) as u64,
@@ -19,7 +19,8 @@ pub fn entry_id(id_ms: i64, offset: Offset) -> EntryId {
     }
 }
 
-/// The only offset that can have this id. The record at that offset may have another time, and so another id.
+/// The offset that a Redis id refers to, judging by its sequence part alone. The caller must still check that the time
+/// part matches the record there.
 pub fn offset_of(id: EntryId) -> Option<Offset> {
     let position = i64::try_from(id.position).ok()?;
     (position > 0).then(|| Offset(position - 1))
@@ -34,8 +35,8 @@ pub fn successor(id: EntryId) -> EntryId {
     }
 }
 
-/// Adds the append time and the id time to a batch. Returns `None` if the batch was deleted since it was read.
-/// Compaction must not have run since the read.
+/// Adds to a batch its append time and the time part of its Redis ids. Returns `None` if the batch was deleted since it
+/// was read. Compaction must not have run since the read.
 pub(crate) fn with_times(log: &PartitionLog, header: &BatchHeader, bytes: Bytes) -> Option<StoredBatch> {
     let first = header.base_offset.max(log.log_start());
     if first >= header.base_offset + header.offset_count() {
@@ -59,8 +60,8 @@ pub(crate) fn with_times(log: &PartitionLog, header: &BatchHeader, bytes: Bytes)
     })
 }
 
-/// The id time at an offset; `None` outside of the log. An offset that compaction has removed has the time of the next
-/// record.
+/// The time part of the Redis id at an offset; `None` outside of the log. An offset that compaction has removed has the
+/// time of the next record.
 ///
 /// # Errors
 /// A damaged index has lost the time. The time is never guessed, because an id must not change.
@@ -95,7 +96,8 @@ pub(crate) fn id_ms_at(log: &PartitionLog, offset: Offset) -> Result<Option<i64>
     })
 }
 
-/// The id time of the last record before `end`, also if all records are deleted. `None` if it is no longer known.
+/// The time part of the Redis id of the last record before `end`, even if all records are deleted. `None` if it is no
+/// longer known.
 pub(crate) fn id_ms_before(log: &PartitionLog, end: Offset) -> Option<i64> {
     let clock = log.clock();
     let is_last = end > Offset(0) && end == log.log_end();
@@ -112,8 +114,8 @@ pub(crate) fn first_from(log: &PartitionLog, id: EntryId) -> Result<Offset, Read
         _ => {}
     }
     let is_below = |offset| id_ms_at(log, offset).map(|found| found.is_none_or(|ms| entry_id(ms, offset) < id));
-    // Nearly every id is the id of a record, or only a time. Probing around the offset that each case implies usually
-    // avoids the binary search.
+    // Clients nearly always pass a record's exact id, or only a time. So guess the offset from the id's sequence part,
+    // or else from its time. Probing around the guess usually avoids the binary search.
     let by_time = || log.offset_since(id.ms.try_into().ok()?).ok()?;
     let guess = offset_of(id)
         .filter(|offset| *offset <= high)
@@ -127,14 +129,15 @@ pub(crate) fn first_from(log: &PartitionLog, id: EntryId) -> Result<Offset, Read
                 Err(_) if id_ms_at(log, guess).ok().flatten().map(|ms| entry_id(ms, guess)) == Some(id) => {
                     return Ok(guess);
                 }
-                // The binary search below reports the damage if the result depends on it.
+                // Ignore a probe that hits a damaged index. The binary search below fails if it needs that offset.
                 Err(_) => {}
             }
         }
     }
     while low < high {
         let middle = low + (high - low) / 2;
-        // Damage in the middle matters only if the id does not lie after it, so probe further to the right.
+        // If the index is damaged at `middle`, probe further to the right. If the wanted id lies beyond the damage, the
+        // search can still succeed.
         let mut probe = middle;
         let mut found = is_below(probe);
         while found.is_err() && probe < high - 1 {

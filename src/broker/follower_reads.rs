@@ -44,7 +44,8 @@ use watch::Watchers;
 
 /// How long a reader waits for a replica to apply what the leader has committed.
 pub(crate) const MAX_LAG: Duration = Duration::from_millis(50);
-/// A replica that has lagged serves no reads for at least this long, so that a slow disk delays only few reads.
+/// After a follower's replica has fallen behind, reads go to the leader for at least this long. So only a few reads
+/// have to wait for a follower with a slow disk.
 const LAG_PAUSE: Duration = Duration::from_millis(250);
 /// A leader that does not respond to a query for its commits within this time counts as lost.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -52,10 +53,11 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// What a follower knows about its replica of a range. The state is dropped with the replica.
 #[derive(Default)]
 pub(crate) struct FollowerState {
-    /// The last commit that the replica did not apply in time, and when that was noticed.
+    /// The leader's commit index that this replica last failed to apply in time, and when that was noticed.
     missed: Option<(LogIndex, Instant)>,
     lease: ReadLease,
-    /// Set while the leader pushes its commits.
+    /// The readers that wait for new records at this replica. Alive as long as the leader streams its commit index to
+    /// them.
     watchers: Weak<Watchers>,
 }
 

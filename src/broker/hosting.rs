@@ -22,8 +22,8 @@ pub struct Hosting {
     machines: MachineParts,
     /// The views of the state machines whose ranges have not been passed to `add_range` yet.
     starting: Mutex<HashMap<RangeId, Arc<RangeView>>>,
-    /// The partitions of ranges that were given up, until they are removed. They are kept here because some may be in
-    /// no checkpoint.
+    /// For each range that is being removed from this node, the partitions whose files must be deleted. The checkpoint
+    /// is not enough, because it may lack the newest partitions.
     leaving: Mutex<HashMap<RangeId, Vec<PartitionId>>>,
 }
 
@@ -72,7 +72,8 @@ impl Hosting {
         self.machines.window_changes.send_replace(());
     }
 
-    /// Completes [`recover_child`](crate::recover_child). Call it before each start of a range.
+    /// If a forced recovery has marked this child of a split to continue with this node as its only voter (see
+    /// [`recover_child`](crate::recover_child)), carries that out. Call it before each start of a range.
     ///
     /// # Errors
     /// The metadata store or the log can't be read or written.
@@ -101,8 +102,8 @@ impl Hosting {
         Ok(())
     }
 
-    /// Whether this node ever gave up the range. If so, other members hold the range, and it is never bootstrapped here
-    /// again.
+    /// Whether this node ever began to remove its replica of the range. If so, other members hold the range, and it is
+    /// never bootstrapped here again.
     ///
     /// # Errors
     /// The metadata store can't be read.

@@ -17,17 +17,19 @@ use std::collections::BTreeSet;
 use storage::ids::TopicId;
 use storage::machine::Payload;
 
-/// The committed offsets that a range has in closed topics.
+/// The committed offsets and queue positions that a range has for dropped topics, once these accept no more changes.
+/// The backup saves them before the topics are deleted.
 #[derive(Default)]
 pub struct FinalOffsets {
-    /// The readers, each with only its committed offsets in the closed topics.
+    /// The readers, each with only its committed offsets in the dropped topics that the backup is saving.
     pub readers: Vec<(ScopeKey, String, ConsumerOffsets)>,
     /// The first unfinished offset of each window.
     pub queue_starts: Vec<(QueuePartition, i64)>,
 }
 
 impl LedRange {
-    /// Closes kept topics in this range, unless they are closed already. The caller must limit the time of the call.
+    /// Makes this range refuse all further changes to these kept topics, so that the backup can save their final state.
+    /// Safe to repeat. The caller must limit the time of the call.
     ///
     /// # Errors
     /// Any [`ProposeError`].

@@ -118,8 +118,8 @@ pub struct AppendBatch {
     pub bytes: Bytes,
     /// Whether the topic uses the broker's append time (`LogAppendTime`).
     pub log_append_time: bool,
-    /// Whether the producer may have written to an earlier topic of this name. If so, a partition that does not know
-    /// the producer accepts any first sequence.
+    /// Whether the producer may have written to a dropped topic of the same name, and so continues its sequence
+    /// numbers. If so, a partition that does not know the producer accepts any first sequence.
     pub resumes: bool,
 }
 
@@ -128,7 +128,7 @@ pub struct AppendBatch {
 pub struct Appended {
     /// The offset of the batch's first record. For a retry, this is the offset of the original batch.
     pub base_offset: Offset,
-    /// The append time if the topic uses it, else -1.
+    /// The append time if the topic's timestamp type is `LogAppendTime`, else -1.
     pub log_append_time: i64,
     /// The append time, in milliseconds since the epoch.
     pub append_ms: i64,
@@ -141,7 +141,7 @@ pub struct Appended {
 /// Why a batch was not stored, or may not have been.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
-    /// The batch was not proposed, or the outcome is unknown. The inner error names the class.
+    /// The batch was not proposed, or the outcome is unknown. The inner error says which.
     #[error(transparent)]
     Propose(#[from] ProposeError),
     /// Invalid: the sequence is neither the next one nor a repeat (Kafka 45).
@@ -185,7 +185,8 @@ pub enum ReaderChange {
     Delete(PartitionId),
     /// Sets the metadata of the reader's group.
     SetGroup(GroupMetadata),
-    /// Sets the metadata if the stored generation is still the given one. Otherwise the whole change is refused.
+    /// Sets the group's metadata only if the group's stored generation equals the `i32`. Otherwise the whole change is
+    /// refused.
     SetGroupIf(i32, GroupMetadata),
     /// Sets the row of a member of the reader's group, or deletes the member if the row is `None`.
     SetMember(String, Option<Bytes>),
@@ -203,7 +204,7 @@ pub enum ReaderChange {
 /// Why committed offsets could not be changed or read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OffsetStoreError {
-    /// The proposal or the read barrier failed. The inner error names the class.
+    /// The proposal or the read barrier failed. The inner error says whether a change may still take effect.
     #[error(transparent)]
     Propose(#[from] ProposeError),
     /// Invalid: the reader's committed offset was changed concurrently.
@@ -278,7 +279,7 @@ pub enum DeleteError {
     /// This node is not the leader, or the offset is out of range.
     #[error(transparent)]
     Access(#[from] AccessError),
-    /// The proposal failed. The inner error names the class.
+    /// The proposal failed. The inner error says whether the deletion may still take effect.
     #[error(transparent)]
     Propose(#[from] ProposeError),
 }
@@ -330,7 +331,8 @@ pub struct BrokerParts {
     pub config: BrokerConfig,
 }
 
-/// The broker only connects its parts, which do the work. Share it behind an `Arc`.
+/// A node's entry point for appends, reads, committed offsets and queues. It only holds the components that do this
+/// work. Share it behind an `Arc`.
 pub struct Broker {
     pub appender: Appender,
     pub producer_ids: ProducerIds,
@@ -421,7 +423,8 @@ impl Broker {
         Arc::new(broker)
     }
 
-    /// Starts the tasks that delete, compact, verify and repair records, and that end locks.
+    /// Starts the background tasks that delete, compact, verify and repair records, and that expire the record locks of
+    /// queues.
     fn start_maintenance(&self) {
         let BrokerParts {
             catalog,
@@ -543,7 +546,7 @@ impl Broker {
         &self.metrics
     }
 
-    /// How far the scrubber is in its round.
+    /// The scrubber's progress in its current pass over this member's records.
     pub fn scrub_progress(&self) -> Arc<ScrubProgress> {
         self.scrub_progress.clone()
     }

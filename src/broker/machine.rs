@@ -62,14 +62,14 @@ pub(super) struct RangeView {
     pub(super) logs: Mutex<BTreeMap<PartitionId, Arc<PartitionLog>>>,
     /// The partitions that splits have given to other ranges.
     pub(super) moved: ArcSwap<BTreeSet<PartitionId>>,
-    /// The id of the last split's child range whose partitions have left this replica's checkpoint; 0 if there is none.
+    /// The id of the newest child range whose split is in a durable checkpoint of this replica; 0 if there is none.
     pub(super) saved_child: AtomicU32,
-    /// Set while records are fetched for a snapshot.
+    /// Set while this replica installs a snapshot, and copies the records that go with it from another member.
     pub(super) is_installing: AtomicBool,
     pub(super) usage: UsageMeter,
-    /// Topics with a partition in the range, or in `moved`.
+    /// The topics that have a partition in this range, or had one that a split has moved away.
     pub(super) topics: Mutex<BTreeSet<TopicId>>,
-    /// Tombstones of dropped topics. Their ids are never reused, so appends to them are always refused.
+    /// The ids of dropped topics. Ids are never reused, so appends to these topics are refused forever.
     pub(super) dropped: Mutex<BTreeSet<TopicId>>,
     /// Dropped topics that are kept for the backup. They accept no changes. Lock this after all other fields.
     pub(super) closed: Mutex<BTreeSet<TopicId>>,
@@ -131,7 +131,8 @@ struct Partition {
     producers: ProducerTable,
     /// The offset of the next append.
     end: Offset,
-    /// Whether the last checkpoint may record that the log is ahead of `end`.
+    /// Whether the last checkpoint may have an `applied_ends` row for this partition, which the next checkpoint must
+    /// update or delete. That row exists while a log copied from another member extends beyond `end`.
     was_ahead: bool,
 }
 
@@ -157,7 +158,8 @@ impl Partition {
     /// Adds the partition's rows to a snapshot.
     fn add_to_snapshot(&self, rows: &mut CheckpointRows) {
         let mut checkpoint = self.log.checkpoint();
-        // These sizes belong to local segments, and the receiving member has its own segments.
+        // Leave the extent sizes out of the snapshot. They describe this member's segment files, and the receiver
+        // writes its own.
         checkpoint.extent_bytes.clear();
         checkpoint.log_end = self.end;
         checkpoint.log_start = checkpoint.log_start.min(self.end);
@@ -204,7 +206,8 @@ impl PartitionMachine {
         Ok(machine)
     }
 
-    /// Replaces the state. Returns the logs of the new state's partitions, and how far each should reach.
+    /// Replaces the machine's state. Returns each partition's log with the checkpoint that describes it, so that the
+    /// caller can fetch missing records.
     fn restore(&mut self, state: RangeState) -> install::WantedLogs {
         self.partitions.clear();
         let mut logs = Vec::with_capacity(state.partitions.len());
@@ -240,7 +243,8 @@ impl PartitionMachine {
         let trim = |(id, to): &(PartitionId, Offset)| match self.partitions.get(id) {
             _ if self.view.is_closed(id.topic) => None,
             Some(partition) => {
-                // During a replay the log may be ahead. Records that came after this command must stay.
+                // Never trim beyond `partition.end`. During a replay, the log may already have records that were
+                // appended after this command, and they must stay.
                 partition.log.trim(partition.end.min(*to));
                 self.unsaved.partitions.entry(*id).or_default();
                 self.to_wake.push(*id);
@@ -429,7 +433,7 @@ impl Machine for PartitionMachine {
         let mut rows = CheckpointRows::new(self.range, marker);
         let mut ends = LogEnds::with_capacity(taken.partitions.len());
         for (id, change) in &taken.partitions {
-            // A partition that was dropped since it changed is in `dropped_partitions`.
+            // Skip partitions that were dropped after they changed. Those are handled through `dropped_partitions`.
             if let Some(partition) = self.partitions.get_mut(id) {
                 let log_end = partition.log.log_end();
                 rows.log(*id, &partition.log.checkpoint());

@@ -30,7 +30,8 @@ use smallvec::SmallVec;
 use std::collections::{BTreeSet, HashMap};
 use storage::planted::{self, Bug};
 
-/// Batches remembered per producer: as many as a client may have in flight.
+/// The number of recent batches remembered per producer, to detect retries. It is as many as a client may have in
+/// flight.
 pub(super) const WINDOW: usize = 5;
 
 /// The producer fields of an idempotent batch.
@@ -42,7 +43,8 @@ pub(super) struct BatchSequence {
     pub(super) first: i32,
     /// Number of sequences after the first: the batch's last offset delta, not negative.
     pub(super) delta: i32,
-    /// Whether the producer may have written to an earlier topic of this name.
+    /// Whether the producer may have written to a dropped topic of the same name. If so, its first sequence here need
+    /// not be 0.
     pub(super) resumes: bool,
 }
 
@@ -80,22 +82,24 @@ pub(super) enum SequenceVerdict {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Producer {
     epoch: i16,
-    /// Whether all sequences from 0 to the window were stored under this epoch. If so, any batch below the window is a
-    /// repeat.
+    /// Whether this partition has stored all of the producer's sequences in this epoch, starting at 0. If so, any batch
+    /// older than the remembered batches is a retry.
     from_zero: bool,
     last_ms: i64,
-    /// Inline capacity 1: most producers write a single batch, so an entry is small.
+    /// The producer's most recent batches, oldest first. The inline capacity is 1, because most producers write only a
+    /// single batch.
     window: SmallVec<[ProducerBatch; 1]>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct ProducerTable {
     producers: HashMap<i64, Producer>,
-    /// `(time, id)` pairs. Each producer has at least one entry that is not later than its last write. Writes don't
-    /// update this set: an outdated entry is corrected when it becomes the oldest. So an append by a known producer
-    /// costs nothing here.
+    /// `(time, producer id)` pairs, to find the least recently active producer. Each producer has an entry whose time
+    /// is at or before its last write. To keep appends cheap, writes don't update this set: an outdated entry is
+    /// corrected when it becomes the oldest.
     by_last_write: BTreeSet<(i64, i64)>,
-    /// The largest forgotten id plus one; 0 if none was forgotten.
+    /// One more than the largest producer id that has expired or was evicted; 0 if there is none. An unknown producer
+    /// with at least this id has never written to the partition.
     forgotten: i64,
     pub(super) owner: Option<TopicOwner>,
 }
@@ -108,7 +112,8 @@ impl PartialEq for ProducerTable {
 }
 
 impl ProducerTable {
-    /// Judges a batch received at `now_ms`.
+    /// Checks the epoch and sequence of a batch received at `now_ms`: whether to store it, treat it as a retry, or
+    /// refuse it.
     pub(super) fn judge(&self, claim: BatchSequence, now_ms: i64, expiry_ms: i64) -> SequenceVerdict {
         let known = self.producers.get(&claim.producer_id);
         let Some(producer) = known.filter(|p| !expired(p.last_ms, now_ms, expiry_ms)) else {
@@ -173,7 +178,8 @@ impl ProducerTable {
             last_ms: i64::MAX,
             window: SmallVec::new(),
         });
-        // Add an entry if the producer is new, or if the new leader's clock is behind the last write.
+        // Add to `by_last_write` only if the producer is new, or if the clock has gone back since its last write, as it
+        // may with a new leader.
         if now_ms < producer.last_ms {
             self.by_last_write.insert((now_ms, claim.producer_id));
         }
@@ -262,8 +268,9 @@ impl ProducerTable {
     }
 }
 
-/// Whether the whole batch lies before `oldest`, and can't be a gap after `expected` with wrapped sequences. In doubt
-/// the result is `false`, because a batch wrongly taken for a repeat would be lost.
+/// Whether the whole batch lies before `oldest`, the oldest remembered sequence, and so is a retry. Sequences wrap
+/// around, so a low sequence could instead be ahead of `expected`, the next sequence. In doubt the result is `false`,
+/// because a batch wrongly taken for a retry would be lost.
 fn is_behind(claim: BatchSequence, oldest: i32, expected: i32) -> bool {
     let ahead = claim.first.wrapping_sub(expected) & i32::MAX;
     claim.first >= 0 && claim.first <= claim.last() && claim.last() < oldest && ahead > i32::MAX / 2

@@ -211,7 +211,8 @@ impl Queues {
         }
     }
 
-    /// Moves held records to a worker. Returns a span for each moved record, in the order of the claim.
+    /// Transfers records that other workers hold to `worker`, as Redis's `XCLAIM` does. Returns a span for each
+    /// transferred record, in the order in which `claim` selects them.
     pub async fn claim(&self, worker: &Worker, target: QueuePartition, claim: Claim) -> QueueResult<Vec<Span>> {
         Ok(self
             .change(Some(worker), target, WindowChange::Claim(claim))
@@ -219,7 +220,8 @@ impl Queues {
             .spans)
     }
 
-    /// Sets the next new offsets, at most to the ends of the logs.
+    /// Moves a queue's position in each given partition: the offset from which it delivers new records. The offset is
+    /// capped at the end of the log.
     pub async fn reset(&self, resets: Vec<(QueuePartition, Reset)>) -> Vec<QueueResult<()>> {
         let results = self.change_all(None, resets, WindowChange::Reset).await;
         results.into_iter().map(|result| result.map(drop)).collect()
@@ -238,7 +240,7 @@ impl Queues {
         Ok(changed.count > 0)
     }
 
-    /// Accepts all records that a worker holds, and removes the worker. Returns the number of accepted records.
+    /// Removes a worker, and acknowledges all records that it holds as processed. Returns the number of these records.
     pub async fn remove_worker(&self, worker: &Worker, target: QueuePartition) -> QueueResult<i64> {
         Ok(self
             .change(Some(worker), target, WindowChange::RemoveWorker(()))

@@ -55,7 +55,7 @@ pub struct Ranges {
     pub(super) catalog: Catalog,
     routes: Routes,
     forward: Forward,
-    /// See [`BrokerConfig::range_wait`](super::BrokerConfig::range_wait).
+    /// How long a request waits for a range that is starting or electing a leader.
     pub(super) wait: Duration,
     replicas: ArcSwap<HashMap<RangeId, Arc<LocalRange>>>,
     /// Signals that a range was added to `replicas`.
@@ -86,8 +86,8 @@ impl Ranges {
             read_leases: Mutex::default(),
         });
         self.change(|ranges| drop(ranges.insert(replica.range.id(), replica.clone())));
-        // Publish the route last: a declaration returns once the routes name a leader, and the range must serve by
-        // then.
+        // Publish the range's leader in the routing table last. A request that creates a topic returns as soon as that
+        // table names a leader, so the range must be ready to serve by then.
         self.routes.follow(&replica.range);
         self.added.send_replace(());
     }
@@ -320,7 +320,7 @@ impl Ranges {
     }
 
     /// Removes a dropped topic's data and committed offsets from a range. While the backup still needs the topic, the
-    /// topic is only closed.
+    /// range keeps them instead, and only refuses further changes.
     pub(super) async fn drop_in_range(&self, range: RangeId, topic: TopicId) {
         let command = if self.catalog.view().is_deleted(topic) {
             RangeCommand::DropTopic(topic)
@@ -348,9 +348,9 @@ pub(super) fn partitions_of(
         })
 }
 
-/// Builds the check that this node runs, as a range's leader, before it accepts a command. The node must understand the
-/// command and, for records, be able to write its logs. A newer member may forward a command that, once committed,
-/// would stop all nodes of this version.
+/// Builds the check that this node runs, as a range's leader, before it accepts a command. The node must be able to
+/// decode the command, because a newer member may forward one that, once committed, would stop all nodes of this
+/// version. For a command with records, the node must also be able to write its logs.
 pub fn command_check(logs: &Logs) -> CommandCheck {
     let health = logs.health();
     Arc::new(move |range, command| {

@@ -12,7 +12,8 @@ use storage::meta::{Change, MetaError, MetaStore};
 
 const RECOVERING: &str = "recovering";
 
-/// Notes that `child` must continue with this node alone, like its parent.
+/// Records that `child`, the new range of a split in progress, must start with this node as its sole voter.
+/// `unsafe-recover` does the same to the parent range.
 ///
 /// # Errors
 /// The metadata store can't be written.
@@ -26,7 +27,8 @@ pub(super) async fn finish(host: &RangeHost, meta: &MetaStore, range: RangeId) -
     if meta.get(RECOVERING, &key).map_err(io::Error::other)?.is_none() {
         return Ok(());
     }
-    // Without a checkpoint, this is a new replica of a child that other members have.
+    // Force a sole voter only if this node has a checkpoint of the child range. Without one, this node is only
+    // receiving a new replica of a range that other members already have.
     if let Some(marker) = range_marker(meta, range).map_err(io::Error::other)? {
         tracing::warn!(%range, "the child of a recovered range continues with this node alone");
         host.force_sole_voter(range, Some(&marker)).await?;

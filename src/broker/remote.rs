@@ -47,7 +47,7 @@ use tokio::time::Instant;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Deadline for a fetch, on top of its own wait.
 const FETCH_GRACE: Duration = Duration::from_secs(5);
-/// How long reads from a member fail at once after [`RemoteReader::note_silent`].
+/// After a member has failed to respond ([`RemoteReader::note_silent`]), reads from it fail immediately for this long.
 const SILENT_PAUSE: Duration = Duration::from_millis(50);
 
 /// A fetch of partitions that one other member leads.
@@ -67,11 +67,12 @@ pub struct RemoteFetchRequest {
 
 /// A part of the leader's response.
 pub enum RemoteFetchPart {
-    /// The leader begins to send one pass over the partitions, with this many stored bytes. A caller without memory for
-    /// those bytes drops the fetch now.
+    /// Announces that the leader is about to send the partitions' records, which total this many stored bytes. A caller
+    /// without memory for those bytes drops the fetch now.
     Begins(usize),
-    /// The data of each partition, in the order of the request. The first pass arrives at once. If it has less than
-    /// `min_bytes`, a second pass replaces it once there is enough, or at the end of the wait if anything changed.
+    /// The result of reading each partition, in the order of the request. The leader sends a first `Pass` at once. If
+    /// that has less than `min_bytes`, a second `Pass` replaces it when there is enough data, or at the end of the wait
+    /// if anything has changed.
     Pass(Vec<Result<Fetched, AccessError>>),
     /// The bytes available by now ([`Fetched::available`]), over all partitions. Still fewer than `min_bytes`.
     More(usize),
@@ -83,13 +84,15 @@ pub struct RemoteFetch {
     /// The number of requested partitions.
     count: usize,
     woken: Vec<(PartitionId, FetchFrom)>,
-    /// A pass whose records are still arriving, and the number of bytes that are missing.
+    /// The partitions' results while their records are still arriving from the leader, and the number of bytes that are
+    /// missing.
     pass: Option<(Vec<Result<Fetched, AccessError>>, usize)>,
 }
 
 impl RemoteFetch {
-    /// The session's idle partitions that have changed. The last pass has their results after those of the requested
-    /// partitions. The list only grows.
+    /// The idle partitions of the fetch session that have changed, and that the leader has therefore added to this
+    /// fetch. In the latest `RemoteFetchPart::Pass`, their results follow those of the requested partitions. The list
+    /// only grows.
     pub fn woken(&self) -> &[(PartitionId, FetchFrom)] {
         &self.woken
     }
@@ -133,7 +136,7 @@ impl RemoteFetch {
 pub struct RemoteReader {
     pub(super) ranges: Arc<Ranges>,
     forward: Forward,
-    /// The members that were just found silent, and when.
+    /// The members that have recently failed to respond, and when. Reads from them fail immediately for `SILENT_PAUSE`.
     silent: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
 }
 
@@ -146,8 +149,8 @@ impl RemoteReader {
         }
     }
 
-    /// Makes reads from `node` fail at once for a moment. A read that has waited in vain for the commit indexes of
-    /// `node` falls back to reading from `node`, and must not wait a second time.
+    /// Makes reads from `node` fail immediately for `SILENT_PAUSE`. A follower read that timed out asking the leader
+    /// `node` for its commit index falls back to reading from that leader, and must not wait for a second timeout.
     pub(super) fn note_silent(&self, node: NodeId) {
         self.silent.lock().insert(node, Instant::now());
     }

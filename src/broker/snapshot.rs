@@ -58,7 +58,8 @@ impl BulkSource for BatchSource {
     }
 }
 
-/// The receiving side of a transfer. It saves its progress periodically, so that it can resume after a restart.
+/// Fetches the batches that this replica lacks for a snapshot from other members. It saves its progress periodically,
+/// so that it can resume after a restart.
 pub(super) struct Transfer {
     range: RangeId,
     parts: MachineParts,
@@ -89,8 +90,8 @@ impl Transfer {
         let mut retries = 0;
         while log.log_end() < to {
             let at = log.log_end();
-            // The other replicas may not know that the topic was dropped: the range may need this replica to commit the
-            // drop.
+            // If this node knows that the topic was dropped, skip its records instead of fetching them. The other
+            // replicas may not have applied the drop, because the range may need this replica's vote to commit it.
             let chunk = if (self.parts.was_dropped)(log.id().topic) {
                 Some(PartitionLog::empty_chunk(to))
             } else {
@@ -106,7 +107,8 @@ impl Transfer {
                 continue;
             }
             self.unsaved.1 += chunk.len();
-            // After an error, the batches before the malformed one were appended.
+            // If the chunk has a malformed batch, the batches before it stay appended, and the next request continues
+            // after them.
             match log.append_chunk(chunk, to) {
                 Ok(next) if next > at => {}
                 Ok(_) => self

@@ -23,8 +23,9 @@ pub(super) struct UsageMeter {
 }
 
 struct AveragingWindow {
-    /// The term in which this node leads, and the range's last child. A change of either begins a new window.
-    tenure: (Option<u64>, u32),
+    /// The term in which this node leads the range (`None` if it does not), and the id of the last range that was split
+    /// off. A change of either restarts the traffic measurement.
+    leadership: (Option<u64>, u32),
     begun: Instant,
     /// The bytes that clients had written and read when the window began, for each partition that had any traffic.
     totals: HashMap<PartitionId, u64>,
@@ -47,14 +48,15 @@ impl UsageMeter {
         let (usage, window) = &mut *self.measured.lock();
         let logs = view.logs.lock();
         let now = view.leadership.get().map(|(_, leadership)| *leadership.borrow());
-        let tenure = (
+        let leadership = (
             now.filter(|now| now.serves_here).map(|now| now.term),
             view.saved_child.load(Relaxed),
         );
-        let is_over = |window: &AveragingWindow| window.tenure != tenure || window.begun.elapsed() >= AVERAGING_TIME;
+        let is_over =
+            |window: &AveragingWindow| window.leadership != leadership || window.begun.elapsed() >= AVERAGING_TIME;
         let is_due = window.as_ref().is_none_or(is_over);
         if is_due {
-            let ended = window.take().filter(|window| window.tenure == tenure);
+            let ended = window.take().filter(|window| window.leadership == leadership);
             let rates = ended.map(|AveragingWindow { begun, totals, .. }| {
                 let bytes = logs
                     .iter()
@@ -68,7 +70,7 @@ impl UsageMeter {
                 .map(|(id, log)| (*id, total(log)))
                 .filter(|(_, total)| *total > 0);
             *window = Some(AveragingWindow {
-                tenure,
+                leadership,
                 begun: Instant::now(),
                 totals: totals.collect(),
             });

@@ -15,8 +15,8 @@ use tokio::time::Instant;
 /// The value of `eviction_guards` that marks a connection as evicted.
 const EVICTED: usize = usize::MAX;
 
-/// The progress of one connection. Times are stored as milliseconds since the connection was accepted, plus one; 0
-/// means that nothing is pending.
+/// The progress of one connection, for enforcing timeouts. Each time field holds the milliseconds since the connection
+/// was accepted, plus one, so that 0 can mean that its timer is not running.
 pub struct ConnectionActivity {
     /// The connection's charge against the connection limits of its tenant.
     pub share: ConnectionShare,
@@ -25,11 +25,12 @@ pub struct ConnectionActivity {
     pub(super) socket: OnceLock<RawFd>,
     admitted: AtomicBool,
     frame: AtomicU64,
-    /// When the incomplete frame began, or last resumed after waiting for memory.
+    /// When the request that is being received began to arrive, or last resumed after waiting for memory.
     arriving: AtomicU64,
-    /// The bytes received since `arriving`.
+    /// The bytes received since the current request began to arrive, or last resumed after waiting for memory.
     arrived: AtomicU64,
-    /// Length of the incomplete frame if it takes shared memory; otherwise 0.
+    /// The length of the request that is being received, if it takes memory from the budget that all connections share;
+    /// otherwise 0.
     frame_length: AtomicU64,
     /// When `frame_length` was set.
     frame_length_since: AtomicU64,
@@ -38,9 +39,9 @@ pub struct ConnectionActivity {
     write_memory: AtomicUsize,
     /// Bytes of request memory that the connection's requests in flight hold.
     request_memory: AtomicUsize,
-    /// See [`Self::set_long_poll`].
+    /// Whether a request is running whose duration the client controls, such as a fetch that waits for records.
     long_poll: AtomicBool,
-    /// See [`Self::withheld_memory`].
+    /// The bytes of request memory that only the client could free, as of the last call of [`Self::withheld_memory`].
     withheld: AtomicUsize,
     request: AtomicU64,
     open: AtomicUsize,
@@ -101,7 +102,7 @@ impl ConnectionActivity {
         self.accepted.elapsed().as_millis() as u64 + 1
     }
 
-    /// Time since `moment`; zero if nothing is pending.
+    /// The time elapsed since the timestamp in `moment`; zero if `moment` is not set.
     fn since(&self, moment: &AtomicU64) -> Duration {
         match moment.load(Relaxed) {
             0 => Duration::ZERO,
@@ -195,8 +196,8 @@ impl ConnectionActivity {
         }
     }
 
-    /// Reports the end of the client's input. If the client has waited long for a response, its requests in flight
-    /// count as abandoned.
+    /// Reports that the client has closed its side of the connection. If the client had waited long for a response, it
+    /// has probably given up, so its requests in flight count as abandoned.
     pub fn input_ended(&self) {
         if self.open() > 0 {
             Origin::current().note_disconnect(self.since(&self.request));

@@ -16,7 +16,7 @@ pub struct TooManyConnections;
 /// The permits that one connection holds of its tenant's share of the connection limits.
 #[derive(Default)]
 pub struct ConnectionShare {
-    /// The connection limits of the port and of the client's address.
+    /// The limits on the number of connections: that of the port, and that of the client's address.
     pub(super) limits: OnceLock<[SharedLimit; 2]>,
     permits: Mutex<Vec<SharePermit>>,
 }

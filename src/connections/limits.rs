@@ -29,9 +29,10 @@ pub struct PortLimits {
     pub connections: usize,
     /// Maximum number of connections per address. Default 5,000.
     pub per_address: usize,
-    /// Whether a connection beyond `connections` or `per_address` may evict any connection without an
-    /// [`EvictionGuard`](crate::EvictionGuard). If false (the default), it evicts only a silent, unauthenticated
-    /// connection, and is refused if there is none.
+    /// What happens to a new connection that would exceed `connections` or `per_address`. If true, any connection
+    /// without an [`EvictionGuard`](crate::EvictionGuard) may be closed to make room. If false (the default), only an
+    /// unauthenticated connection without a request in flight may be closed. If there is no such connection, the new
+    /// one is refused.
     pub evicts: bool,
     /// Maximum number of connections in their TLS handshake or before a required authentication. Default 1,000.
     pub unauthenticated: usize,

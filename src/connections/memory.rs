@@ -90,7 +90,8 @@ pub struct BytePool {
     overdraft: Arc<Semaphore>,
     waiting: Arc<Mutex<Waiters>>,
     all_shares: Arc<ShareTable>,
-    /// The shares that limit this view of the pool. See [`Self::for_holder`].
+    /// The tenant's and the database's portions of the pool, which limit what this handle may take. See
+    /// [`Self::for_holder`].
     shares: Shares,
 }
 
@@ -124,8 +125,8 @@ impl BytePool {
         }
     }
 
-    /// A view of this pool that is limited to the share of `holder`. A permit stays with the share from which it first
-    /// took bytes.
+    /// Returns a handle to the same pool that may take only the share of `holder`. A permit that grows later is still
+    /// charged to the share from which it first took bytes.
     pub fn for_holder(&self, holder: QuotaHolder) -> Self {
         Self {
             shares: self.all_shares.shares(holder, self.budget),

@@ -17,7 +17,7 @@ pub(super) struct ShareTable(Mutex<HashMap<QuotaHolder, Weak<Semaphore>>>);
 #[derive(Clone, Default)]
 pub(super) struct Shares([Option<Arc<Semaphore>>; 2]);
 
-/// The bytes that a permit holds of its [`Shares`].
+/// The bytes that one `BytePermit` has taken from its database's share and from its tenant's share of a memory pool.
 #[derive(Default)]
 pub(super) struct SharePermits([Option<OwnedSemaphorePermit>; 2]);
 
@@ -91,7 +91,8 @@ impl SharePermits {
         for pair in self.0.iter_mut().zip(other.0) {
             match pair {
                 (Some(own), Some(more)) if Arc::ptr_eq(own.semaphore(), more.semaphore()) => own.merge(more),
-                // The shares differ if the user was dropped during its request.
+                // The two permits come from different shares if the user was dropped during its request. They can't be
+                // merged, so the bytes of `other` are returned to its share.
                 (Some(_), _) => {}
                 (none, more) => *none = more,
             }

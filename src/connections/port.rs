@@ -46,7 +46,7 @@ pub struct LocalEnd {
 
 /// The protocol of a port and the state that its connections share.
 pub trait Protocol: Send + Sync + 'static {
-    /// Name of a connection in the log.
+    /// What log messages call a connection of this protocol.
     const CONNECTION: &'static str;
     /// Response to a connection beyond a limit; empty if the protocol has none.
     const FULL: &'static [u8] = b"";
@@ -62,9 +62,11 @@ pub trait Protocol: Send + Sync + 'static {
     /// Cancelled when the port stops. Connections then finish the requests in progress.
     fn stopping(&self) -> &CancellationToken;
 
-    /// Serves a connection from `remote` to `local`. The current [`Origin`] is that of this connection. The
-    /// implementation must wait for the origin's fences before each response, and finish when the origin's tenure has
-    /// ended.
+    /// Serves a connection from `remote` to `local`. The task's current [`Origin`] stands for this connection.
+    ///
+    /// Before each response, the implementation must call `Origin::wait_for_fences`, so that an abandoned change can't
+    /// take effect after the client's newer changes. It must finish when the tenure in which the connection was opened
+    /// has ended.
     fn serve(
         self: Arc<Self>,
         stream: &mut ClientStream,

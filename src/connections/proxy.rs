@@ -17,7 +17,7 @@ use tokio::time::timeout;
 /// The maximum size of a header. Headers with the extensions of cloud balancers have a few hundred bytes.
 const MAX_HEADER_BYTES: usize = 4096;
 
-/// Invalid: the PROXY header could not be read, so the connection must be closed.
+/// The PROXY header could not be read, so the connection must be closed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ProxyError {
     /// The connection ended before its header. Some health checks connect and disconnect like this.

@@ -9,8 +9,8 @@ use std::os::fd::BorrowedFd;
 use std::time::Duration;
 use tls::ClientStream;
 
-/// A connection below this many bytes per second counts as slow. The small buffer sustains this rate up to a round trip
-/// of 250 ms.
+/// A throttled connection below this many bytes per second counts as slow, and gets a receive buffer of only
+/// `SMALL_BYTES`. That buffer sustains this rate up to a round trip of 250 ms.
 const SLOW_RATE: f64 = 400e3;
 /// The minimum throttle pause from which the rate is estimated. A shorter pause says too little about the rate.
 const LONG_PAUSE: Duration = Duration::from_millis(250);
@@ -24,7 +24,8 @@ const LARGE_BYTES: usize = 4 << 20;
 pub struct ReceiveBuffer<'a> {
     /// `None` in a simulation.
     socket: Option<BorrowedFd<'a>>,
-    /// While the buffer is small: the bytes that were read since the last slow request.
+    /// `Some` while the receive buffer is shrunk: the bytes read since a request was last throttled to below
+    /// `SLOW_RATE`. At `LARGE_BYTES`, the buffer is enlarged again.
     fast_bytes: Option<usize>,
 }
 
@@ -43,7 +44,8 @@ impl<'a> ReceiveBuffer<'a> {
         }
     }
 
-    /// Reports a request of `bytes`, and the pause that follows it. The buffer is small while the connection is slow.
+    /// Reports a request of `bytes`, and the quota pause that follows it. Shrinks the receive buffer if they imply a
+    /// low rate, and enlarges it once the connection is fast again.
     pub fn note_request(&mut self, bytes: usize, pause: Duration) {
         let was_small = self.fast_bytes.is_some();
         self.fast_bytes = if pause >= LONG_PAUSE && (bytes as f64) < SLOW_RATE * pause.as_secs_f64() {

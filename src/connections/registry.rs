@@ -215,9 +215,9 @@ impl ConnectionRegistry {
         }
     }
 
-    /// If requests wait for memory, closes the connections that withhold the most, until the remaining connections
-    /// withhold at most a quarter of the memory. Otherwise a few long polls with large requests would stop all other
-    /// requests.
+    /// If requests wait for memory, closes the connections that hold the most request memory in a long poll or behind
+    /// an unread response. Stops when the remaining such connections hold at most a quarter of the memory. Otherwise a
+    /// few long polls with large requests would stop all other requests.
     fn close_largest_holders(&self) {
         let open = self.open.lock();
         let live = open.by_number.values().filter(|(_, close)| !close.is_cancelled());
@@ -302,8 +302,8 @@ impl OpenConnections {
         }
     }
 
-    /// Like [`Self::evict`], but evicts the oldest silent connection that has not authenticated. Such connections are
-    /// charged to no tenant, so they must not use up the capacity that the tenants' shares leave free.
+    /// Like [`Self::evict`], but evicts the oldest unauthenticated connection without a request in flight. Such
+    /// connections are charged to no tenant, so they must not use up the capacity that the tenants' shares leave free.
     fn evict_newcomer(&mut self, only: Option<IpAddr>) -> bool {
         self.forget_admitted();
         let evicted = self

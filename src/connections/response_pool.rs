@@ -51,7 +51,8 @@ struct SizeClasses {
 /// The response memory of all ports. A response takes its part through a [`crate::ResponseReservation`].
 pub struct ResponsePool {
     all: Arc<SizeClasses>,
-    /// An entry lives as long as its quota is in use.
+    /// The part of the response memory that each tenant, database or address may use. An entry lives as long as that
+    /// quota is in use.
     quotas: Mutex<HashMap<QuotaHolder, Weak<SizeClasses>>>,
 }
 
@@ -115,7 +116,7 @@ impl ResponsePool {
     /// True if a response waits for memory, or had to be shortened within the last two seconds.
     pub fn is_contended(&self) -> bool {
         let quotas = self.quotas.lock();
-        // An exhausted quota counts, too, because its holder's responses wait for it.
+        // Check the quotas as well as the whole pool: a tenant's responses also wait if only its own quota is used up.
         self.all.is_contended()
             || quotas
                 .values()

@@ -14,7 +14,7 @@ pub const MAX_RESPONSE_MEMORY: usize = 256 << 20;
 /// Up to this size, a response takes no shared memory. A connection builds one response at a time.
 const FREE_BYTES: usize = 64 << 10;
 
-/// Rejected: a response was not built for lack of memory.
+/// Why a response could not get the memory to be built.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoMemory {
     /// The response would exceed [`MAX_RESPONSE_MEMORY`].

@@ -1,4 +1,5 @@
-//! Divides a number of connections, waits or sessions among tenants, by the rule of [`Charges::transient_capacity`].
+//! Divides a number of connections, waiting requests or sessions among tenants. A tenant may take 15/16 of what all
+//! other tenants leave free ([`Charges::transient_capacity`]).
 //!
 //! A tenant's share shrinks while other tenants use more. So if all tenants want more, their shares even out as their
 //! permits are dropped.

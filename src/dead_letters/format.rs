@@ -39,7 +39,8 @@ pub(crate) struct DeadLetterFormat {
 enum Layout {
     /// A record with the headers of KIP-1191.
     Share { copies_record: bool },
-    /// A TessariQL message.
+    /// A TessariQL message that describes the failed record. It names the record's partition if `has_partition`, which
+    /// is set for source topics with several partitions.
     Message { has_partition: bool },
 }
 

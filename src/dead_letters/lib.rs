@@ -24,15 +24,15 @@ use std::time::Duration;
 use storage::ids::DatabaseId;
 use tokio::time::{sleep, timeout};
 
-/// The stored bytes that one attempt reads.
+/// The bytes of stored batches that one attempt to write dead letters reads from the source partition.
 const READ_BYTES: usize = 1 << 20;
-/// How many partitions may have an attempt running at the same time.
+/// For how many partitions dead letters are written at the same time.
 const PARALLEL_PARTITIONS: usize = 16;
 
 /// How long one attempt to write a partition's dead letters may take.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The pause after a round that has archived nothing.
+/// The pause before trying again when no partition's dead letters could be written and archived.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Why dead letters were not written. The writer retries after every error.
@@ -60,7 +60,8 @@ pub struct DeadLetterWriter {
 }
 
 impl DeadLetterWriter {
-    /// Runs until the future is dropped. Sets no timer while no queue changes.
+    /// Writes dead letters until the future is dropped. While there are none to write, it waits for a queue to change
+    /// instead of polling.
     pub async fn run(self) {
         let mut changes = self.broker.queues.changes();
         let log = RateLimitedLog::every(Duration::from_secs(60));
@@ -112,8 +113,8 @@ impl DeadLetterWriter {
                 self.write(target, format, topic.database).await?
             }
             None => {
-                // The dead-letter setting was removed, or this node's catalog is outdated. A read barrier decides
-                // which.
+                // The queue seems to have no dead-letter topic: either the setting was removed, or this node's catalog
+                // is outdated. Check again after a read barrier, before archiving records without dead letters.
                 self.broker
                     .catalog()
                     .read_barrier()
@@ -137,8 +138,9 @@ impl DeadLetterWriter {
         }
     }
 
-    /// Appends dead letters for the first dead records of a partition. Returns the offsets of those records, and of
-    /// dead records that have been deleted meanwhile.
+    /// Appends one batch of dead letters for a partition's rejected or exhausted records, lowest offsets first. Returns
+    /// the offsets that can now be archived: those records, and any among them that were deleted from the log
+    /// meanwhile.
     async fn write(
         &self,
         target: QueuePartition,
@@ -146,7 +148,8 @@ impl DeadLetterWriter {
         payer: DatabaseId,
     ) -> Result<Vec<std::ops::Range<i64>>, DeadLetterError> {
         let queues = &self.broker.queues;
-        // A producer at its quota always has some debt. Dead letters must not wait until that debt is paid off.
+        // Fail only if the database is far above its write quota, and skip the usual throttle delay. A producer that
+        // runs at the quota keeps that delay above zero, so dead letters must not wait for it to end.
         if self.auth.quotas.admit_database(payer).is_err() {
             return Err(DeadLetterError::AboveQuota);
         }

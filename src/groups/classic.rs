@@ -73,7 +73,8 @@ pub(crate) struct ClassicGroup {
     /// When to call [`ClassicGroup::tick`] next: a lower bound of all deadlines.
     pub(crate) wake: Millis,
     pub(crate) bytes: usize,
-    /// The value of `bytes` when the whole group was last stored. Those rows stay stored during a rebalance.
+    /// The value of `bytes` when the whole group was last stored. That state stays stored during a rebalance, so
+    /// members may grow back to this size without using more of the limit.
     stored_bytes: usize,
     /// Responses to waiting requests. The caller takes them after each step and sends them.
     pub(crate) effects: Vec<GroupEffect>,
@@ -91,7 +92,8 @@ pub(crate) struct PendingMember {
 }
 
 impl PendingMember {
-    /// The next of the two deadlines that still matters at `now`.
+    /// The group's next deadline for this unused member id: when rebalances stop waiting for it or, once that has
+    /// passed, when the id becomes invalid.
     fn next(&self, now: Millis) -> Millis {
         if self.awaited > now {
             self.awaited.min(self.deadline)
@@ -126,7 +128,8 @@ impl ClassicGroup {
         self.bytes.max(self.stored_bytes) + pending + self.protocol_type.as_deref().map_or(0, str::len)
     }
 
-    /// How many bytes the members may add in this step. Growing back to their stored size is always allowed.
+    /// How many bytes of metadata and assignments the current request may add to the group. Growing back to the size at
+    /// which the group was last stored is always allowed.
     fn free_bytes(&self) -> usize {
         self.limits
             .free_bytes
@@ -138,7 +141,8 @@ impl ClassicGroup {
         self.protocol_type.as_deref() == Some(consumer_protocol::CONSUMER)
     }
 
-    /// The DescribeGroups response, without the topics in [`Self::subscriptions`].
+    /// The group's description for DescribeGroups. The subscribed topics are left unset, because decoding them from
+    /// [`Self::subscriptions`] can take long.
     pub(crate) fn describe(&self) -> GroupDescription {
         let protocol = self.protocol.clone().filter(|_| self.state == GroupState::Stable);
         let member = |m: &ClassicMember| DescribedMember {
@@ -173,7 +177,8 @@ impl ClassicGroup {
     /// Checks whether an OffsetCommit is allowed. The commit also counts as a heartbeat.
     pub(crate) fn check_commit(&mut self, claim: &MemberClaim, now: Millis) -> Result<(), GroupError> {
         if claim.generation < 0 && self.state == GroupState::Empty {
-            // An administrator, or a consumer that assigns partitions manually.
+            // A commit without a generation to an empty group is allowed. It comes from an administrator, or from a
+            // consumer that assigns partitions manually.
             return Ok(());
         }
         match self.check_claim(claim) {
@@ -190,9 +195,10 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// Whether a member has yet to learn the current generation. A client closes its connection when the coordinator
-    /// moves, so it may miss the JoinGroup response and join again. Kafka refuses the client's commits meanwhile with
-    /// ILLEGAL_GENERATION, which makes librdkafka give up all partitions and their uncommitted progress.
+    /// Whether the member still uses the previous generation, probably because it missed its JoinGroup response. That
+    /// happens when the coordinator moves, as the client then closes its connection. Such a member's commits get
+    /// REBALANCE_IN_PROGRESS. Kafka returns ILLEGAL_GENERATION, which makes librdkafka give up all partitions and their
+    /// uncommitted progress.
     fn has_missed_join_response(&self, claim: &MemberClaim) -> bool {
         claim.generation == self.generation - 1 && self.members[&claim.member_id].may_lack_generation
     }
@@ -253,12 +259,14 @@ impl ClassicGroup {
             self.complete_if_all_joined(now);
         }
         for id in self.ids_of(|m| m.deadline <= now) {
-            // The removal of another member may have renewed the session.
+            // Check the deadline again: removing a member earlier in this loop may have advanced the rebalance, which
+            // renews the sessions of the other members.
             let Some(member) = self.members.get_mut(&id).filter(|m| m.deadline <= now) else {
                 continue;
             };
             if !member.new && (member.joining.is_some() || member.syncing.is_some()) {
-                // A waiting member sends no heartbeats. Its session restarts with the response.
+                // A member whose JoinGroup or SyncGroup is waiting sends no heartbeats, so it must not time out. Its
+                // session restarts with the response.
                 member.deadline = NEVER;
                 continue;
             }

@@ -19,21 +19,22 @@ struct OpenCommits {
     commits: BTreeSet<Commit>,
 }
 
-/// Database, group, and a number that grows with each commit.
+/// Identifies a pending offset commit: its group scope, its group id, and a sequence number.
 type Commit = (ScopeKey, Arc<str>, u64);
 
 /// A pending commit. Dropping this guard marks the commit as finished.
 pub(super) struct PendingCommit(PendingCommits, Commit);
 
 impl PendingCommits {
-    /// Registers a commit. Call this before the commit is checked.
+    /// Registers an offset commit as pending until the returned guard is dropped. Call this before the commit is
+    /// validated, so that an offset fetch waits for every accepted commit.
     pub(super) fn begin(&self, scope: ScopeKey, group: &Arc<str>) -> PendingCommit {
         let mut commit = (scope, group.clone(), 0);
         self.0.send_if_modified(|open| {
             commit.2 = open.next;
             open.next += 1;
             open.commits.insert(commit.clone());
-            // Don't notify: a new commit cannot end any wait.
+            // Don't wake the waiting offset fetches: they wait for commits to finish, not to begin.
             false
         });
         PendingCommit(self.clone(), commit)

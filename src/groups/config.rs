@@ -29,7 +29,7 @@ pub struct GroupConfig {
     pub offsets_retention: Option<Duration>,
     /// How long an empty group stays in memory. If it has no offsets, it is deleted after that. Default 10 min.
     pub forget_empty: Duration,
-    /// Resolves the topic names in subscriptions.
+    /// The rules that map the topic names in members' subscriptions to topics.
     pub topic_names: TopicNames,
 }
 

@@ -39,8 +39,8 @@ use storage::ids::PartitionId;
 use subscriptions::ResolvedTopics;
 use subscriptions::Subscriptions;
 
-/// Approximate memory per partition, in bytes: its entries in a target, in a member's assignment and in the stored
-/// rows.
+/// Approximate memory per partition, in bytes: its entries in a member's target assignment, current assignment and
+/// stored row.
 const PARTITION_BYTES: usize = 160;
 
 /// A group with the protocol of KIP-848.
@@ -49,34 +49,35 @@ pub(crate) struct ConsumerGroup {
     pub(crate) limits: GroupLimits,
     /// The group epoch. At least 1, because a member joins with epoch 0.
     epoch: i32,
-    /// The group epoch for which the targets were computed.
+    /// The group epoch for which the target assignment was computed.
     assignment_epoch: i32,
     members: BTreeMap<Arc<str>, ConsumerMember>,
-    /// Member ids by instance id.
+    /// The member id of each static member, by its instance id (`group.instance.id`).
     instances: BTreeMap<Arc<str>, Arc<str>>,
     /// Number of members with the classic protocol.
     classic_members: usize,
     pub(crate) subscriptions: Subscriptions,
     /// The partitions that any member holds.
     owned_partitions: HashSet<PartitionId>,
-    /// Number of partitions in all targets.
+    /// Number of partitions in the target assignments of all members.
     partitions: usize,
     /// When this coordinator last raised the group epoch.
     changed_at: Option<Millis>,
-    /// When this coordinator last computed the targets.
+    /// When this coordinator last computed the target assignment.
     assigned_at: Option<Millis>,
-    /// The sum of [`ConsumerMember::bytes`].
+    /// Approximate memory of all members, in bytes: the sum of [`ConsumerMember::bytes`].
     member_bytes: usize,
     /// The members that have changed since the last write. `None` if nothing has changed, not even the group's epochs.
     unsaved: Option<BTreeSet<Arc<str>>>,
-    /// Whether this coordinator has stored the whole group. Until then, a write of the previous coordinator may still
-    /// be applied.
+    /// Whether this coordinator has written the whole group. Its first write must replace the whole group, because a
+    /// late write of the previous coordinator may have changed the stored rows.
     is_stored: bool,
     /// When to call [`Self::tick`] next: a lower bound of all deadlines.
     pub(crate) wake: Millis,
-    /// Responses to classic members. The caller takes them after each step.
+    /// JoinGroup and SyncGroup responses for members with the classic protocol. The coordinator takes and sends them
+    /// after each request or timer.
     pub(crate) effects: Vec<GroupEffect>,
-    /// Members that were removed. The caller takes them after each step.
+    /// Members that were removed. The coordinator takes and logs them after each request or timer.
     pub(crate) removed: Vec<RemovedMember>,
 }
 
@@ -103,26 +104,28 @@ impl ConsumerGroup {
             + self.partitions.max(self.owned_partitions.len()) * PARTITION_BYTES
     }
 
-    /// By how many bytes the group may still grow in this step.
+    /// By how many bytes the group may still grow, within both its own memory limit and the limit for all groups.
     fn remaining_capacity(&self) -> usize {
         self.limits
             .free_bytes
             .min(self.limits.max_bytes.saturating_sub(self.bytes()))
     }
 
-    /// Like [`Self::remaining_capacity`], but for the names of resolved topics. A new coordinator must always be able
-    /// to resolve the topics of all assigned partitions.
+    /// How many more bytes the topics that subscriptions resolve to may take. This can exceed
+    /// [`Self::remaining_capacity`], because a new coordinator must be able to resolve the topics of all assigned
+    /// partitions even if the group is at its memory limit.
     fn remaining_topic_capacity(&self) -> usize {
         self.remaining_capacity()
             .max((self.partitions * PARTITION_BYTES).saturating_sub(self.subscriptions.bytes()))
     }
 
-    /// Resolves the subscriptions that are new or older than `view` to topics, either at once or in a background job.
+    /// Looks up the topics of each subscription that is new, or was last resolved with an older catalog than `view`.
+    /// Slow lookups are left to a background job.
     fn refresh_topics(&mut self, view: &TopicView) {
         self.subscriptions.refresh(view, self.remaining_topic_capacity());
     }
 
-    /// Stores the topics that a background job has resolved.
+    /// Stores the topics that a background job has found for the members' subscriptions.
     pub(crate) fn finish_job(&mut self, topics: ResolvedTopics) {
         self.subscriptions.finish(topics, self.remaining_topic_capacity());
     }
@@ -168,9 +171,11 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether a member's commit for this partition is meant for a dropped topic of the same name. Commits identify
-    /// topics by name, and such an offset must not reach the new topic. An error would not help: clients repeat the
-    /// commit before they give up the old partition. So the commit succeeds, as if it had come just before the drop.
+    /// Whether a member's commit for this partition is meant for a dropped topic that had the same name as the current
+    /// one. Commits identify topics by name, so such an offset would wrongly apply to the new topic.
+    ///
+    /// The caller reports success but discards the offset, as if the commit had come just before the drop. An error
+    /// would not help, because clients retry the commit before they give up the old partition.
     pub(crate) fn commits_for_dropped_topic(
         &self,
         claim: &MemberClaim,
@@ -264,7 +269,7 @@ impl ConsumerGroup {
     }
 
     /// Adds `member`. If `replaced` is given, `member` replaces that member and inherits its partitions. Starts a new
-    /// group epoch if the targets may change.
+    /// group epoch if the target assignment may change.
     fn admit(
         &mut self,
         replaced: Option<Arc<str>>,

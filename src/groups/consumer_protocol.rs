@@ -21,7 +21,8 @@ pub(super) const MAX_TOPICS: usize = 100_000;
 /// The subscribed topics; `None` if `metadata` is not a subscription, or longer than a member may send.
 pub fn topics(metadata: &[u8]) -> Option<BTreeSet<String>> {
     let (count, mut rest) = head(metadata).filter(|_| metadata.len() <= MAX_METADATA_BYTES)?;
-    // An inflated count is harmless: each name takes at least two bytes, so the input soon runs out.
+    // A forged, huge topic count is harmless: each name takes at least two bytes, so decoding soon reaches the end of
+    // the input.
     (0..count).map(|_| name(&mut rest)).collect()
 }
 
@@ -36,7 +37,7 @@ pub(super) fn fingerprint(metadata: &[u8]) -> Option<u64> {
 /// same list of topics, so consecutive equal lists are decoded only once.
 pub fn all_topics(subscriptions: Vec<Bytes>) -> Option<BTreeSet<String>> {
     let mut all = BTreeSet::new();
-    // The encoded bytes of the last decoded list, including its count.
+    // The encoded bytes of the topic list that was decoded last. An identical list in the next subscription is skipped.
     let mut last = Bytes::new();
     for metadata in subscriptions {
         let (count, mut rest) = head(&metadata)?;

@@ -1,4 +1,5 @@
-//! The group coordinator: finds a group, runs a step on it, and carries out the step's effects.
+//! The group coordinator: finds a group, runs a step on it, stores the changes and sends the responses. A *step* is one
+//! call of the group's state machine, for a request or a timer.
 //!
 //! ```text
 //!   Coordinator { GroupsLock }      locked for a step, never across an await
@@ -6,7 +7,7 @@
 //! ```
 //!
 //! The leader of a coordinator range coordinates the groups that the range stores, for one term of its leadership. A
-//! coordinator writes only to the log of its own term, so a replaced coordinator can't change anything.
+//! coordinator's writes are accepted only in its own Raft term, so a replaced coordinator can't change anything.
 //!
 //! All of a group's memory is charged to the user whose request last made the group grow.
 
@@ -42,11 +43,13 @@ use tokio::sync::Semaphore;
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
-/// How much longer an empty group stays in memory if it is not stored yet, in milliseconds.
+/// By how many milliseconds the removal of an empty group from memory is postponed while the group has changes that are
+/// not stored yet.
 const UNSAVED_GRACE: Millis = 100;
 /// Approximate memory of an empty group without its id, in bytes.
 const GROUP_BYTES: usize = 2048;
-/// Maximum number of threads that resolve subscriptions. Each tenant always uses the same one.
+/// Maximum number of threads that resolve subscriptions to topics. Each tenant's jobs run one at a time, so that one
+/// tenant cannot occupy all threads.
 const RESOLVERS: usize = 7;
 
 /// The consumer group coordinator.
@@ -57,14 +60,15 @@ pub struct Coordinator {
     pub(super) config: GroupConfig,
     limits: GroupLimits,
     pub(super) clock: MonotonicClock,
-    /// The catalog, as of the last step that needed it.
+    /// A cached view of the catalog, for resolving subscriptions to topics. It is updated on each use.
     topics: Mutex<TopicView>,
     pub(super) groups: GroupsLock,
     pub(super) commits: PendingCommits,
     pub(super) slow_responses: Mutex<SlowResponses>,
     timers: Arc<Timers<GroupKey>>,
     resolvers: Arc<[Semaphore; RESOLVERS]>,
-    /// Notifies the takeover task that groups must be loaded again.
+    /// Signals that groups were removed from memory because the leadership could not be confirmed. The task in
+    /// `takeover.rs` then loads them again.
     pub(super) unloaded: Arc<Notify>,
     pub(super) me: Weak<Self>,
     /// Ends the background tasks.
@@ -84,7 +88,8 @@ pub(super) struct LiveGroups {
     pub(super) members: usize,
     pub(super) confirmed: HashMap<RangeId, Confirmation>,
     closed: bool,
-    /// Members that steps have removed, with their groups. The guard of [`GroupsLock`] logs them.
+    /// Removed members that are not logged yet, each with its group id. The guard of [`GroupsLock`] logs them when it
+    /// is dropped.
     removed: Vec<(Arc<str>, RemovedMember)>,
 }
 
@@ -101,7 +106,7 @@ pub(super) struct LiveGroup {
     writer: Option<GroupWriter>,
     /// The term of the coordinator range's leadership in which this state was created.
     term: CoordinatorTerm,
-    /// When the timer will fire.
+    /// When this group's timer fires next.
     scheduled: Millis,
     /// When the group, if it stays empty, is removed from memory.
     forget_at: Millis,
@@ -125,7 +130,7 @@ impl LiveGroups {
     pub(super) fn unload(&mut self, key: &GroupKey) -> Result<(), GroupError> {
         match self.by_key.get(key) {
             Some(live) if live.group.state() != GroupState::Empty => Err(GroupError::NonEmptyGroup),
-            // The pending write would bring the deleted group back.
+            // Refuse while a write of the group is pending: that write would recreate the group after its deletion.
             Some(live) if !live.is_saved() => Err(GroupError::CoordinatorLoading),
             _ => {
                 self.remove(key);
@@ -136,8 +141,8 @@ impl LiveGroups {
 }
 
 impl LiveGroup {
-    /// Registers a waiting request. Returns its ticket, and a future that yields the response once the group's changes
-    /// are stored.
+    /// Registers a JoinGroup or SyncGroup request that waits for its response. Returns the `Ticket` that identifies the
+    /// request, and a future that yields the response once the group's changes are stored.
     pub(super) fn wait(&mut self) -> (Ticket, impl Future<Output = Result<GroupEffect, GroupError>> + use<>) {
         let (sender, receiver) = oneshot::channel();
         self.last_ticket += 1;
@@ -159,12 +164,12 @@ impl LiveGroup {
     }
 }
 
-/// The result of a step.
+/// The result of `Coordinator::step`, which runs a closure on a group only if the group has members or is in memory.
 pub(super) enum GroupLookup<R> {
-    /// The group is in memory, and the step returned this result.
+    /// The group is in memory, and the closure that ran on it returned this result.
     Live(R),
-    /// The group is not in memory, so the step did not run. Has the stored metadata, or `None` if nothing is stored
-    /// either.
+    /// The group is not in memory, so the closure did not run. Holds the group's stored metadata, or `None` if the
+    /// group does not exist.
     Stored(Option<GroupMetadata>),
 }
 
@@ -256,9 +261,9 @@ impl Coordinator {
         topics.clone()
     }
 
-    /// Runs a step on the group if it has members or is in memory, and waits until the result is stored. Otherwise
-    /// returns the group's stored metadata. Fails if this node does not coordinate the group. For `payer`, see
-    /// [`Self::run`].
+    /// Runs the closure `step` on the group if the group has members or is in memory, and waits until the changes are
+    /// stored. Otherwise returns the group's stored metadata. Fails if this node does not coordinate the group. For
+    /// `payer`, see [`Self::run`].
     pub(super) async fn step<R>(
         &self,
         address: &GroupAddress,
@@ -282,7 +287,8 @@ impl Coordinator {
         };
         self.broker.committed_offsets.read_barrier(scope).await?;
         let metadata = self.stored_metadata(group_scope, &address.group);
-        // Check the leadership again: a node that has given up its replica meanwhile would have found nothing.
+        // Check the leadership again. If this node has lost its replica of the coordinator range meanwhile, the lookup
+        // has found nothing even for a group that exists.
         self.placement.term(group_scope)?;
         Ok(GroupLookup::Stored(metadata))
     }
@@ -302,8 +308,10 @@ impl Coordinator {
         states.filter(|(_, state)| *state != GroupState::Empty).collect()
     }
 
-    /// Runs a step on a group in memory and carries out its effects. The caller may reveal the result only once it is
-    /// durable. If the step makes the group grow, the group is charged to `payer`; with `None`, it keeps its account.
+    /// Runs the closure `step` on a group in memory, then starts storing the changes and passes responses to waiting
+    /// requests. The caller may send the result to a client only after waiting for the returned `Durable`.
+    ///
+    /// If the group grows, all of its memory is charged to `payer`. With `None`, the charged account stays the same.
     pub(super) fn run<R>(
         &self,
         groups: &mut LiveGroups,

@@ -38,8 +38,8 @@ pub(super) async fn run(coordinator: Weak<Coordinator>) {
         let changed =
             catalog.wait_for(|now| (!now.has_topics_of(&checked) || !now.has_databases_of(&checked)).then_some(()));
         let has_changed = tokio::time::timeout(interval, changed).await.is_ok();
-        // Dropping a topic can take long to remove its committed offsets, so further checks follow at growing
-        // intervals.
+        // After a topic is dropped, removing its committed offsets can take a while. So check again at growing
+        // intervals, to find the groups that are left without offsets.
         interval = if has_changed {
             CHANGE_PAUSE
         } else {
@@ -48,8 +48,8 @@ pub(super) async fn run(coordinator: Weak<Coordinator>) {
         checked = catalog.view();
         tokio::time::sleep(CHANGE_PAUSE).await;
         let Some(groups) = coordinator.upgrade() else { return };
-        // After a long outage, consumers need time to return. So a check triggered by a change of topics expires no
-        // offsets.
+        // Expire offsets at most once per `CHECK_INTERVAL`, and not sooner after the node's start: after a long outage,
+        // consumers need time to return. Checks in between delete only groups without offsets.
         if expired.elapsed() < CHECK_INTERVAL {
             groups.sweep(groups.broker.passed_ms(), None).await;
         } else {

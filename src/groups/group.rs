@@ -24,7 +24,8 @@ pub(crate) struct GroupLimits {
     pub(crate) max_members: usize,
     /// Approximate limit on the members' metadata and assignments, in bytes.
     pub(crate) max_bytes: usize,
-    /// By how many bytes the group may grow in this step, before all groups together reach their limit.
+    /// By how many bytes the group may grow before the memory limit for all groups is reached. The coordinator updates
+    /// it before each call of the state machine.
     pub(crate) free_bytes: usize,
 }
 
@@ -37,7 +38,7 @@ pub(crate) enum Group {
     Share(ConsumerGroup),
 }
 
-/// A copy of a group's state, for describing the group outside of the lock.
+/// A copy of a group's state, so that its description can be built without holding the lock that all groups share.
 pub(crate) enum GroupSnapshot {
     /// The description, and the members' encoded subscriptions if they are consumers.
     Classic(GroupDescription, Option<Vec<Bytes>>),
@@ -152,7 +153,8 @@ impl Group {
         either!(self, group => group.leave(leaving, now))
     }
 
-    /// Checks an OffsetCommit. Removes from `commits` the offsets that are accepted but must not be stored.
+    /// Checks whether an OffsetCommit is allowed. Removes from `commits` the offsets that are meant for a dropped topic
+    /// of the same name: those succeed, but must not be stored.
     pub(crate) fn check_commit(
         &mut self,
         claim: &MemberClaim,
@@ -171,7 +173,8 @@ impl Group {
         }
     }
 
-    /// Handles deadlines. Call it after each step: it also makes a group classic once only classic members are left.
+    /// Handles expired deadlines. Also converts a KIP-848 group to a classic group once only classic members are left,
+    /// so call it after each request too.
     pub(crate) fn tick(&mut self, view: impl FnOnce() -> TopicView, now: Millis) {
         either!(self, group => group.tick(now));
         if let Self::Consumer(group) = self
@@ -191,7 +194,7 @@ impl Group {
         either!(self, group => group.wake)
     }
 
-    /// Takes what must be stored before any of the step's responses is sent.
+    /// Takes the group's unsaved changes. They must be stored before any response that reflects them is sent.
     pub(crate) fn take_write(&mut self) -> Option<GroupWrite> {
         match self {
             Self::Classic(group) => group.take_write(),

@@ -43,10 +43,10 @@ impl Coordinator {
             };
             match self.list_group_scope(group_scope, &from, most).await {
                 Ok(groups) => listed.extend(groups.into_iter().filter(|row| only.is_none_or(|id| *id == *row.group))),
-                // Another member coordinates the group scope. It may have taken over just now.
+                // Skip the group scope: another node coordinates it, possibly since just now.
                 Err(GroupError::NotCoordinator) => {}
-                // The group scope stores nothing, or has no coordinator until its members return. List the other groups
-                // anyway.
+                // The group scope has no stored groups, or too few voters of its coordinator range are alive to elect a
+                // coordinator. Skip it, and list the other groups.
                 Err(_)
                     if self.placement.storage(group_scope).is_none()
                         || !self.placement.can_be_coordinated(group_scope) => {}

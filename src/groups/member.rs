@@ -7,7 +7,8 @@ use proto::{MemberRow, member_row};
 use std::sync::Arc;
 use storage::ids::UserId;
 
-/// Identifies a waiting request. The caller chooses it; it is unique within the group.
+/// Identifies a JoinGroup or SyncGroup request that waits for its response. It is unique within the group, and
+/// unrelated to the tickets of forwarded changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
@@ -28,8 +29,9 @@ pub struct AssignmentProtocol {
     pub name: Arc<str>,
     /// Opaque to the coordinator, except for the topics of a consumer's subscription.
     pub metadata: Bytes,
-    /// [`consumer_protocol::fingerprint`] of the metadata. It is computed in advance, because decoding can take long
-    /// and members are compared while all groups are locked.
+    /// A hash of the subscribed topics in `metadata` ([`consumer_protocol::fingerprint`]), for detecting a changed
+    /// subscription. It is computed in advance, because decoding can be slow and the comparison runs while all groups
+    /// are locked.
     pub(super) topics: Option<u64>,
 }
 

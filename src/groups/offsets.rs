@@ -96,7 +96,8 @@ impl Coordinator {
                 .await
                 .and(checked),
             GroupLookup::Stored(Some(stored)) if stored.is_share => Err(GroupError::WrongType),
-            // A group without members accepts only commits that claim no membership.
+            // A group without members accepts only commits without a generation, as sent by admin tools and by
+            // consumers that assign partitions manually.
             GroupLookup::Stored(_) if claim.generation < 0 => Ok(()),
             GroupLookup::Stored(None) => Err(GroupError::UnknownGroup),
             GroupLookup::Stored(Some(_)) => Err(GroupError::UnknownMember),
@@ -123,7 +124,8 @@ impl Coordinator {
             .local_reader(scope, &reader_name(&address.group), select)
     }
 
-    /// Whether a commit without a member looks like a reset: the group has had members, or an offset moves back.
+    /// Whether a commit from a client outside the group looks like an offset reset: the group has had members, or an
+    /// offset moves back.
     pub fn is_reset(&self, address: &GroupAddress, commits: &[PartitionCommit]) -> bool {
         let is_reset = |stored: &ConsumerOffsets| {
             let moves_back = |commit: &PartitionCommit| {

@@ -21,8 +21,8 @@ use proto::{GroupPage, GroupPageQuery, PartitionOffset, peer_request::Request, p
 use std::collections::VecDeque;
 use storage::ids::{NodeId, PartitionId};
 
-/// A page ends with the group that brings it to this many committed offsets and topics. That many entries take about 1
-/// MiB.
+/// A page of the group list is full once its groups together have this many committed offsets and topics, which is
+/// about 1 MiB. The last group may exceed the limit.
 const PAGE_OFFSETS: usize = 50_000;
 
 /// The database, the namespace or the store that a group belongs to.
@@ -168,9 +168,10 @@ struct Commit {
     is_of_connector: bool,
 }
 
-/// Converts a committed offset, and detects whether a connector committed it. A connector's metadata is `t2:` with its
-/// progress, if it has any, then `@` and 16 hexadecimal digits. Unlike the group's members, this metadata outlives the
-/// connector.
+/// Converts a committed offset, and detects from its metadata string whether a connector committed it. This works even
+/// after the connector has left the group.
+///
+/// A connector's metadata is an optional `t2:<progress>`, followed by `@` and 16 hexadecimal digits.
 fn commit(partition: PartitionId, committed: &CommittedOffset) -> Commit {
     let is_of_connector = committed.metadata.rsplit_once('@').is_some_and(|(progress, tag)| {
         (progress.is_empty() || progress.starts_with("t2:")) && tag.len() == 16 && u64::from_str_radix(tag, 16).is_ok()

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 
-/// Prefix of the reader names that stand for groups.
+/// A group's committed offsets are stored under a reader name, which is this prefix followed by the group id.
 const GROUP_PREFIX: &str = "kafka:";
 /// Maximum length of a reader's name in bytes. The name is stored with the committed offsets. The reader name of every
 /// group fits.
@@ -60,7 +60,8 @@ impl GroupAddress {
     }
 }
 
-/// Finds the coordinators of groups, from the catalog and the routes.
+/// Finds the coordinator of a group. The catalog gives the group's coordinator range, and the routing table gives that
+/// range's leader.
 pub struct GroupPlacement {
     pub(super) broker: Arc<Broker>,
 }
@@ -155,8 +156,8 @@ impl GroupPlacement {
         self.leadership(group_scope).map(|(_, term)| term)
     }
 
-    /// Like [`Self::term`], but also returns the coordinator range. The store's groups can move to another range, whose
-    /// term may have the same number.
+    /// Like [`Self::term`], but also returns the coordinator range. The term alone is ambiguous: groups whose scope is
+    /// the store can move to another range, whose term may have the same number.
     pub(super) fn leadership(&self, group_scope: Scope) -> Result<CoordinatorTerm, GroupError> {
         let table = self.broker.routes().table();
         let range_id = self.coordinator_range(group_scope).ok_or(GroupError::NotCoordinator)?;

@@ -15,7 +15,7 @@ use std::time::Duration;
 use storage::ids::DatabaseId;
 use storage::ids::NamespaceId;
 
-/// Deadline for the other member's response.
+/// How long to wait for the response of a coordinator on another node.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Coordinator {
@@ -36,7 +36,7 @@ impl Coordinator {
         Err(GroupError::CoordinatorNotAvailable)
     }
 
-    /// Starts serving the group requests of other members.
+    /// Starts serving the requests about groups that other nodes send to this coordinator.
     pub(super) fn serve_members(&self) {
         let groups = self.me.clone();
         self.broker

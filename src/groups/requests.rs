@@ -125,7 +125,8 @@ impl Coordinator {
         Ok(response)
     }
 
-    /// Runs a step for a joining member. If the group does not exist, creates it with the metadata `new`.
+    /// Runs the closure `step` on the group, for a request of a joining member. If the group does not exist, first
+    /// creates it with the metadata `new`.
     pub(super) async fn on_joining<R>(
         &self,
         address: &GroupAddress,
@@ -140,7 +141,8 @@ impl Coordinator {
         }
     }
 
-    /// Runs a step for an existing member. Fails with `UnknownMember` if the group is not in memory and has no members.
+    /// Runs the closure `step` on the group, for a request of an existing member. Fails with `UnknownMember` if the
+    /// group is not in memory and has no members.
     pub(super) async fn on_member<R>(
         &self,
         address: &GroupAddress,

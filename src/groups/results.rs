@@ -8,7 +8,8 @@ pub use proto::GroupMember as DescribedMember;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Why a group request is refused.
+/// Why a group request is refused. The doc of each variant begins with its error class: *Invalid* (the request is
+/// wrong), *Rejected* (not applied, and may be retried) or *Unknown* (may still be applied).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GroupError {
     /// Invalid: the member does not exist. It must join as a new member.
@@ -23,7 +24,7 @@ pub enum GroupError {
     /// Rejected: the member did not own one of the commit's partitions in the epoch that the commit names (KIP-1251).
     #[error("the member epoch is stale")]
     StaleEpoch,
-    /// Invalid: an active member has the instance id.
+    /// Invalid: the joining static member's instance id is still in use by another active member.
     #[error("another member still has this instance id")]
     UnreleasedInstance,
     /// Invalid: the classic group has members that are not consumers, or whose assignments have a custom format.
@@ -72,7 +73,8 @@ pub enum GroupError {
     /// Rejected: this node is becoming the group's coordinator.
     #[error("the coordinator is loading")]
     CoordinatorLoading,
-    /// Rejected or Unknown: the group has no coordinator now, or this node has no memory for the group.
+    /// The group has no coordinator now, or this node has no memory for the group. The request may or may not take
+    /// effect (error class Rejected or Unknown).
     #[error("no coordinator is available")]
     CoordinatorNotAvailable,
     /// Invalid: the user has no permission for the group.
@@ -226,7 +228,7 @@ pub enum GroupState {
     CompletingRebalance,
     /// KIP-848: the members or their subscriptions have changed since the target assignment was computed.
     Assigning,
-    /// KIP-848: a member does not have its target yet.
+    /// KIP-848: at least one member has not reached its target assignment yet.
     Reconciling,
     /// Every member can get its assignment.
     Stable,

@@ -157,7 +157,8 @@ impl Coordinator {
         if topics.is_empty() {
             return Ok(());
         }
-        // With outdated settings, the group could begin at the end, and skip records permanently.
+        // Read the group's latest `share.auto.offset.reset`. With an outdated value, a new queue could begin at the end
+        // of its topic, and skip records permanently.
         self.broker.catalog().read_barrier().await.map_err(refusal)?;
         let settings = self
             .broker

@@ -16,10 +16,10 @@ use std::time::Duration;
 
 /// How long a confirmation of the leadership is trusted, in milliseconds. Far below any session timeout.
 const CONFIRMATION_LIFETIME: Millis = 1_000;
-/// If the leadership can't be confirmed for this many milliseconds, the groups are removed from memory. Otherwise their
-/// members would expire while their heartbeats are refused.
+/// If the leadership of a coordinator range can't be confirmed for this many milliseconds, its groups are removed from
+/// memory. This node refuses heartbeats during that time, so it would otherwise expire healthy members.
 const MAX_UNCONFIRMED_MS: Millis = 2_000;
-/// The pause before a takeover is tried again.
+/// The pause before a new coordinator retries loading its groups.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// When this node last confirmed that it leads a coordinator range, and in which term.
@@ -81,8 +81,8 @@ impl Coordinator {
             .copied()
     }
 
-    /// The term in which this node coordinates the group scope, as confirmed a moment ago. Waits briefly for a range
-    /// that is starting.
+    /// The Raft term in which this node coordinates the group scope. Confirms the leadership with a majority, unless
+    /// that was done within `CONFIRMATION_LIFETIME`. Waits briefly if the coordinator range is still starting.
     pub(super) async fn coordinated(&self, group_scope: Scope) -> Result<u64, GroupError> {
         let term = self.placement.term(group_scope);
         if term == Err(GroupError::NotCoordinator) || self.placement.storage(group_scope).is_none() {
@@ -103,7 +103,8 @@ impl Coordinator {
             .placement
             .coordinator_range(group_scope)
             .ok_or(GroupError::NotCoordinator)?;
-        // Boxed, because this case is rare and would otherwise enlarge the future of every request.
+        // The future is boxed, because a read barrier is rarely needed and would otherwise enlarge the future of every
+        // request.
         if let Err(error) = Box::pin(self.broker.committed_offsets.read_barrier(group_scope.key())).await {
             let last = self.confirmation(&self.groups.lock(), group_scope);
             if last.is_some_and(|last| self.clock.now() > last.at + MAX_UNCONFIRMED_MS) {
@@ -127,8 +128,8 @@ impl Coordinator {
         }
     }
 
-    /// Confirms the leadership before a refusal that costs a member its partitions. The member's claim may be valid at
-    /// a newer coordinator.
+    /// If `refusal` would make a member lose its partitions, first confirms with a majority that this node is still the
+    /// coordinator. A newer coordinator might accept the member id and generation that this node refuses.
     pub(super) async fn confirm_refusal(
         &self,
         group_scope: Scope,

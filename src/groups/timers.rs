@@ -25,7 +25,7 @@ impl MonotonicClock {
     }
 }
 
-/// Deadlines, each with its target.
+/// A set of timers. Each is a deadline with a `T` that says what the timer is for.
 #[derive(Default)]
 pub(super) struct Timers<T> {
     due: Mutex<BTreeSet<(Millis, T)>>,

@@ -22,7 +22,7 @@ pub(crate) struct Subscription {
     pub(crate) names: BTreeSet<String>,
     /// A regular expression; empty if there is none. It must match a whole topic name, in the form that Metadata lists.
     pub(crate) pattern: String,
-    /// Topics that this user may not describe are left out.
+    /// The subscribing user. Topics that this user may not describe are left out of the subscription.
     pub(crate) user: Option<UserId>,
 }
 
@@ -65,7 +65,7 @@ impl TopicView {
         self.state = state;
     }
 
-    /// The rules by which topics are named for a member's user.
+    /// The rules that map topic names to topics for `user`. They depend on the user's scope.
     pub(crate) fn names_of(&self, user: Option<UserId>) -> Cow<'_, TopicNames> {
         let scope = Permissions::of(&self.state, user).map(|permissions| permissions.scope());
         self.names.for_scope(&self.state, scope.unwrap_or_default())
@@ -118,7 +118,8 @@ pub fn check_pattern(pattern: &str) -> Result<(), String> {
     if unquote(pattern).split("(?").skip(1).any(flags) {
         return Err("the flags u and x are not supported".to_owned());
     }
-    // Also compile the pattern without the anchoring group: `a)(b` would be valid only inside that group.
+    // `compile` wraps the pattern in `^(?:...)$`, which would make an invalid pattern such as `a)(b` valid. So also
+    // compile the bare pattern.
     let compiled = build(&unquote(pattern)).and_then(|_| compile(pattern));
     compiled.map(drop).map_err(|error| error.to_string())
 }

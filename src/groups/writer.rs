@@ -1,9 +1,9 @@
 //! Stores a group in its coordinator range.
 //!
-//! A step of the group's state machine changes the group in memory at once, and its response waits until the change is
-//! durable. A group has one write in flight. Changes that arrive meanwhile are merged into the next write. A failed
-//! write is repeated until the group is removed from memory. The responses that waited for it are dropped, and clients
-//! recover as from any lost response.
+//! The group's state machine changes the group in memory at once, but a response waits until the change is durable. A
+//! group has at most one write in flight. Changes that arrive meanwhile are merged into the next write. A failed write
+//! is repeated until the group is removed from memory. The responses that waited for the failed write are dropped, and
+//! clients recover as from any lost response.
 
 use super::placement::reader_name;
 use super::results::GroupError;
@@ -97,6 +97,8 @@ impl GroupWrite {
 pub(super) struct Durable(Option<watch::Receiver<bool>>);
 
 impl Durable {
+    /// Waits until the group's changes are durable.
+    ///
     /// # Errors
     /// The write has failed or takes too long, or this node no longer coordinates the group.
     pub(super) async fn wait(self) -> Result<(), GroupError> {

@@ -1,8 +1,9 @@
 //! Keeps connections of the HTTP port available for health checks, metrics and the store's owners.
 //!
-//! At its connection limit, the port evicts a connection that runs no script. Scripts may take only two thirds of the
-//! connections, which is less than the limit for one client address. So a new connection from any address can always be
-//! accepted. Each database has a share of the script slots.
+//! At its connection limit, the port evicts a connection that is not running a script. Running scripts may occupy only
+//! two thirds of the connections, which is also less than the connection limit for one client address. So there is
+//! always a connection to evict for a new one, from any address. Each database may use only a share of the limit on
+//! running scripts.
 
 use super::server::HttpClient;
 use super::{HttpContext, response};

@@ -21,7 +21,8 @@ pub(super) async fn ready(State(shared): State<Arc<HttpContext>>, RawQuery(query
     let wanted = match query.as_deref() {
         None | Some("") => Readiness::Serving,
         Some("in-sync") => Readiness::InSync,
-        // A misspelled probe must not let a rolling restart continue.
+        // Refuse an unknown query. If a misspelled `in-sync` were treated as plain `/ready`, a rolling restart could
+        // continue before the replicas are in sync.
         Some(_) => return response::invalid(StatusCode::BAD_REQUEST, "use /ready or /ready?in-sync"),
     };
     match (shared.ready)(wanted) {

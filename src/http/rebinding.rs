@@ -5,10 +5,11 @@ use axum::http::{HeaderMap, header};
 use cluster::catalog::CatalogState;
 use std::net::IpAddr;
 
-/// Returns the host name of the page that sent a request, unless that name is local or known to belong to this store.
-/// `names` has the host names from the node's flags.
+/// Detects possible DNS rebinding. Returns the host name in the request's `Origin` header, unless that name is local or
+/// known to belong to this store. `names` has the host names from the node's flags.
 ///
-/// Clients other than browsers send no `Origin`. A page that came over HTTPS has proven its name.
+/// Returns `None` without an `Origin`, which only browsers send. Also returns `None` for an HTTPS origin, because its
+/// certificate has proven the name.
 pub(super) fn foreign_name<'h>(headers: &'h HeaderMap, names: &[String], catalog: &CatalogState) -> Option<&'h str> {
     let name = host(headers.get(header::ORIGIN)?.to_str().ok()?.strip_prefix("http://")?);
     // Public DNS has no names without a dot, and none below `localhost`.

@@ -26,7 +26,7 @@ use tokio::time::{self, timeout, timeout_at};
 
 /// Time limit for receiving a body, including the wait for memory.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Size up to which a body takes no shared memory.
+/// A request body up to this size is not charged to the shared memory pools, so it never waits for memory.
 const SMALL_BODY_BYTES: usize = 8 << 10;
 /// Time limit for discarding the body of a refused request. The body is discarded so that the client can read the
 /// response.
@@ -82,7 +82,8 @@ pub(super) async fn receive(
     let read = read_body(client, holder, &mut body, migration::body_limit(shared, parts, &caller)).await;
     client.activity.set_frame_length(0);
     client.activity.frame_paused();
-    // Discard the rest of a refused body, unless it has timed out: do not wait for it a second time.
+    // If the body was refused, read and discard its rest, so that the client can read the response. Skip this after a
+    // timeout, to avoid waiting for a stalled client a second time.
     if read
         .as_ref()
         .is_err_and(|refusal| refusal.status() != StatusCode::REQUEST_TIMEOUT)
@@ -116,7 +117,8 @@ pub(super) async fn charge(
     // The body is in memory already, so this never waits for the network.
     let bytes = body.collect().await.map(|whole| whole.to_bytes()).unwrap_or_default();
     if memory.try_resize(bytes.len()).is_err() {
-        // The script has run, so its response must not be replaced by an error.
+        // The response needs more memory than is free. The script has already run, so wait for the memory instead of
+        // responding with an error.
         memory.shrink_to(0);
         let _ = memory.reserve(bytes.len().min(MAX_RESPONSE_MEMORY)).await;
     }
@@ -181,7 +183,7 @@ async fn read_body(
         script.extend_from_slice(&data);
     }
     client.activity.frame_paused();
-    // A small script never waits behind the requests of other ports.
+    // Only large scripts are charged to the request memory that all ports share, so a small script never waits for it.
     if script.len() > SMALL_BODY_BYTES {
         let memory = client.budget.memory.for_holder(holder);
         let whole = memory.grow(&mut permit, script.len());
@@ -241,8 +243,9 @@ async fn run(
         origin: Origin::current(),
         since: Some(Instant::now()),
     };
-    // Run the script in a separate task, so that it continues if the client disconnects. It stops making changes only
-    // if the disconnect marks its request as late (`Origin::is_late`).
+    // Run the script in a separate task, so that a disconnect of the client does not cancel it midway. If the
+    // disconnect suggests that the client has given up on the request (`Origin::is_late`), the script's further changes
+    // are refused.
     let script = Bytes::from_owner(ChargedBytes {
         bytes: script,
         _permit: permit,

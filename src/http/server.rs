@@ -177,7 +177,8 @@ impl Protocol for HttpPort {
                 _ => return HttpEnd::Closed,
             }
         }
-        // The HTTP library closes idle connections.
+        // Count the whole connection as one request in flight, so that the port's idle timeout does not apply. The HTTP
+        // library closes idle connections itself.
         activity.request_arrived();
         let client = HttpClient::new(remote, self.budget.clone(), activity.clone());
         let mut ready = self.router.subscribe();

@@ -86,8 +86,8 @@ impl<'s> Access<'s> {
         })
     }
 
-    /// Finds a topic by name and checks the permission to `action`. An invalid name is reported first,
-    /// to point out a wrong client configuration.
+    /// Finds a topic by name and checks the permission to `action`. The name is validated before the permission is
+    /// checked, so that a misconfigured client learns that its topic name is invalid.
     pub(crate) fn topic(&self, action: Action, name: &str) -> Result<&'s Arc<Topic>, ResponseError> {
         let names = &self.names;
         let found = names.resolve(self.state, self.permissions.as_ref(), action, name);
@@ -167,8 +167,8 @@ impl<'s> Access<'s> {
         Some(TopicName(StrBytes::from_string(name)))
     }
 
-    /// The name to show for a topic that the request gave by id. It is the short name if the connection subscribes to
-    /// that name, and otherwise the listed name.
+    /// The name to show for a topic that the request gave by id. This is the short name if the connection subscribes to
+    /// the topic by that name. Otherwise it is the name under which Metadata lists the topic.
     pub(crate) fn subscribed_name(&self, topic: &Topic) -> Option<TopicName> {
         let short = self.names.short_name(topic);
         match short.filter(|name| self.call.peer.subscribed.has_short(name)) {
@@ -275,8 +275,8 @@ impl<'s> Access<'s> {
         bits(ResourceKind::Group, |action| self.may_group(action, group_scope, group))
     }
 
-    /// Writes a denial to the audit log, and returns `error`. Also records the denial, so that `barrier::after` can
-    /// confirm that it rests on current permissions.
+    /// Writes a denial to the audit log, and returns `error`. Also records the version of the permissions, so that
+    /// `barrier::after` can check that the denial was not based on outdated permissions.
     pub(crate) fn refused(&self, action: Action, what: &str, error: ResponseError) -> ResponseError {
         let call = self.call;
         let permissions_version = self.state.progress().permissions_version;

@@ -35,7 +35,7 @@ pub(crate) struct SaslState {
 enum Stage {
     /// Not authenticated.
     Anonymous {
-        /// The client has sent its one ApiVersions request.
+        /// Whether the client has already sent an ApiVersions request. Only one is allowed before authentication.
         requested: bool,
     },
     /// The handshake has chosen a SASL mechanism, and the client must send its token next.
@@ -178,7 +178,8 @@ fn decide(
             ApiKey::SaslHandshake | ApiKey::ApiVersions => Ok(Admission::IllegalStateAndClose),
             _ => Err(RequestError::AuthenticationRequired(key)),
         },
-        // The client authenticated before the store had users.
+        // The client authenticated while the store had no users, so its credentials were not checked. The store has
+        // users now, so the client must authenticate again.
         Stage::In { .. } if wants_authentication => match key {
             ApiKey::SaslHandshake => Ok(Admission::Handshake),
             _ => Err(RequestError::AuthenticationRequired(key)),

@@ -1,8 +1,8 @@
-//! Read barriers for Kafka requests. They keep a response that clients take as final from being based on an outdated
+//! Read barriers for Kafka requests. Clients treat some responses as final, so those must not be based on an outdated
 //! catalog. The [`Consistency`] of a request type says when a barrier is needed.
 //!
-//! If the barrier fails, the connection closes without a response. No error code makes all clients leave a member, but
-//! after a disconnect they look for leaders again.
+//! If the barrier fails, the connection closes without a response. There is no error code that makes every client try
+//! another broker, but after a disconnect all clients look for leaders again.
 
 use crate::call::KafkaCall;
 use crate::response::RequestError;
@@ -36,8 +36,9 @@ pub(crate) async fn after(call: &KafkaCall) -> Result<(), RequestError> {
     Ok(())
 }
 
-/// Whether the connection must close after this framed response. That is so if this member has no majority and the
-/// response lacks a leader, which another member may know.
+/// Whether to close the connection after sending `response`, so that the client asks another member. True if this
+/// member is cut off from the majority, and could not give all leaders, coordinators or producer ids that the client
+/// asked for.
 pub(crate) fn is_last(call: &KafkaCall, response: &[u8]) -> bool {
     call.api.consistency == Consistency::Discovery
         && call.broker().routes().members().no_majority.is_some()
@@ -51,7 +52,8 @@ fn is_complete(call: &KafkaCall, response: &[u8]) -> Option<bool> {
         ApiKey::Metadata => {
             let topics = MetadataResponse::decode(body, call.version).ok()?.topics;
             let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
-            // A request without topics looks for the controller, so its response counts as incomplete.
+            // A Metadata request without topics is sent to find the controller. Count its response as incomplete, so
+            // that the client asks another member.
             !topics.is_empty() && topics.iter().all(|t| t.error_code == 0) && partitions.all(|p| p.error_code == 0)
         }
         ApiKey::FindCoordinator => {

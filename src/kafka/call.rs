@@ -60,7 +60,7 @@ pub(crate) struct KafkaContext {
     pub broker: Arc<Broker>,
     pub groups: Arc<Coordinator>,
     pub auth: Arc<Auth>,
-    /// Memory for incomplete frames.
+    /// The memory pool for request frames that are still being received.
     pub arriving: Arc<BytePool>,
     pub memory: Arc<BytePool>,
     /// Memory for responses. Records that are sent from files do not count.
@@ -149,17 +149,18 @@ pub(crate) struct KafkaPeer {
     pub ended: CancellationToken,
     /// Cancelled when the client has closed the connection. Its last requests may still be running.
     pub disconnected: CancellationToken,
-    /// Denials that were logged already.
+    /// The permission denials of this connection that are already in the audit log, so that repeats are not logged.
     pub refusals: RepeatFilter,
-    /// The version of the permissions at the first denial of the running request, if anything was denied.
+    /// If the running request was denied a permission: the catalog's permissions version at the first denial.
+    /// `barrier::after` uses it to check that the denial was not based on outdated permissions.
     pub denied_at_version: Mutex<Option<u64>>,
     /// The refused batches that the producers of this connection must send again.
     pub refused_batches: RefusedBatches,
     pub redirects: Redirects,
     pub subscribed: SubscribedNames,
     pub share_sessions: ShareSessions,
-    /// The index of the partition at which the connection's next fetch begins. Used only for fetches that have no
-    /// session and are limited by a quota.
+    /// Which of the requested partitions the connection's next fetch serves first. It rotates, so that a quota starves
+    /// no partition. Used only for fetches that have no session and are limited by a quota.
     pub next_fetch_index: AtomicUsize,
     /// The client library, as the connection's first ApiVersions request named it.
     pub library: OnceLock<ClientLibrary>,
@@ -182,7 +183,8 @@ pub(crate) struct KafkaCall {
     pub is_forwarded: bool,
     /// The error for the groups in the request, if their coordinator can't be reached.
     pub refused: Option<consumer_groups::GroupError>,
-    /// The memory of the response. A handler reserves it for each part whose size depends on stored state.
+    /// The memory reserved for the response. A handler must enlarge the reservation before it adds data whose size
+    /// depends on stored state.
     pub reservation: Arc<ResponseReservation>,
 }
 
@@ -272,8 +274,8 @@ impl KafkaCall {
         }
     }
 
-    /// The member to which requests for a partition are forwarded. `None` if this node handles them itself, with an
-    /// error if it does not lead the partition.
+    /// The member to which requests for a partition are forwarded. `None` if they are not forwarded: this node then
+    /// serves them if it leads the partition, and otherwise responds with an error.
     pub fn remote_leader(&self, topic: &Topic, index: u32) -> Option<NodeId> {
         let leader = self.broker().ranges.remote_leader(topic, index)?;
         (!self.must_redirect(leader, Some(Repeatable::Records(topic.id)))).then_some(leader)

@@ -18,8 +18,8 @@ pub(crate) enum ClientLibrary {
     /// librdkafka from [`FIRST_LIBRDKAFKA`] on. A consumer can deadlock if it validates its offsets during a new
     /// bootstrap.
     Librdkafka,
-    /// Any other library, or a client that gives no name. It gets no aliases, because old versions of librdkafka would
-    /// confuse brokers that have the same address.
+    /// Any other library, or a client that gives no name. Metadata never shows it several brokers with the same
+    /// address, because old versions of librdkafka would confuse them.
     Other,
 }
 
@@ -43,8 +43,9 @@ impl ClientLibrary {
         }
     }
 
-    /// Whether the Metadata response lists [the aliases](crate::endpoints::Brokers::aliases). Only requests that look
-    /// like a consumer's get aliases, because an admin tool would ask each alias for the same groups.
+    /// Whether the Metadata response lists [the aliases](crate::endpoints::Brokers::aliases): extra brokers for the
+    /// members that share one address. Only requests that look like a consumer's get them, because an admin tool would
+    /// ask each of these brokers for the same groups.
     pub fn needs_aliases(self, request: &MetadataRequest) -> bool {
         let named = request.topics.as_ref().map(Vec::len);
         match self {

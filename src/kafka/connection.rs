@@ -70,12 +70,13 @@ struct RequestResources {
 struct Request {
     call: KafkaCall,
     body: Bytes,
-    /// The result of the guard's check of all lengths and counts in the body.
+    /// The result of checking all lengths and counts in the body against the bytes received (`guard.rs`).
     checked: Result<(), InvalidFrame>,
     hold: RequestResources,
     /// The body is a SASL token without a request header.
     bare_token: bool,
-    /// Dropped when the request has run, which lets the reading half continue with the next frame.
+    /// Dropped when the request has run. This signals the connection's read loop, which waits for it, to read the next
+    /// frame.
     running: Option<oneshot::Sender<()>>,
 }
 
@@ -135,7 +136,7 @@ where
         ended = &mut responding => return ended.err().unwrap_or(KafkaEnd::Stopping),
         ended = reading => ended,
     };
-    // The queue is closed. The requests that were already read still get their responses, within the drain time.
+    // No more requests are read. Those that were already read still get their responses, for at most `drain`.
     match tokio::time::timeout(drain, responding).await {
         Ok(Err(error)) => error,
         _ => ended,
@@ -173,7 +174,8 @@ async fn read<R: AsyncRead + Unpin>(
             Err(error) => return error,
         };
         activity.request_arrived();
-        // A frame larger than the budget is accepted on its own.
+        // A connection reads at most `budget` bytes of requests ahead of its responses. A larger frame counts as
+        // exactly `budget`, so it is accepted once no other request is outstanding.
         let size = u32::try_from(frame.bytes.len()).unwrap_or(u32::MAX).min(budget);
         let hold = RequestResources {
             permit: frame.permit,
@@ -195,8 +197,8 @@ async fn read<R: AsyncRead + Unpin>(
             Ok(arrival)
         });
         let mut arrival = opened.unwrap_or_else(|refusal| Arrival::Responded(KafkaResponse::Close(refusal), None));
-        // Check the request before reading the next frame, which could otherwise take the memory that the check waits
-        // for.
+        // The check may wait for the memory to decode this request. Run it before reading the next frame, which could
+        // otherwise take that memory.
         if let Arrival::Request(request) = &mut arrival
             && !request.bare_token
         {
@@ -205,8 +207,8 @@ async fn read<R: AsyncRead + Unpin>(
         }
         let last = matches!(arrival, Arrival::Responded(KafkaResponse::Close(_), _));
         let done = match &mut arrival {
-            // Wait until these requests have run: authentication determines how the next frame is read, and how large
-            // it may be.
+            // After a SASL request, or any request of an unauthenticated client, stop reading until the request has
+            // run. Authentication determines how the next frame is read, and how large it may be.
             Arrival::Request(request)
                 if matches!(request.call.api.key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate)
                     || !shared.is_authenticated(peer) =>
@@ -218,11 +220,12 @@ async fn read<R: AsyncRead + Unpin>(
             _ => None,
         };
         if activity.watching_disconnect(queue.send(arrival)).await.is_err() || last {
-            // The responding half closes the connection. Nothing after a refused request is read.
+            // The connection is about to close, so read nothing more. Wait here until the code that writes the
+            // responses closes it.
             std::future::pending::<()>().await;
         }
         if let Some(done) = done {
-            // Nothing is ever sent on the channel; it only closes.
+            // Wait until the request has run. That drops the sender, so the error is expected.
             let _ = done.await;
             [arriving, memory] = request_memory(shared, peer);
             // If the user has too many connections, close this one instead of failing its authentication. Clients give
@@ -246,7 +249,7 @@ async fn read<R: AsyncRead + Unpin>(
     }
 }
 
-/// Decodes the header without the codec, which panics on short frames.
+/// Decodes the request header by hand, because the Kafka codec library panics on short frames.
 fn decode_header(
     frame: Bytes,
     mut hold: RequestResources,
@@ -301,7 +304,7 @@ fn decode_header(
         };
     }
     let (client_id, body) = header_rest(api, head.version, &frame)?;
-    // The name is for logs only, so invalid UTF-8 is accepted.
+    // The client id is for logs only, so invalid UTF-8 is accepted.
     let client_id = client_id.map(|at| {
         StrBytes::from_utf8(frame.slice(at.clone()))
             .unwrap_or_else(|_| StrBytes::from_string(String::from_utf8_lossy(&frame[at]).into_owned()))
@@ -426,8 +429,8 @@ async fn start(request: Box<Request>) -> Pending {
     if let Err(lags) = call.shared.auth.wait_for_permissions().await {
         return (Slot::Ready(Some(KafkaResponse::Close(lags.into()))), Some(hold));
     }
-    // Refuse a late request here. Proposals check for lateness too, but group requests change the coordinator's memory
-    // without a proposal.
+    // Refuse the request if its client may have given up and continued at another member. Raft proposals check this
+    // too, but group requests change the coordinator's memory without a proposal.
     if Origin::current().is_late() {
         return (Slot::Ready(Some(KafkaResponse::Close(RequestError::Late))), Some(hold));
     }

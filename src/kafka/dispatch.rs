@@ -30,7 +30,7 @@ pub(crate) enum RequestProgress {
     Submitted(BoxFuture<'static, KafkaResponse>),
 }
 
-/// Decodes a body that the guard has checked.
+/// Decodes a request body. Its lengths and counts must already have been checked by `guard.rs`.
 pub(super) fn decode<T: Decodable>(version: i16, body: Bytes) -> Result<T, RequestError> {
     decode_body(body, |body| T::decode(body, version))
 }
@@ -52,16 +52,17 @@ pub(crate) fn unsupported_api_versions(api: &Api, correlation: i32) -> Result<By
 
 /// Handles a SASL token without a request header.
 pub(crate) async fn bare_token(call: KafkaCall, token: Bytes) -> Result<KafkaResponse, RequestError> {
-    // For a repeated authentication, the current user must still be valid.
+    // If the connection is re-authenticating, fail if its current user has been dropped or changed.
     call.check_user()?;
     Box::pin(sasl::token(&call, token)).await
 }
 
-/// Checks a body with the guard, cuts off any trailing bytes, and adds the memory for decoding it to `permit`.
+/// Checks the lengths and counts in a request body (`guard.rs`), cuts off any trailing bytes, and adds the memory for
+/// decoding the body to `permit`.
 pub(crate) async fn check(call: &KafkaCall, body: &mut Bytes, permit: &mut BytePermit) -> Result<(), InvalidFrame> {
     let checked = guard::check(call.api, call.version, body)?;
     body.truncate(checked.len);
-    // An unauthenticated client takes no memory here, because none of the requests that it may send decodes to much.
+    // Reserve no memory for an unauthenticated client: all requests that it may send are small when decoded.
     if checked.memory > SMALL_REQUEST_BYTES && (call.is_forwarded || call.shared.is_authenticated(&call.peer)) {
         call.shared.memory.grow(permit, checked.memory).await;
     }
@@ -131,7 +132,8 @@ async fn respond_large<'a, Q: Decodable, A: Encodable, E: Into<RequestError>, F:
 fn run(call: &KafkaCall, body: Bytes) -> EncodedResponse<'_> {
     match call.api.key {
         ApiKey::ListOffsets => respond(call, body, list_offsets::list_offsets).boxed(),
-        // Null means all topics from version 1 on. The codec also accepts it in version 0, Kafka does not.
+        // A negative length is a null topic list, which means all topics from version 1 on. Kafka refuses it in version
+        // 0, but the codec would accept it.
         ApiKey::Metadata if call.version == 0 && body.first().is_some_and(|b| b & 0x80 != 0) => {
             err(RequestError::Body("a null list of topics in version 0".to_owned())).boxed()
         }

@@ -34,7 +34,7 @@ pub struct Endpoint {
 #[derive(Debug)]
 pub(crate) struct Brokers {
     listed: Vec<Endpoint>,
-    /// The members that share the address of a broker with a lower id.
+    /// The members that are not listed as brokers, because they share their address with a listed broker of a lower id.
     aliases: Vec<Endpoint>,
     /// The reported broker for each member that has an address.
     at_address: BTreeMap<NodeId, i32>,
@@ -64,7 +64,8 @@ impl Brokers {
             brokers.list(joined(), listener);
         }
         if brokers.listed.is_empty() {
-            // A single member, or no member with an address for clients: this node stands for all.
+            // The store has a single member, or no member has an address for clients. Report this node as the only
+            // broker.
             let own = state.member(node).map(|member| {
                 let address = match member.declared_kafka(listener.name.as_deref()) {
                     KafkaAddress::At(address) => address.clone(),
@@ -111,7 +112,8 @@ impl Brokers {
         &self.listed
     }
 
-    /// The `host:port` of a listed broker or of an alias.
+    /// The `host:port` for a broker id. Also finds a member that is not listed because it shares a listed broker's
+    /// address.
     pub fn address_of(&self, broker: i32) -> Option<String> {
         let Endpoint { host, port, .. } = self.listed.iter().chain(&self.aliases).find(|e| e.broker == broker)?;
         Some(match host.parse() {
@@ -121,7 +123,8 @@ impl Brokers {
         })
     }
 
-    /// Whether clients reach a member at an address of its own, and not through a stand-in.
+    /// Whether the member has a Kafka address. If not, clients reach it only through another member, which forwards
+    /// their requests.
     pub fn has_address(&self, node: NodeId) -> bool {
         self.at_address.contains_key(&node)
     }
@@ -132,9 +135,12 @@ impl Brokers {
         if self.listed.len() == 1 { &self.aliases } else { &[] }
     }
 
-    /// The broker that clients see as the leader of `range` if `node` leads it: the one at the node's address, or a
-    /// stand-in if it has none. `None` if the node is unreachable. The stand-in depends only on the range and the
-    /// listed brokers, so all members report the same one. Clients rely on that: a leader epoch has one leader.
+    /// The broker that clients see as the leader of `range` if `node` leads it. That is the broker at the node's
+    /// address. If the node has no Kafka address, it is another broker (a stand-in), which forwards the requests.
+    /// `None` if the node is unreachable.
+    ///
+    /// The stand-in depends only on the range and the listed brokers, so all members report the same one. Clients
+    /// expect one leader for each leader epoch.
     pub fn shown(&self, node: NodeId, range: RangeId) -> Option<&Endpoint> {
         if self.members.unreachable.contains(&node) {
             return None;
@@ -154,8 +160,9 @@ fn endpoint(member: &Member, (host, port): (String, u16)) -> Endpoint {
     }
 }
 
-/// The weight of `broker` as the stand-in for `range`: rendezvous hashing with the SplitMix64 finalizer. All members
-/// must compute the same weights, so this function must never change.
+/// Ranks `broker` as the one to report as the leader of `range` if the real leader has no Kafka address. Uses
+/// rendezvous hashing with the SplitMix64 finalizer. All members must compute the same weights, so this function must
+/// never change.
 fn weight(range: RangeId, broker: i32) -> u64 {
     let mut x = (u64::from(range.0) << 32 | u64::from(broker.unsigned_abs())).wrapping_add(0x9e37_79b9_7f4a_7c15);
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -70,8 +70,8 @@ impl From<CatalogFailure> for AdminError {
     }
 }
 
-/// The error for a group that does not fit into the memory of a response for several groups. Clients request the groups
-/// with this error again.
+/// The error for one group of a multi-group request, if the response has no memory left for that group. Clients then
+/// request the group again.
 pub(crate) fn no_memory(_: connections::NoMemory) -> ResponseError {
     ResponseError::CoordinatorLoadInProgress
 }
@@ -93,7 +93,8 @@ pub(crate) fn append(error: &AppendError) -> ResponseError {
         AppendError::Propose(e) => propose(e),
         AppendError::OutOfOrderSequence { .. } => ResponseError::OutOfOrderSequenceNumber,
         AppendError::InvalidProducerEpoch { .. } => ResponseError::InvalidProducerEpoch,
-        // Kafka 4.3.1 returns OUT_OF_ORDER_SEQUENCE_NUMBER (45) for a duplicate that is older than five batches.
+        // Kafka remembers a producer's last five batches. For a duplicate of an older batch, Kafka 4.3.1 returns
+        // OUT_OF_ORDER_SEQUENCE_NUMBER (45).
         AppendError::DuplicateSequence => ResponseError::OutOfOrderSequenceNumber,
         AppendError::NotEnoughReplicas => ResponseError::NotEnoughReplicas,
         // The batch may be a retry of a stored batch, so the error must be retriable.
@@ -156,7 +157,7 @@ fn refused(error: &CatalogError) -> ResponseError {
         CatalogError::InvalidPartitions { .. } => ResponseError::InvalidPartitions,
         CatalogError::TooManyTopics { .. } | CatalogError::NoCapacity => ResponseError::PolicyViolation,
         CatalogError::InvalidValue(_) => ResponseError::InvalidConfig,
-        // Kafka requests don't change members.
+        // This error can't occur here, because Kafka requests never add or change members of the store.
         CatalogError::NodeTombstoned { .. } => ResponseError::InvalidRequest,
         CatalogError::RequesterChanged => ResponseError::ClusterAuthorizationFailed,
     }

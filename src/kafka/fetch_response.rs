@@ -26,9 +26,9 @@ pub(crate) struct FetchPartitionResponse {
     /// KIP-951: broker id and epoch of the leader. Set with NOT_LEADER_OR_FOLLOWER (6) or FENCED_LEADER_EPOCH (74).
     pub leader: Option<(i32, i32)>,
     pub pieces: Vec<Piece>,
-    /// Total size of the pieces.
+    /// Total size in bytes of the record batches returned for this partition.
     pub bytes: usize,
-    /// Set if the records are from this member's replica.
+    /// The partition's id, if the records were read from this member's replica. Used to count the bytes sent from it.
     pub local: Option<PartitionId>,
 }
 
@@ -51,7 +51,7 @@ pub(crate) struct FetchHead<'a> {
     pub error: Option<ResponseError>,
     pub session: i32,
     pub throttle_ms: i32,
-    /// The brokers named as leaders.
+    /// The addresses of the brokers that the response names as new partition leaders (KIP-951).
     pub endpoints: &'a [Endpoint],
 }
 
@@ -87,7 +87,8 @@ struct Out {
     buffer: BytesMut,
     version: i16,
     flexible: bool,
-    /// Positions in the buffer at which stored bytes are inserted.
+    /// The record batches to send without copying, each with the byte position in the header buffer at which they
+    /// belong.
     cuts: Vec<(usize, Vec<Piece>)>,
     stored: usize,
 }
@@ -156,7 +157,8 @@ impl Out {
         }
     }
 
-    /// The tagged field `node_endpoints` (0), from version 16 on, if leaders are named.
+    /// Writes the tagged field `node_endpoints` (tag 0, from version 16 on): the addresses of the new leaders that the
+    /// response names, if any.
     fn endpoints(&mut self, endpoints: &[Endpoint]) {
         if self.version < 16 || endpoints.is_empty() {
             return self.no_tags();

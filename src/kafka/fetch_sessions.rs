@@ -32,9 +32,9 @@ struct SessionEntry {
     by_id: bool,
     /// The epoch of the next fetch.
     epoch: i32,
-    /// `None` while a fetch uses the session.
+    /// The session's active and idle (read to the end) partitions. `None` while a running fetch has taken them.
     wants: Option<(RequestedPartitions, IdlePartitions)>,
-    /// The permit for the memory that `wants` takes.
+    /// The permit for the memory that the session's partitions take.
     memory: SharePermit,
     slot: SharePermit,
     used: Instant,
@@ -136,7 +136,7 @@ impl FetchSessions {
         if !forgotten.is_empty() {
             wants.forget(forgotten);
         }
-        // A session without partitions ends here.
+        // If the request has removed the session's last partition, drop the session, which closes it.
         let session = (!wants.partitions.is_empty() || !idle.is_empty()).then_some(session);
         Ok(FetchContext {
             changed_only: session.is_some(),
@@ -156,8 +156,8 @@ impl FetchSessions {
         let mut kept = self.kept.lock();
         let entry = kept.by_number.get_mut(&number).filter(|kept| kept.owner == owner);
         let entry = entry.ok_or(ResponseError::FetchSessionIdNotFound)?;
-        // Check the topic form only if the session is free. If another fetch uses it, this fetch gets a wrong-epoch
-        // error below.
+        // A session must always name its topics in the same way: by id or by name. Skip this check if another fetch is
+        // using the session: this fetch then gets INVALID_FETCH_SESSION_EPOCH below.
         if entry.wants.is_some() && entry.by_id != by_id {
             return Err(ResponseError::FetchSessionTopicIdError);
         }
@@ -216,8 +216,8 @@ impl FetchSession<'_> {
         let Some(mut entry) = kept.by_number.remove(&self.number) else {
             return;
         };
-        // An active session never becomes stale. So drop it here if its tenant now exceeds its share, because other
-        // tenants have grown.
+        // A session in constant use is never evicted for its age. So drop it here if its tenant is now above its share
+        // of the session limits. That share shrinks when other tenants use more.
         if entry.slot.is_above_share() || entry.memory.is_above_share() {
             return;
         }

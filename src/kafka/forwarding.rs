@@ -164,7 +164,8 @@ fn coordinators_behind_this_broker(call: &KafkaCall) -> Result<Vec<NodeId>, Grou
 }
 
 /// Returns a copy of the call for which the handler fails with NOT_COORDINATOR. It is used if the coordinator did not
-/// respond, or if the client must contact the coordinator directly. Only the client may repeat the request.
+/// respond, or if the client must contact the coordinator directly. This member never retries the request; that is left
+/// to the client.
 fn refused(call: &KafkaCall) -> KafkaCall {
     KafkaCall {
         refused: Some(GroupError::NotCoordinator),
@@ -280,8 +281,9 @@ pub(super) fn serve_members(shared: &Arc<KafkaContext>) {
 async fn run(call: &KafkaCall, mut body: Bytes) -> Result<Bytes, RequestError> {
     let mut permit = BytePermit::default();
     dispatch::check(call, &mut body, &mut permit).await?;
-    // Release the memory of these requests: they wait as long as their clients choose, and this member can't close
-    // their connections. The forwarding member still holds a permit of the same size.
+    // Release the memory permit of a forwarded JoinGroup or SyncGroup. Clients control how long these wait, and this
+    // member can't close their connections to get the memory back. The forwarding member still holds a permit of the
+    // same size.
     if matches!(call.api.key, ApiKey::JoinGroup | ApiKey::SyncGroup) {
         permit.shrink_to(0);
     }

@@ -14,9 +14,11 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// Read-ahead buffer size: one system call then reads a small frame with its length.
 const READ_AHEAD: usize = 8 << 10;
-/// Memory reserved for the announced length alone. More is reserved only as bytes arrive.
+/// The memory reserved when a frame's length prefix is read, before its content arrives. More is reserved only as bytes
+/// arrive.
 const INITIAL_RESERVATION: usize = 64 << 10;
-/// The most memory that is reserved for the announced length alone, on a connection that has sent large frames before.
+/// The most memory that is reserved for a frame before its content arrives. Only a connection that has sent large
+/// frames before gets this much.
 const MAX_RESERVATION: usize = 4 << 20;
 
 /// Why no frame was read.
@@ -33,7 +35,7 @@ pub(crate) enum FrameError {
     Length {
         length: i32,
         limit: usize,
-        /// The protocol that the bytes belong to, if recognised.
+        /// The protocol that the client seems to speak instead of Kafka's, such as TLS, if recognised.
         hint: Option<&'static str>,
     },
     #[error(transparent)]
@@ -111,7 +113,8 @@ impl FrameReader {
         activity.frame_paused();
         arriving.grow(&mut part, space).await;
         let mut buffer = self.pool.take(space);
-        // The buffered bytes fit: there are fewer of them than `space`, and all belong to this frame.
+        // Copy the start of the frame from the read-ahead buffer. These bytes all belong to this frame, and fit into
+        // the reserved `space`.
         buffer.buffer().extend_from_slice(&self.ahead[self.taken..]);
         self.ahead.clear();
         self.taken = 0;

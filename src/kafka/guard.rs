@@ -12,12 +12,13 @@ use super::table::Api;
 const MAX_DECODED: usize = 128 << 20;
 /// The longest string. Kafka has this limit for compact strings, too.
 const MAX_TEXT: usize = i16::MAX as usize;
-/// How many times each string is charged. A handler may copy a string, and the response may have it in a field and in a
-/// message.
+/// The memory estimate of a request counts each string this many times. A handler may copy a string, and the response
+/// may repeat it in a field and in an error message.
 const TEXT_COPIES: usize = 4;
-/// Size of a reference to bytes in the frame: a string, an array, a blob.
+/// The estimated memory in bytes of a decoded string, array or byte field, without the content that it points to.
 const REFERENCE_BYTES: usize = 32;
-/// Size of the first node of a map. Each decoded struct with unknown tagged fields needs such a map.
+/// The estimated memory in bytes of a map's first node. The codec allocates a map for each struct that has unknown
+/// tagged fields.
 const TAG_NODE: usize = 512;
 /// Size of each entry in the map of a struct's unknown tagged fields.
 const TAG_ENTRY: usize = 64;
@@ -104,7 +105,8 @@ struct FrameWalker<'a> {
     version: i16,
     flexible: bool,
     memory: usize,
-    /// See [`Api::entry_bytes`].
+    /// The memory in bytes that the handler and the response need for each list entry in the request
+    /// ([`Api::entry_bytes`]).
     entry_bytes: usize,
 }
 

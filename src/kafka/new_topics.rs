@@ -38,8 +38,8 @@ pub(super) fn has_database(call: &KafkaCall, access: &Access<'_>, path: TopicPat
     call.shared.names.plain_database().is_some() || access.state().database(path.namespace, path.database).is_some()
 }
 
-/// The command that declares a topic, after its namespace and database if they are missing. The command's last reply is
-/// the topic.
+/// The command that declares a topic, and before it its namespace and database if they are missing. The command is a
+/// batch, whose last reply is the one for the topic.
 ///
 /// The caller must have checked [`has_database`], and the permission to create the topic.
 pub(super) fn define(access: &Access<'_>, path: TopicPath<'_>, spec: TopicSpec, if_exists: IfExists) -> CatalogCommand {
@@ -128,8 +128,8 @@ pub(super) async fn create_missing(call: &KafkaCall, mut names: BTreeSet<&TopicN
         Ok(Ok(_)) => {
             tracing::info!(topics = ?created, remote = %call.peer.remote, "topics were created automatically")
         }
-        // Other clients have created topics meanwhile, and the limit is reached. The next request sees how many topics
-        // still fit.
+        // Other clients have created topics meanwhile, so these topics would exceed the limit for automatic creation.
+        // The client's retry creates as many as still fit.
         Ok(Err(CatalogFailure::Refused(CatalogError::TooManyTopics { .. }))) => {}
         Ok(Err(error)) => log(call, created[0], &error.to_string()),
         Err(_) => log(call, created[0], "the catalog does not respond"),

@@ -100,7 +100,8 @@ impl<'a> LeaderLookup<'a> {
         let voters = self.state.range(range)?.voters.iter().copied();
         let near: Vec<&Endpoint> = voters
             .filter(|node| self.table.members().is_in_sync(range, *node))
-            // Skip members without an address of their own: their stand-in would only forward the requests.
+            // Skip members without a Kafka address. Clients would be sent to another member instead, which would only
+            // forward the requests.
             .filter(|node| self.brokers.has_address(*node))
             .filter_map(|node| self.brokers.shown(node, range))
             .filter(is_near)
@@ -111,7 +112,8 @@ impl<'a> LeaderLookup<'a> {
         Some(chosen.broker)
     }
 
-    /// The broker reported as controller; this node if the leader is unknown, as any member forwards declarations.
+    /// The broker that clients see as the controller: the catalog's leader, or this node if that leader is unknown. Any
+    /// member will do, because it forwards declarations to the leader.
     pub(crate) fn controller(&mut self) -> i32 {
         let leader = self.of(SYSTEM_RANGE).map(|(broker, _)| broker);
         let here = || self.brokers.shown(self.table.node(), SYSTEM_RANGE).map(|e| e.broker);
@@ -122,8 +124,8 @@ impl<'a> LeaderLookup<'a> {
 /// Builds the replica lists of a partition. `voters` has the nodes with their broker ids. `leader` has the leading node
 /// and the broker that is reported for it.
 ///
-/// If a stand-in is reported for the leader, the leader and the stand-in swap their ids. So the reported leader is one
-/// of the replicas, and the counts stay correct.
+/// If the leader has no Kafka address, another broker is reported as leader. The two then swap their ids in the lists,
+/// so that the reported leader is one of the replicas and the counts stay correct.
 fn replicas(
     voters: &[(NodeId, i32)],
     leader: Option<(NodeId, i32)>,

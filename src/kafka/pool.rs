@@ -1,4 +1,5 @@
-//! A pool of large frame buffers. A new buffer costs a page fault per 4 KiB.
+//! A pool that reuses the buffers of large request frames, because a newly allocated buffer costs a page fault per 4
+//! KiB.
 
 use bytes::Bytes;
 use parking_lot::Mutex;

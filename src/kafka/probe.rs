@@ -16,7 +16,8 @@ use kafka_protocol::messages::RequestKind;
 pub struct DecodedFrame {
     pub api: &'static Api,
     pub version: i16,
-    /// Maximum decoded size according to the guard, without the frame.
+    /// Upper bound in bytes on the memory of the decoded request, as estimated by `guard.rs`. The frame itself does not
+    /// count.
     pub memory: usize,
     pub request: RequestKind,
 }

@@ -1,11 +1,12 @@
 //! Decides when a client is redirected to another member. Usually there is no need, because any member forwards any
-//! request.
+//! request. There are three exceptions:
 //!
-//! | this member | the client gets |
-//! |---|---|
-//! | is leaving the store | "not leader" for what other members lead, or it might know no broker afterwards |
-//! | has lost a leadership | "not leader" for a moment, or a hint. Forwarding would hide the new leader from the client |
-//! | has no majority | its response, and then the connection closes (`barrier.rs`). Clients ask for leaders on the connections they have |
+//! - This member is leaving the store. It returns "not leader" for what other members lead, so that the client connects
+//!   to them while it still knows a live broker.
+//! - This member has lost a leadership. It returns "not leader" for a moment, or names the new leader in a successful
+//!   response. Forwarding alone would hide the new leader from the client.
+//! - This member has no majority. It responds and then closes the connection (`barrier.rs`), because clients keep
+//!   asking for leaders on the connections that they have.
 
 use crate::call::KafkaCall;
 use cluster::catalog::MemberPhase;
@@ -21,8 +22,8 @@ use tokio::time::Instant;
 /// The period after the loss of a leadership in which clients are redirected to the new leader. When the period begins,
 /// all members know the new leader. When it ends, clients have refreshed their metadata anyway.
 const NOTICE_PERIOD: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(10 * 60);
-/// How long a redirect refuses requests, so that no pipelined request overtakes the first refused request. A client
-/// that stays connected is served again afterwards.
+/// How long a connection keeps refusing requests after it has refused one to redirect the client. Otherwise a pipelined
+/// request could overtake the refused one. A client that stays connected is served again afterwards.
 const NOTICE_TIME: Duration = Duration::from_secs(1);
 /// Maximum number of redirects that a connection remembers. It gets no further redirects until some have expired.
 const MAX_NOTICES: usize = 256;

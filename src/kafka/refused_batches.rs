@@ -35,12 +35,12 @@ const IN_FLIGHT_TIME: Duration = Duration::from_secs(30);
 /// second between tries.
 const RESEND_TIME: Duration = Duration::from_secs(3);
 
-/// Where a producer wrote before its topic was created.
+/// Where a producer wrote before the current topic existed. Such a producer continues with its old sequence numbers.
 #[derive(Clone, Copy)]
 pub(crate) enum Predecessor {
     /// A dropped topic of the same name.
     Topic(TopicId),
-    /// An earlier store at the same address.
+    /// A store that this one has replaced at the same address.
     Store,
 }
 
@@ -51,7 +51,7 @@ pub(crate) struct Sequenced {
     producer: i64,
     epoch: i16,
     first: i32,
-    /// The sequence after the batch.
+    /// The sequence number that the producer's next batch must start with.
     next: i32,
 }
 
@@ -60,12 +60,14 @@ pub(crate) struct Sequenced {
 struct ProducerState {
     /// The epoch and the first sequence of the earliest refused batch. Cleared when that batch is stored.
     missing: Option<(i16, i32)>,
-    /// When a later batch first failed because of the `missing` batch. Reset whenever a batch is recorded as refused or
-    /// stored.
+    /// When a batch first failed with a sequence gap because a preceding batch had been refused. Reset whenever a batch
+    /// is recorded as refused or stored.
     awaited_since: Option<Instant>,
-    /// The newest epoch with a stored batch, and the next sequence.
+    /// The newest producer epoch in which this connection has stored a batch, and the sequence number that follows the
+    /// last such batch.
     stored: Option<(i16, i32)>,
-    /// An epoch without a stored batch, and when a gap was first seen in it.
+    /// A producer epoch in which this connection has stored no batch, and when a sequence gap was first seen in that
+    /// epoch.
     gap: Option<(i16, Instant)>,
 }
 
@@ -83,7 +85,7 @@ pub(crate) struct RefusedBatches {
 }
 
 impl Sequenced {
-    /// `None` for a batch without a sequence.
+    /// Reads the producer and the sequence numbers from a batch header. `None` if the producer is not idempotent.
     pub(crate) fn new(partition: PartitionId, header: &BatchHeader) -> Option<Self> {
         (header.producer_id >= 0).then_some(Self {
             partition,
@@ -114,11 +116,12 @@ impl Sequenced {
 }
 
 impl RefusedBatches {
-    /// Records a refused batch that the client must resend. The batches sent after it depend on it.
+    /// Records a refused batch that the client must resend. The sequence gap that it leaves can then be reported as
+    /// retriable for the batches sent after it.
     pub(crate) fn refused(&self, batch: Sequenced) {
         self.update_state(batch, |known| {
             known.awaited_since = None;
-            // Keep an earlier missing batch, unless it is from an older epoch.
+            // Remember only the first refused batch of the newest producer epoch: the client must resend from there.
             if known.missing.is_none_or(|(epoch, _)| epoch < batch.epoch) {
                 known.missing = Some(batch.start());
             }
@@ -135,8 +138,10 @@ impl RefusedBatches {
         });
     }
 
-    /// For a producer that wrote to the `predecessor` of the topic: true if the batch may be its first in the
-    /// partition. The batch then counts as missing until it is stored, so that the following batches wait for it.
+    /// True if the batch may be its producer's first in this partition, and so may start at any sequence. For a
+    /// producer that wrote to `predecessor`: a dropped topic of the same name, or a replaced store. Until that batch is
+    /// stored, the batches behind it don't count as first.
+    ///
     /// `has_peers`: the store has other members, to which preceding batches may be in flight.
     pub(crate) fn may_begin(&self, batch: Sequenced, predecessor: Predecessor, has_peers: bool) -> bool {
         let continues = || match predecessor {
@@ -158,8 +163,8 @@ impl RefusedBatches {
         .unwrap_or(true)
     }
 
-    /// True if the batch directly follows the last batch that this connection stored in the same partition of the
-    /// earlier topic.
+    /// True if the batch's sequence directly follows the last batch that this connection stored in the same partition
+    /// of `earlier`, a dropped topic of the same name.
     fn continues_earlier_topic(&self, batch: Sequenced, earlier: TopicId) -> bool {
         let partition = PartitionId {
             topic: earlier,
@@ -170,7 +175,8 @@ impl RefusedBatches {
         before.is_some_and(|known| known.stored == Some((batch.epoch, batch.first)))
     }
 
-    /// True if the gap before the batch, which begins at `expected`, may close when the client tries again.
+    /// True if a retry may fill the sequence gap between `expected` and the start of `batch`.
+    ///
     /// `has_peers`: the store has other members, to which preceding batches may be in flight.
     pub(crate) fn may_gap_close(&self, batch: Sequenced, expected: i32, has_peers: bool) -> bool {
         if !self.is_gap_after_refusal(batch, expected) {
@@ -180,9 +186,9 @@ impl RefusedBatches {
         since.is_some_and(|since| since.elapsed() < RESEND_TIME)
     }
 
-    /// True if the gap before the batch, which begins at `expected`, is due to a refused batch of this connection.
-    /// After an unknown outcome, some refused batches may have been stored, so the gap may begin at any of them. A
-    /// partition without state for the producer expects sequence 0, whatever was refused.
+    /// True if the sequence gap between `expected` and the start of `batch` is due to a batch that this connection has
+    /// refused. `expected` may be the start of any refused batch, because batches with an unknown outcome may in fact
+    /// have been stored. It may also be 0, if the partition has no state for the producer.
     fn is_gap_after_refusal(&self, batch: Sequenced, expected: i32) -> bool {
         let known = self.known.lock();
         let missing = known.get(&batch.key()).and_then(|known| known.missing);
@@ -192,7 +198,7 @@ impl RefusedBatches {
         })
     }
 
-    /// True if the missing batch may be on its way to another member, on another connection.
+    /// True if the batch that should precede `batch` may still be on its way to another member, on another connection.
     pub(crate) fn may_be_in_flight(&self, batch: Sequenced) -> bool {
         self.update_state(batch, |known| {
             if known.has_stored(batch.epoch) {
@@ -211,8 +217,8 @@ impl RefusedBatches {
     fn update_state<T>(&self, batch: Sequenced, what: impl FnOnce(&mut ProducerState) -> T) -> Option<T> {
         let mut known = self.known.lock();
         if known.len() >= MAX_PRODUCERS && !known.contains_key(&batch.key()) {
-            // Only entries with a missing batch must stay. Forgetting another entry only makes a real gap count as
-            // retriable for a while.
+            // The table is full, so keep only the entries that wait for a refused batch to be resent. Forgetting the
+            // rest is safe: at worst, a real sequence gap gets a retriable error for a while.
             known.retain(|_, known| known.missing.is_some());
         }
         let full = known.len() >= MAX_PRODUCERS;

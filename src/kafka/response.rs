@@ -14,7 +14,8 @@ pub(crate) const SMALL_RESPONSE: usize = 512;
 pub(crate) enum KafkaResponse {
     /// A framed response in one buffer.
     Whole(BytesMut),
-    /// A framed response with stored bytes, and the memory it holds.
+    /// A framed response in several pieces, so that stored batches are sent without copying, and the permit for its
+    /// memory.
     Pieces(Vec<Piece>, BytePermit),
     /// A framed response after which the connection closes, and the reason.
     Last(BytesMut, RequestError),

@@ -7,7 +7,7 @@
 /// The content of a field. Only lengths matter here.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Shape {
-    /// This many bytes.
+    /// A fixed-size value of this many bytes.
     Fixed(usize),
     /// A string: 16-bit or compact length, nullable. The codec refuses null where it is not allowed.
     Text,

@@ -24,7 +24,8 @@ const MAX_PARTITIONS: usize = 10_000;
 /// The number of partitions that the sessions of a connection may always have. Larger sessions need a permit of
 /// [`SessionCapacity`].
 const FREE_PARTITIONS: usize = 256;
-/// The number of partitions in [`SessionCapacity`]. A partition takes about 100 bytes.
+/// Maximum total number of partitions in the node's large share sessions ([`SessionCapacity`]). A partition takes about
+/// 100 bytes.
 const SHARED_PARTITIONS: usize = 500_000;
 
 /// The node's limit on the total number of partitions in large share sessions.

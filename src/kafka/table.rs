@@ -32,10 +32,12 @@ pub struct Api {
 pub(super) enum Consistency {
     /// Clients take the response as final, so the request runs behind a read barrier.
     Confirmed,
-    /// The request runs on the local view. Clients retry a missing topic, so only a denial needs a barrier.
+    /// The request runs on this member's catalog, which may be behind. Clients retry if a topic is missing, so a read
+    /// barrier is needed only before permission is denied.
     Local,
-    /// Like `Local`, but for a request that clients repeat at the same member until they find a leader. A member
-    /// without a majority closes the connection after an incomplete response.
+    /// Needs no read barrier, like `Local`, but is for requests that clients repeat at the same member until they find
+    /// a leader. A member without a majority closes the connection after an incomplete response, so that the client
+    /// asks another member.
     Discovery,
 }
 
@@ -48,7 +50,8 @@ const fn consistency(key: ApiKey) -> Consistency {
         // These requests need no barrier, because the group's coordinator decides their outcome.
         JoinGroup | SyncGroup | LeaveGroup | OffsetCommit => Consistency::Local,
         Heartbeat | ConsumerGroupHeartbeat | ShareGroupHeartbeat => Consistency::Local,
-        // These requests must work without a majority, because operators need them then.
+        // These requests take no read barrier, because operators need them to diagnose a store that has lost its
+        // majority.
         ApiVersions | SaslHandshake | SaslAuthenticate => Consistency::Local,
         DescribeCluster | DescribeQuorum | DescribeLogDirs => Consistency::Local,
         _ => Consistency::Confirmed,
@@ -60,8 +63,8 @@ const NEVER_FLEXIBLE: i16 = i16::MAX;
 
 const fn entry_bytes(key: ApiKey) -> usize {
     match key {
-        // These requests are charged less: they hold their memory for a long time, or list many partitions of which the
-        // response has few.
+        // These requests reserve less memory for each list entry. They either hold that memory for a long time, or list
+        // many partitions of which few appear in the response.
         ApiKey::Fetch | ApiKey::SyncGroup | ApiKey::ConsumerGroupHeartbeat => 128,
         _ => 512,
     }

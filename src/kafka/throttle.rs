@@ -57,8 +57,8 @@ impl KafkaCall {
         if !delay.is_zero() {
             tokio::time::sleep(delay.min(MAX_FETCH_DELAY)).await;
         }
-        // Decide by the debt before the wait. Other consumers may have added to it meanwhile, and if that counted, the
-        // fastest consumer would always win.
+        // Admit the fetch based on the quota debt before the sleep. Other consumers may have added debt during the
+        // sleep. If that counted, the fastest consumer would always get the whole quota.
         (delay <= MAX_FETCH_DELAY).then(|| rate.try_into().unwrap_or(usize::MAX))
     }
 

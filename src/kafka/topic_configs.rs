@@ -61,8 +61,8 @@ pub(crate) fn effective_settings(state: &CatalogState, topic: &Topic) -> TopicSp
     settings
 }
 
-/// The catalog changes that set each key for which `is_named` is true to its value in `settings`, whatever its current
-/// value is.
+/// Builds the catalog changes that copy configuration values from `settings` to a topic. `is_named` selects the keys to
+/// copy. A key is set even if the topic already has that value.
 pub(crate) fn changes(settings: &TopicSpec, is_named: impl Fn(&str) -> bool) -> Vec<TopicChange> {
     let of_key = |key: &ConfigKey| {
         let text = TopicChange::KafkaConfig(key.name.to_owned(), settings.kafka_configs.get(key.name).cloned());
@@ -90,7 +90,8 @@ fn majority(replicas: usize) -> usize {
     replicas / 2 + 1
 }
 
-/// Checks that `min.insync.replicas` can be met with the replication factor of the namespace's REPLICATION clause.
+/// Checks that the topic's replication factor can satisfy `min.insync.replicas`. `replication` is the REPLICATION
+/// clause of the topic's namespace.
 pub(crate) fn check(settings: &TopicSpec, state: &CatalogState, replication: Option<u8>) -> Result<(), AdminError> {
     let replicas = state.replicas(replication);
     if waits_for_enough(settings, replicas) {
@@ -104,7 +105,7 @@ pub(crate) fn check(settings: &TopicSpec, state: &CatalogState, replication: Opt
     )))
 }
 
-/// Checks the settings of compaction against each other.
+/// Checks that the topic's compaction settings do not contradict each other.
 pub(crate) fn check_cleanup(settings: &TopicSpec) -> Result<(), AdminError> {
     settings.cleanup.check().map_err(|error| invalid(error.to_string()))
 }
@@ -173,8 +174,8 @@ pub fn topic_setting(topic: &Topic, config: &KafkaConfig, name: &str) -> Option<
 /// The value of a topic key, with its source.
 pub(crate) fn topic_value(settings: &TopicSpec, config: &KafkaConfig, key: &ConfigKey) -> (String, ConfigSource) {
     let field = fields::get(settings, key.name);
-    // Report the text that a Kafka client set only if it still matches the field. TessariQL changes the fields, but not
-    // these texts.
+    // A setting is stored twice: as a typed field, and as the text that a Kafka client sent. TessariQL changes only the
+    // field, so report the text only if it still matches the field.
     let is_current = |text: &&String| {
         let mut from_text = TopicSpec::default();
         fields::set(&mut from_text, key.name, Some(text));
@@ -185,7 +186,7 @@ pub(crate) fn topic_value(settings: &TopicSpec, config: &KafkaConfig, key: &Conf
     own.map_or_else(|| node_value(config, key), |value| (value, ConfigSource::Topic))
 }
 
-/// The default that applies to topics without a value of their own.
+/// The value and source of a topic configuration key for topics that do not set the key themselves.
 pub(crate) fn node_value(config: &KafkaConfig, key: &ConfigKey) -> (String, ConfigSource) {
     match key.name {
         MAX_BYTES => with_source(key, config.max_message_bytes.to_string()),
@@ -208,7 +209,7 @@ pub(crate) fn find(name: &str) -> Result<&'static ConfigKey, AdminError> {
     key.ok_or_else(|| invalid(format!("unknown topic config name: {name:.200}")))
 }
 
-/// The value of a broker key. `replicas` is the number for namespaces without a REPLICATION clause.
+/// The value and source of a broker configuration key. `replicas` is the store's default replication factor.
 pub(crate) fn broker_value(
     config: &KafkaConfig,
     groups: &GroupConfig,

@@ -12,7 +12,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use tokio::sync::watch;
 
-/// The connections with an authenticated user, and the subscription for catalog changes.
+/// Notifies connections of catalog changes. It also tracks the authenticated connections, to end those whose user is
+/// dropped or changed.
 #[derive(Default)]
 pub(crate) struct CatalogWatch {
     authenticated: Mutex<HashMap<usize, Weak<KafkaPeer>>>,

@@ -13,8 +13,8 @@
 use super::Offset;
 use super::partition::PartitionLog;
 
-/// If the time decreases by more than this many milliseconds, a clock was set back. Members' clocks that count as
-/// agreeing differ by two minutes at most.
+/// If a batch's time is more than this many milliseconds before the previous batch's, the partition assumes that a
+/// clock was set back. Smaller steps may be normal skew: members' clocks may differ by up to two minutes.
 const SET_BACK_MS: i64 = 180_000;
 
 /// Maximum number of clock setbacks that a partition records. Afterwards its append times never decrease, so retention
@@ -27,8 +27,8 @@ const MAX_SETBACKS: usize = 256;
 pub struct AppendClock {
     /// The append time of the last batch, even if that batch was deleted.
     pub last_ms: i64,
-    /// For each time that a clock was set back: the first offset after the setback, and the lowest id time from that
-    /// offset on. Both values ascend.
+    /// For each time that a clock was set back: the first offset after the setback, and the lowest time that Redis
+    /// entry ids may have from that offset on. Both values ascend.
     pub setbacks: Vec<(Offset, i64)>,
 }
 
@@ -42,14 +42,15 @@ impl AppendClock {
         self.last_ms
     }
 
-    /// The id time of the record with this offset and append time. Unlike append times, id times never decrease with
-    /// the offset.
+    /// The time in the Redis entry id of the record with this offset and append time. It equals the append time unless
+    /// a clock was set back: ids must never decrease with the offset.
     pub fn id_ms(&self, offset: Offset, append_ms: i64) -> i64 {
         let setback = self.setbacks.iter().rfind(|(first, _)| *first <= offset);
         setback.map_or(append_ms, |(_, floor_ms)| append_ms.max(*floor_ms))
     }
 
-    /// The clock for a copy of the partition that ends at the earlier offset `end`.
+    /// Adapts the clock to a copy of the partition that is truncated at the offset `end`. Clock setbacks that were
+    /// recorded beyond `end` move to `end`.
     pub fn truncated(mut self, end: Offset) -> Self {
         for (first, _) in &mut self.setbacks {
             *first = end.min(*first);
@@ -65,12 +66,13 @@ impl PartitionLog {
         self.state.lock().clock.advance(offset, now_ms)
     }
 
-    /// See [`AppendClock::id_ms`].
+    /// The time in the Redis entry id of a record. See [`AppendClock::id_ms`].
     pub fn id_ms(&self, offset: Offset, append_ms: i64) -> i64 {
         self.state.lock().clock.id_ms(offset, append_ms)
     }
 
-    /// A copy of the partition's clock, as of the last batch that the state machine applied.
+    /// A copy of the state that assigns append times to this partition's batches, as of the last batch that the state
+    /// machine applied.
     pub fn clock(&self) -> AppendClock {
         self.state.lock().clock.clone()
     }

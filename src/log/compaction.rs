@@ -28,31 +28,33 @@ use storage::planted::{self, Bug};
 /// Bytes per read.
 const READ_BYTES: usize = 1 << 20;
 
-/// The rules of one pass. Times are in milliseconds, and ages count from the append time.
+/// The settings of one compaction pass over a partition. Times are in milliseconds, and ages count from the append
+/// time.
 #[derive(Clone, Debug)]
 pub struct Compaction {
     /// The current time, in milliseconds since the epoch.
     pub now_ms: i64,
     /// Segments that end after this offset are not compacted.
     pub up_to: Offset,
-    /// The share of dirty bytes from which a pass is due, 0 to 1.
+    /// Kafka's `min.cleanable.dirty.ratio`, 0 to 1: compaction is due once this share of the bytes is not yet
+    /// compacted.
     pub min_dirty_ratio: f64,
     /// Segments that have a record younger than this are not compacted.
     pub min_lag_ms: u64,
-    /// A pass is due, whatever the dirty ratio, if a dirty record is older than this.
+    /// Compaction is due, whatever `min_dirty_ratio` says, if a record that is not yet compacted is older than this.
     pub max_lag_ms: Option<u64>,
     /// The delete horizon for tombstones that this pass compacts for the first time: the time from which they may be
     /// removed.
     pub delete_horizon_ms: i64,
-    /// Tombstones from this offset on are kept. It is the minimum of this replica's compacted end and the
-    /// [`PartitionLog::expired_end`] of each other replica.
+    /// Tombstones from this offset on are kept, because some replica may still need them. Below it, this replica is
+    /// compacted, and the tombstones of all other replicas have expired ([`PartitionLog::expired_end`]).
     pub compacted_everywhere: Offset,
     /// Segments are merged up to this size in bytes, and never beyond the maximum size of a segment.
     pub merge_bytes: Option<u64>,
     /// Segments are merged only if their newest records are in the same period of this length. Otherwise repeated
     /// merges could keep a segment too young for retention for ever.
     pub merge_ms: Option<u64>,
-    /// Maximum number of keys in the table of a pass, at least 1.
+    /// Maximum number of distinct record keys that one compaction pass tracks in memory, at least 1.
     pub max_keys: usize,
 }
 
@@ -104,8 +106,8 @@ impl PartitionLogState {
         let mut end = Offset(0);
         for (number, segment) in self.segments.iter().enumerate().skip(self.held_segments()) {
             end = segment.marks.compacted_end.max(end);
-            // Stop at the first segment that is not fully compacted. Later segments may be compacted further, if a
-            // repair has brought old records back into this segment.
+            // Stop at the first segment that is not fully compacted, even if later segments are. That can happen after
+            // a repair has brought obsolete records back into this segment.
             if end < self.segment_end(number) {
                 break;
             }
@@ -178,9 +180,9 @@ impl PartitionLog {
         let (mut segments, dirty_end) = pass.plan();
         if let Some(dirty_end) = dirty_end {
             pass.read_keys(dirty_end)?;
-            // After a repair, later segments may be marked as compacted beyond the end of this pass, although earlier
-            // segments still have their keys. The log's compacted end must then stop at this pass's lower mark, so the
-            // last segment, which gets that mark, is rewritten first.
+            // After a repair, segments may be marked as compacted beyond the end of this pass, although their keys
+            // still have obsolete records in the repaired segment. So rewrite the last segment of the pass first, and
+            // mark it as only partly compacted. Otherwise a crash could leave a log that wrongly counts as compacted.
             let is_overtaken = self
                 .state
                 .lock()
@@ -223,9 +225,9 @@ struct CompactionPass<'a> {
     rules: &'a Compaction,
     throttle: OnRead<'a>,
     keys: KeyTable,
-    /// The compacted end before the pass.
+    /// The offset up to which the log was already compacted before this pass.
     dirty_start: Offset,
-    /// The compacted end after the pass. Records from here on stay.
+    /// The offset up to which this pass compacts the log. Records from this offset on are all kept.
     end: Offset,
     log_end: Offset,
 }
@@ -244,7 +246,8 @@ impl<'a> CompactionPass<'a> {
         }
     }
 
-    /// The segments to rewrite, and the end of their dirty part. The end is `None` if the pass only removes tombstones.
+    /// Returns the segments to rewrite, and the offset up to which to compact. The offset is `None` if the pass only
+    /// removes expired tombstones.
     fn plan(&self) -> (Vec<Candidate>, Option<Offset>) {
         let log = self.log;
         let rules = self.rules;
@@ -274,7 +277,8 @@ impl<'a> CompactionPass<'a> {
         min_lag_ms > 0 && segment.end > self.end && !self.log.is_segment_older(segment.id, now_ms, min_lag_ms)
     }
 
-    /// Reads the records from the compacted end up to `to` into the key table. Stops early if the table is full.
+    /// Records the newest offset of each key among the records that are not yet compacted, up to the offset `to`. Stops
+    /// early at `max_keys` distinct keys.
     fn read_keys(&mut self, to: Offset) -> RewriteResult<()> {
         let mut keys = KeyTable::default();
         let mut end = to;
@@ -332,8 +336,8 @@ impl<'a> CompactionPass<'a> {
     fn rewrite(&self, segments: &[Candidate]) -> RewriteResult<u64> {
         let ids: Vec<SegmentId> = segments.iter().map(|segment| segment.id).collect();
         let end = segments[segments.len() - 1].end;
-        // Verify the old files first, because a new index would hide the damage of an old index. Once damage is
-        // recorded, `throttle` can interrupt the pass so that a repair runs first.
+        // Verify the old segments first: the rewrite would copy wrong append times from a damaged index into a valid
+        // new one. Once the damage is recorded, `throttle` can interrupt the compaction so that a repair runs first.
         for id in &ids {
             if let Err(damage) = self.log.verify_files(*id) {
                 self.log.note_damage(id.base.max(self.log.log_start()), &damage);
@@ -361,8 +365,9 @@ impl<'a> CompactionPass<'a> {
         if header.base_offset >= self.end {
             return Ok(Some(batch.clone()));
         }
-        // A dirty batch may come from another replica, with that replica's delete horizon. This replica has served the
-        // deleted values until now, so remove the horizon, which restarts the retention of the tombstones.
+        // A batch that this replica has not compacted yet may have been copied from another replica, with that
+        // replica's delete horizon. This replica has served the deleted values until now, so clear the horizon to
+        // restart the retention of the batch's tombstones.
         let is_dirty = self.dirty_start < self.end.min(header.base_offset + header.offset_count());
         let batch = if is_dirty {
             without_delete_horizon(*header, batch)

@@ -36,7 +36,8 @@ const CHECKED_FROM: usize = 21;
 const MAGIC_AT: usize = 16;
 const MAGIC: u8 = 0x82;
 
-/// A batch's header, and the location of its records.
+/// What a segment file stores for a batch whose records are in an extent: the batch's header, and the extent's
+/// location.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reference {
     pub head: [u8; HEADER_LEN],
@@ -50,7 +51,8 @@ impl Reference {
         bytes.into()
     }
 
-    /// `None` if `bytes` don't begin with a reference.
+    /// Decodes a batch header with the location of its extent. `None` if `bytes` begin with anything else, such as an
+    /// ordinary batch.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (head, mut rest) = bytes.split_first_chunk().filter(|(head, _)| head[MAGIC_AT] == MAGIC)?;
         let mut head: [u8; HEADER_LEN] = *head;
@@ -132,12 +134,13 @@ impl PartitionLog {
         }
     }
 
-    /// The offset below which the partition needs no extents. Compaction copies the batches that it keeps.
+    /// The offset below which the partition needs no extents: those batches are deleted, or a rewrite such as
+    /// compaction has copied them into segment files.
     pub(super) fn first_needed_extent(&self) -> super::Offset {
         let state = self.state.lock();
         let mut needed = state.stored_start();
         for segment in &state.segments {
-            // Stop at a gap between segments: a missing segment may have references to extents, too.
+            // Stop at a missing segment file too, because the batches of that segment may still need their extents.
             match segment.rewrite.filter(|_| segment.base <= needed) {
                 Some(rewrite) => needed = needed.max(rewrite.end),
                 None => break,

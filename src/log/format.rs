@@ -13,7 +13,7 @@ pub(super) const ENTRY_LEN: usize = 40;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum FileKind {
     Segment,
-    /// Positions and append times of batches.
+    /// The index of a segment: it maps offsets to the byte positions and append times of batches.
     Index,
     /// A segment that compaction is still writing.
     Draft,
@@ -67,7 +67,8 @@ impl SegmentId {
 pub(super) struct Rewrite {
     /// The offset after the segment.
     pub end: Offset,
-    /// Rewritten segments have generations from 1 on. Appended segments count as generation 0.
+    /// Orders successive rewrites of the same offsets: the higher generation is newer. It starts at 1, and segments
+    /// that were never rewritten count as 0.
     pub generation: u64,
 }
 
@@ -167,7 +168,8 @@ pub(super) struct IndexEntry {
     pub position: u64,
     /// Append time of the batch. In the last entry of a closed segment: the append time of the segment's last batch.
     pub append_ms: i64,
-    /// Largest timestamp of the segment's earlier batches; `i64::MIN` if there are none.
+    /// The largest record timestamp among the segment's batches before this entry's offset; `i64::MIN` if there are
+    /// none.
     pub max_before: i64,
 }
 

@@ -23,7 +23,7 @@ pub struct LogHold {
 }
 
 impl PartitionLogState {
-    /// The first offset that the files still have.
+    /// The first offset that is still readable on disk. It is below the log start while a hold keeps deleted records.
     pub fn stored_start(&self) -> Offset {
         self.held_start.unwrap_or(self.log_start)
     }
@@ -33,7 +33,7 @@ impl PartitionLogState {
         hold.map_or(self.log_start, |start| start.max(self.stored_start()))
     }
 
-    /// The number of segments at the start of the log that are trimmed, and are stored only for holds.
+    /// The number of segments that lie entirely below the log start, and remain on disk only because of a hold.
     pub fn held_segments(&self) -> usize {
         (0..self.segments.len())
             .take_while(|at| self.segment_end(*at) <= self.log_start)
@@ -42,7 +42,8 @@ impl PartitionLogState {
 }
 
 impl PartitionLog {
-    /// Holds the records from the present log start on.
+    /// Takes a hold: the records from the current log start on stay readable through it, even if they are deleted
+    /// meanwhile.
     pub fn hold(self: &Arc<Self>) -> LogHold {
         let mut state = self.state.lock();
         let start = state.log_start;
@@ -53,7 +54,7 @@ impl PartitionLog {
         }
     }
 
-    /// Deletes the trimmed records that holds have kept so far.
+    /// Deletes the records below the log start now, even though holds still claim them.
     pub fn delete_held(self: &Arc<Self>) {
         let state = self.state.lock();
         if state.held_start.is_some() {

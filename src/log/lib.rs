@@ -77,7 +77,8 @@ pub struct LogConfig {
     pub segment_bytes: u64,
     /// Bytes between two index entries. Default 4096.
     pub index_interval: u32,
-    /// Limit on bytes in all tails, appended but not yet written to files. Appends beyond it wait. Default 64 MiB.
+    /// Limit on the bytes that are appended but not yet written to segment files, for all partitions together. Appends
+    /// beyond it wait. Default 64 MiB.
     pub tail_bytes: usize,
     /// The extents of the write-ahead log. With `None`, all batches are copied into segment files.
     pub extents: Option<Arc<Extents>>,
@@ -87,7 +88,8 @@ pub struct LogConfig {
 /// copied.
 #[derive(Clone, Debug)]
 pub struct StampedBatch {
-    /// First bytes of the batch, with base offset and leader epoch filled in. With an extent, exactly the header.
+    /// The first bytes of the batch, with base offset and leader epoch filled in. If `extent` is set, this is exactly
+    /// the batch header.
     pub head: Bytes,
     /// The bytes of the batch after `head`, as the producer sent them.
     pub rest: Bytes,
@@ -101,7 +103,7 @@ pub struct StampedBatch {
     pub append_ms: i64,
     /// Largest timestamp in the batch, milliseconds since the epoch.
     pub max_timestamp: i64,
-    /// Where the write-ahead log has `rest` on disk, if that is known.
+    /// The location of the batch's records (`rest`) in a file of the write-ahead log, if known.
     pub extent: Option<Extent>,
 }
 
@@ -162,7 +164,8 @@ impl StampedBatch {
         self.head.len() + self.rest.len()
     }
 
-    /// The bytes that the batch takes in the segment file. With an extent, only the reference counts.
+    /// The bytes that the batch takes in the segment file. If its records are in an extent, that is only the header and
+    /// the extent's location.
     fn file_len(&self) -> usize {
         self.extent.map_or_else(|| self.len(), |_| extent::REFERENCE_LEN)
     }
@@ -180,13 +183,16 @@ pub struct LogCheckpoint {
     pub segment: Option<Offset>,
     /// Length of the active segment in bytes.
     pub segment_len: u64,
-    /// Append time of the active segment's last batch, or [`UNKNOWN_TIME`]. It reveals an index that has lost entries.
+    /// Append time of the active segment's last batch, or [`UNKNOWN_TIME`]. Recovery compares it with the segment's
+    /// index, to detect lost index entries.
     pub last_append_ms: i64,
     /// Leader epochs with their start offsets, oldest first.
     pub epochs: Vec<(i32, Offset)>,
-    /// The segments with extents: base offset, and how many more bytes readers get than the segment file has.
+    /// For each segment with extents: its base offset, and the bytes of its batches that are stored in extents instead
+    /// of the segment file.
     pub extent_bytes: Vec<(Offset, u64)>,
-    /// The partition's clock as of the last applied entry, even if the log has later batches.
+    /// The state that assigns append times to the partition's batches, as of the last applied Raft entry. The log
+    /// itself may already have later batches.
     pub clock: AppendClock,
 }
 

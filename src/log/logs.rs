@@ -23,7 +23,7 @@ use tokio::sync::watch;
 /// ext4, that takes half the time and almost no CPU.
 const VOLUME_SYNC: usize = 32;
 
-/// Number of concurrent syncs. The file system combines their commits.
+/// Number of threads that sync files concurrently. The file system combines concurrent syncs into one journal commit.
 const SYNC_THREADS: usize = 8;
 
 /// Maximum size of a segment of a compacted topic. Compaction writes a new segment before it deletes the old segment,
@@ -150,7 +150,8 @@ impl Logs {
         self.shared.damage_found.load(Ordering::Relaxed)
     }
 
-    /// How often records were deleted since the node started. Their space may be freed only by the next checkpoint.
+    /// The number of times that records were deleted from any log since the node started. The disk space of a deletion
+    /// may be freed only by the next checkpoint.
     pub fn deletions(&self) -> u64 {
         self.shared.deletions.load(Ordering::Relaxed)
     }
@@ -165,8 +166,9 @@ impl Logs {
         self.shared.timer.clone()
     }
 
-    /// Removes a partition and deletes its files in the background. Readers that hold pieces are not affected. A
-    /// partition with the same id may store records only after a checkpoint without the old partition is durable.
+    /// Removes a partition and deletes its files in the background. Reads that have already returned keep access to
+    /// their data. A new partition with the same id may store records only after a checkpoint without the old partition
+    /// is durable.
     pub fn drop_partition(&self, id: PartitionId) {
         self.remove(id, |_| ());
     }
@@ -181,8 +183,9 @@ impl Logs {
     }
 
     fn remove(&self, id: PartitionId, keep: impl FnOnce(&ClientTraffic)) {
-        // Hold the lock throughout: a new log of the same partition must see that the old files are queued for removal,
-        // and `traffic` must find the counts of the old log either in `partitions` or in `moved`.
+        // Hold the lock throughout. If the partition is created again, its new log must see that the old files are
+        // queued for removal. And `Logs::traffic` must not miss the counters while they move from `partitions` to
+        // `moved`.
         let mut partitions = self.partitions.write();
         if let Some(log) = partitions.remove(&id) {
             keep(&log.traffic);
@@ -220,9 +223,9 @@ impl Logs {
         self.shared.health.subscribe()
     }
 
-    /// Returns a job that makes everything appended to `partitions` so far durable: it writes the tails, then syncs
-    /// files and directory. Call this between applies, and run the job on a blocking thread. The job waits while the
-    /// disk is full.
+    /// Returns a job that makes everything appended to `partitions` so far durable: it writes the batches that are
+    /// still in memory, then syncs the files and the directory. Call this while the state machine is not applying an
+    /// entry, and run the job on a blocking thread. The job waits while the disk is full.
     ///
     /// # Errors
     ///
@@ -252,7 +255,8 @@ impl Logs {
         })
     }
 
-    /// Writes all tails, then stops the background threads. Does not wait for a full or failed disk.
+    /// Writes the batches that are still in memory, then stops the background threads. Does not wait for a full or
+    /// failed disk.
     pub fn close(&self) {
         let Some(threads) = self.threads.lock().take() else {
             return;
@@ -313,7 +317,8 @@ fn sync(shared: &LogContext, logs: &[Arc<PartitionLog>]) -> io::Result<()> {
 pub(super) fn sync_extents(shared: &LogContext, extents: &Extents) -> io::Result<()> {
     let _one = shared.syncing.lock();
     shared.check()?;
-    // Record a failure while the lock is held, so that no other job repeats a failed sync.
+    // Record a failure before the lock is released, so that no other thread retries the failed sync and trusts the
+    // result.
     extents.sync().inspect_err(|error| {
         if !is_full(error) {
             shared.fail(error);

@@ -48,7 +48,7 @@ pub struct PartitionLog {
     pub(super) state: Mutex<PartitionLogState>,
     /// Held while the partition's files are written.
     pub(super) io: Mutex<()>,
-    /// The counters start at zero with each start of the node.
+    /// Counts what clients wrote to and read from this partition since the node started.
     pub traffic: ClientTraffic,
 }
 
@@ -56,15 +56,16 @@ pub struct PartitionLog {
 pub(super) struct PartitionLogState {
     pub log_start: Offset,
     pub log_end: Offset,
-    /// The starts of the [holds](super::LogHold), in ascending order.
+    /// The first offset of each active [hold](super::LogHold), in ascending order.
     pub holds: Vec<Offset>,
-    /// Set while trimmed records are stored for holds: the first offset that the holds can read.
+    /// The first offset that holds can still read. Set only while they keep records below the log start on disk.
     pub held_start: Option<Offset>,
     /// The log end of the last durable checkpoint. Recovery keeps everything below it.
     pub checkpoint_end: Offset,
     /// How often compaction has replaced segments.
     pub rewrites: u32,
-    /// Since the log was opened, no rewrite has removed a tombstone from this offset on.
+    /// An upper bound on the offsets of the tombstones that compaction or repairs have removed since the log was opened
+    /// (exclusive).
     pub purged_end: Offset,
     /// Records below this offset were written before the log was opened, or were copied from another member.
     pub inherited_end: Offset,
@@ -78,7 +79,7 @@ pub(super) struct PartitionLogState {
     pub tail: Tail,
     pub cursors: Vec<Cursor>,
     pub prefetched: Prefetched,
-    /// Whether the partition is in the writer's queue.
+    /// Whether the partition is queued for the thread that writes appended batches to segment files.
     pub queued: bool,
     /// The partition was dropped. Appends are ignored, and reads return nothing.
     pub dropped: bool,
@@ -93,13 +94,14 @@ pub(super) struct Cursor {
 }
 
 impl PartitionLogState {
-    /// Hides the records below `to`. [`PartitionLog::remove_below`] must follow.
+    /// Raises the log start to `to` in memory. The caller must then call [`PartitionLog::remove_below`] to delete the
+    /// files.
     fn raise_start(&mut self, to: Offset) {
         self.held_start = Some(self.stored_start());
         self.log_start = to;
         self.epochs.trim(to);
-        // If all records are trimmed, close the active segment, so that later appends do not keep it alive after its
-        // holds end.
+        // If all records are deleted, close the active segment. A hold may delay the removal of its file, and new
+        // appends to that file would prevent the removal.
         if to == self.log_end
             && let Some(last) = self.segments.back_mut()
         {
@@ -123,7 +125,8 @@ impl PartitionLogState {
         self.segments.get(at + 1).map_or(self.log_end, |next| next.base)
     }
 
-    /// The remembered position of the batch that begins with `offset`.
+    /// The byte position in `segment` of the batch that begins at `offset`, if a recent read ended there. This saves an
+    /// index search.
     pub fn cursor(&self, offset: Offset, segment: SegmentId) -> Option<u64> {
         self.cursors
             .iter()
@@ -131,8 +134,8 @@ impl PartitionLogState {
             .map(|c| c.position)
     }
 
-    /// Remembers the end of a read. The new cursor replaces the cursor at which the read began, or else the oldest
-    /// cursor if the list is full.
+    /// Remembers where a read ended, so that the next sequential read needs no index search. Replaces the entry for the
+    /// offset `began`, where the read began, or else the oldest entry if the list is full.
     pub fn set_cursor(&mut self, began: Offset, cursor: Cursor) {
         if let Some(at) = self.cursors.iter().position(|c| c.offset == began) {
             self.cursors.remove(at);
@@ -240,8 +243,8 @@ impl PartitionLog {
     }
 
     /// Raises the log start to `to`, at most to the log end, and never lowers it. Deletes the segments below the new
-    /// start in the background; readers that hold pieces are not affected. The active segment is deleted too if all its
-    /// records are trimmed. A [hold](super::LogHold) delays the deletion.
+    /// start in the background; reads that have already returned keep access to their data. The active segment is
+    /// deleted too if all its records are below the new start. A [hold](super::LogHold) delays the deletion.
     pub fn trim(self: &Arc<Self>, to: Offset) {
         let mut state = self.state.lock();
         let to = to.min(state.log_end);
@@ -374,11 +377,12 @@ impl PartitionLog {
         self.state.lock().epochs.latest()
     }
 
-    /// The current state, for a checkpoint. It may be stored after [`Logs::sync_job`](super::Logs::sync_job) has
-    /// finished.
+    /// The log's current state, for a checkpoint. Save the checkpoint only after
+    /// [`Logs::sync_job`](super::Logs::sync_job) has made these batches durable.
     pub fn checkpoint(&self) -> LogCheckpoint {
         let state = self.state.lock();
-        // Recovery deletes the segments that are stored only for holds.
+        // Leave out the segments below the log start that only a hold keeps. Holds do not survive a restart, so
+        // recovery deletes these segments.
         let last = state.segments.range(state.held_segments()..).next_back();
         let with_extents = state.segments.iter().filter(|s| s.extent_bytes > 0);
         LogCheckpoint {

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use storage::fs::File;
 
-/// Maximal number of pieces per read, so that the log's lock is held only briefly.
+/// Maximum number of buffers and file ranges that one read returns, so that the log's lock is held only briefly.
 const MAX_PIECES: usize = 2048;
 
 /// A run of bytes to send. Together, the pieces of a read form whole batches, as their producers sent them.
@@ -14,7 +14,8 @@ const MAX_PIECES: usize = 2048;
 pub enum Piece {
     /// Bytes in memory, for which the reader must reserve response memory.
     Memory(Bytes),
-    /// Bytes in a buffer that counts against a separate limit of the logs, so the reader reserves no memory for them.
+    /// The records of a small extent, in memory. Such buffers have their own node-wide limit, so the reader reserves no
+    /// response memory for them.
     Buffered(Bytes),
     /// A part of a file. The kernel can send it directly.
     File {
@@ -93,15 +94,18 @@ pub struct Slice {
     pub pieces: Vec<Piece>,
     /// Total bytes of all pieces.
     pub bytes: usize,
-    /// Where the next read begins: after the last returned batch, and after any removed offsets that follow that batch.
+    /// The offset at which the next read begins: after the last returned batch, and after any offsets directly behind
+    /// it that compaction has removed.
     pub next: Offset,
-    /// Whether the next reads need a prefetch: the next batch is on the disk, or the last prefetch is being used up.
+    /// Whether the caller should prefetch for its next reads: the next batch is not in the page cache, or the reader
+    /// has advanced far into the batches that were last prefetched.
     pub is_next_cold: bool,
 }
 
 impl Slice {
-    /// If a read that began at `from` has found only removed offsets, adds a filler batch that covers them. Clients
-    /// advance by batches, so they would otherwise never pass a gap at the end of a log.
+    /// If a read that began at `from` has found only offsets whose records were removed, adds a filler that covers
+    /// them. A client advances its offset only past batches that it receives, so it would otherwise never get past a
+    /// gap at the end of a log.
     pub fn cover_gap(&mut self, from: Offset, limit: ReadLimit) {
         if self.bytes == 0
             && let Some(filler) = StampedBatch::fillers(from..self.next, UNKNOWN_TIME).next()

@@ -23,7 +23,8 @@ const MAX_BYTES: usize = 16 << 20;
 /// Maximum bytes of batches that one prefetch requests for all partitions together.
 const MAX_TOTAL_BYTES: usize = 128 << 20;
 
-/// Maximum bytes of a segment file that a prefetch scans for references to extents. This is about 3,500 references.
+/// Maximum bytes of a segment file that one prefetch scans to learn where the next extents are. This covers about 3,500
+/// extents.
 const MAX_SCAN: u64 = 256 << 10;
 
 /// Extents that are at most this many bytes apart are prefetched in one request. A sync of the write-ahead log leaves a
@@ -126,8 +127,9 @@ impl PartitionLog {
                 file.preload(from, to.saturating_sub(from));
             }
         };
-        // `is_warm` requires `max_bytes` of the segment file to be cached. The read above may have touched less of the
-        // file, because a reference is much smaller than its batch.
+        // Also load `max_bytes` of the segment file and the needed part of its index, or a non-blocking read would
+        // consider them uncached. The preceding read may have loaded less, because a batch in an extent takes only a
+        // few bytes of the segment file.
         if let Some(range) = view.index_range() {
             load(FileKind::Index, range);
         }

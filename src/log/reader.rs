@@ -15,14 +15,14 @@ use storage::fs::File;
 /// Maximal number of batches that a read takes from a file, so that it ends soon even if they are tiny.
 const MAX_BATCHES: usize = 10_000;
 
-/// Snapshot of a segment's state.
+/// A copy of a segment's in-memory state, taken for one read, so that the read can access files without the log's lock.
 pub(super) struct SegmentView {
-    /// The requested offset.
+    /// The offset at which the read begins.
     pub at: Offset,
     pub id: SegmentId,
     /// File position of the batch that begins at the offset `at`, if known.
     start: Option<u64>,
-    /// Whether an earlier read ended at `at`, which indicates a sequential reader.
+    /// Whether a previous read ended at the offset where this read begins, which indicates a sequential reader.
     pub continues_read: bool,
     /// The end of the batches in the file: the file position, and the offset after the last batch.
     pub end: (u64, Offset),
@@ -63,7 +63,8 @@ impl PartitionLogState {
             is_closed: segment.closed,
             indexed: if segment.index_damaged { 0 } else { segment.indexed },
             pending: segment.pending.clone(),
-            // The list lacks the epochs of trimmed records.
+            // A hold can read below the log start, but the leader epochs of those records are no longer known. Use an
+            // empty list, so that their epochs are not checked.
             epochs: if at < self.log_start {
                 Epochs::default()
             } else {
@@ -76,7 +77,8 @@ impl PartitionLogState {
 impl SegmentView {
     /// The furthest file position that a read of `bytes` from the position `start` may touch.
     fn reach(&self, start: u64, bytes: usize) -> u64 {
-        // Add two windows: the index may point to an earlier batch, and a read also looks at the next batch's header.
+        // Add `WINDOW` bytes twice: the scan may begin at an indexed batch before the requested one, and it also reads
+        // the header after the last returned batch.
         let len = bytes.saturating_add(2 * WINDOW) as u64;
         start.saturating_add(len).min(self.end.0)
     }
@@ -114,7 +116,8 @@ impl PartitionLog {
     ) -> Result<Option<Slice>, ReadError> {
         let mut read = self.between_rewrites(|| self.read_segments(hold, from, limit, disk));
         {
-            // A trim may have run before the read opened the files, and the trimmed extents may be holes by now.
+            // Check the log start again. If it was raised during the read, the space of the deleted extents may have
+            // been freed, and the bytes that were read can't be trusted.
             let state = self.state.lock();
             let is_empty = matches!(&read, Ok(Some(slice)) if slice.bytes == 0);
             if from < state.start_for(hold) && !is_empty {
@@ -134,8 +137,8 @@ impl PartitionLog {
         })
     }
 
-    /// Reads batches from consecutive segments and from the tail. An error includes the offset at which the read
-    /// failed, which is after `from` if the read skipped fillers.
+    /// Reads batches from consecutive segment files, and then the batches that are still only in memory. An error
+    /// includes the offset at which the read failed, which is after `from` if the read skipped fillers.
     fn read_segments(
         &self,
         hold: Option<Offset>,
@@ -203,7 +206,8 @@ impl PartitionLog {
         let mut end = 0;
         let mut prefetched = start.1;
         let stop = loop {
-            // Stop before the next header, which may lie far beyond the bytes that are known to be in memory.
+            // Stop at the byte limit without reading the next batch's header. That header may not be in the page cache,
+            // so reading it could block.
             if slice.bytes > 0 && slice.bytes >= limit.max_bytes {
                 break Stop::Full;
             }
@@ -230,7 +234,7 @@ impl PartitionLog {
                 }
             }
             slice.next = batch.last + 1;
-            added = added + 1;
+            added += 1;
             end = batch.end();
         };
         if added > 0 {
@@ -270,8 +274,8 @@ impl PartitionLog {
             return Ok(true);
         }
         scanner.verify(batch).map_err(damaged)?;
-        // Copy the small batches of a rewritten segment. Fillers separate them, so as file ranges each would need its
-        // own system call.
+        // Copy the small batches of a compacted segment into memory. Fillers lie between them and are not sent, so
+        // sending from the file would take one system call for each batch.
         slice.push(if view.id.rewrite.is_some() && batch.size < WINDOW {
             Piece::Memory(scanner.load(batch).map_err(damaged)?)
         } else {

@@ -35,13 +35,13 @@ impl SegmentFiles {
     }
 }
 
-/// The segment and index files that the log directory contains at the start, by partition.
+/// The segment and index files that the log directory contains at startup, by partition.
 pub(super) struct Listing {
     partitions: HashMap<PartitionId, BTreeMap<SegmentId, SegmentFiles>>,
 }
 
 impl Listing {
-    /// Lists the log directory, and deletes the drafts of unfinished rewrites.
+    /// Lists the log directory, and deletes the temporary segment files of compactions and repairs that did not finish.
     pub fn read(files: &FileCache) -> io::Result<Self> {
         let mut partitions: HashMap<PartitionId, BTreeMap<SegmentId, SegmentFiles>> = HashMap::new();
         for entry in files.list()? {
@@ -107,8 +107,9 @@ impl Listing {
             let is_active = rewrite.is_none() && Some(base) == checkpoint.segment;
             let is_needed = match rewrite {
                 Some(rewrite) => rewrite.end > log_start,
-                // The checkpoint names no segment for its records: the files were lost then, and have been restored
-                // since.
+                // The checkpoint names no active segment. If the log has records nevertheless, its files were missing
+                // when the checkpoint was taken and have been put back since. Keep those that overlap the log's
+                // offsets.
                 None if checkpoint.segment.is_none() => log_start < log_end && base < log_end && next > log_start,
                 None => is_active || Some(base) < checkpoint.segment && next > log_start,
             };
@@ -139,12 +140,14 @@ impl Listing {
                     opened => opened?,
                 }
             } else {
-                // If the file has lost even its header, reads report that.
+                // Assume at least the length of the file header. If the file is shorter, a later read reports the
+                // damage.
                 Segment::found(base, len.max(FILE_HEADER), indexed)
             };
             segment.rewrite = rewrite;
             match rewrite {
-                // Without its marks, the segment is compacted again.
+                // If the compaction state in the file header can't be read, the segment counts as not compacted, and is
+                // compacted again.
                 Some(_) => segment.marks = read_marks(files, id).unwrap_or_default(),
                 None => segment.extent_bytes = extent_bytes.get(&base).copied().unwrap_or(0),
             }
@@ -159,8 +162,8 @@ impl Listing {
             let file = SegmentId::appended(base).file(partition, FileKind::Segment);
             let error = damaged(files, file, "missing");
             tracing::error!(%partition, %error, "the newest segment is lost: appends go to a new one");
-            // If a rewrite has replaced the checkpoint's segment, the lost file is the segment that follows the
-            // rewrite.
+            // Find the base offset of the lost segment. If the newest surviving segment was written by compaction or a
+            // repair, the lost segment begins where that one ends.
             let base = newest.rewrite.map_or(base, |rewrite| rewrite.end);
             let lost = Segment::found(base, checkpoint.segment_len.max(FILE_HEADER), 0);
             state.size += lost.data_len();
@@ -216,8 +219,8 @@ fn remove_replaced(
                 return Err(damaged(files, file, "it is newer than the checkpoint in meta.redb"));
             }
         }
-        // A rewrite without its segment file is unfinished only if an older segment still has the records. Otherwise
-        // the rewrite had finished, and its file is lost.
+        // An index without its rewritten segment file has two possible causes. If the original segment still exists,
+        // the rewrite crashed before its final rename. Otherwise the rewrite had finished, and its file was lost later.
         let is_unfinished = id
             .rewrite
             .is_some_and(|rewrite| lens.segment.is_none() && bases.contains(&id.base) || rewrite.end > log_end);

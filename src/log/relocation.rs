@@ -1,7 +1,8 @@
 //! Maintenance of the write-ahead log's extent files. It is in this crate because it needs the partitions' segments.
 //!
 //! * Relocation copies extents into segments, so that a few old batches don't keep many large files alive.
-//! * A damaged list of extents is rebuilt from the references in the segments.
+//! * Each extent file has a list of the extents in it that partitions use. A damaged list is rebuilt from the extent
+//!   locations that the segments store.
 
 use super::format::{CompactionMarks, FILE_HEADER};
 use super::logs::{Logs, first_needed_extent, sync_extents};
@@ -14,11 +15,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use storage::wal::Claim;
 
-/// A relocation must free at least this many bytes of extent files for each byte that it copies.
+/// Extents are copied into segments (relocated) only if that frees at least this many bytes of extent files for each
+/// byte copied.
 const MIN_GAIN_RATIO: u64 = 4;
 
-/// A segment of fewer bytes than this, such as the result of an earlier relocation, is merged into the relocation that
-/// follows it.
+/// When extents are copied into a new segment, the preceding segment is merged into it if it has fewer bytes than this.
+/// Repeated copying then does not leave many small segments.
 const SMALL_SEGMENT: u64 = 4 << 20;
 
 impl Logs {
@@ -39,11 +41,11 @@ impl Logs {
         plan.collect()
     }
 
-    /// Rebuilds the damaged lists of extents, and returns how many were rebuilt. A rebuild reads all batch headers.
-    /// Blocks.
+    /// Each extent file has a list of the extents in it that partitions use. Rebuilds the damaged lists from the batch
+    /// headers of all segments, and returns how many were rebuilt. Blocks.
     ///
     /// # Errors
-    /// A segment, or an extent of a damaged list, can't be read, so not all references are known. No list is changed
+    /// A segment, or an extent of a damaged list, can't be read, so the lists would be incomplete. No list is changed
     /// then.
     pub fn rebuild_extent_lists(&self) -> RewriteResult<usize> {
         let Some(extents) = &self.shared.config.extents else {
@@ -71,7 +73,8 @@ impl Logs {
         })
     }
 
-    /// Closes the extent files that no reader is using, so that the scrubber opens them again by name.
+    /// Closes the extent files that no reader is using. The scrubber then has to open them by name, and so notices a
+    /// file that was deleted or replaced.
     pub fn close_extent_files(&self) {
         if let Some(extents) = &self.shared.config.extents {
             extents.close_files();
@@ -125,13 +128,15 @@ impl PartitionLog {
         self.copy_segments(offsets.start, &rules, throttle)
     }
 
-    /// Adds a claim for each of the partition's references to the list of its extent file, if that list is in `lists`.
+    /// Finds the extents that this partition's segments refer to, and adds each to the entry of its extent file in
+    /// `lists`. Extents in files without an entry are skipped.
     fn collect_claims(&self, lists: &mut BTreeMap<u64, Vec<Claim>>) -> RewriteResult<()> {
         let mut at = self.first_needed_extent();
         loop {
             let view = {
                 let state = self.state.lock();
-                // The batches in the tail were appended after the lists had stopped taking claims.
+                // Stop at the batches that are only in memory. They are too new to have extents in the files whose
+                // lists are being rebuilt.
                 if at >= state.tail.first().unwrap_or(state.log_end) {
                     return Ok(());
                 }
@@ -149,8 +154,8 @@ impl PartitionLog {
                     let Some(extent) = batch.reference.map(|reference| reference.extent) else {
                         continue;
                     };
-                    // A reference has no checksum of its own. Only a successful read of its batch proves that it is
-                    // correct.
+                    // The extent location that the segment stores has no checksum of its own. Only a successful read of
+                    // the batch proves that the location is correct.
                     if lists.contains_key(&extent.segment) && !self.is_readable(batch.last) {
                         let why = format!("offset {} of partition {} must be repaired first", batch.base, self.id);
                         return Err(io::Error::other(why).into());

@@ -38,17 +38,19 @@ pub enum RepairStart {
 pub struct Repair {
     log: Arc<PartitionLog>,
     draft: SegmentDraft,
-    /// The damaged segment. `None` for the offsets before the first segment file that is left.
+    /// The damaged segment. `None` if the log's first segment files are missing, and the repair recreates their
+    /// offsets.
     old: Option<SegmentId>,
     marks: CompactionMarks,
-    /// The offsets that the draft still lacks.
+    /// The offsets that have yet to be written to the replacement segment.
     rest: Range<Offset>,
     /// Whether the intact batches of the local replica are reused. This needs an intact index, because only the index
     /// has their append times.
     takes_own: bool,
-    /// Whether the earlier segments were replaced from another replica, too. Set by [`Self::distrust_own`].
+    /// Whether all segments before the damaged one have already been replaced with another replica's batches. Set by
+    /// [`Self::distrust_own`].
     replaces_earlier: bool,
-    /// Append time of the last batch so far.
+    /// Append time of the last batch that was added to the replacement segment.
     append_ms: i64,
 }
 
@@ -98,8 +100,8 @@ impl PartitionLog {
 }
 
 impl Repair {
-    /// Copies batches from the local replica into the draft, up to the next damaged batch. Returns the offsets that the
-    /// draft still lacks.
+    /// Copies batches from the local replica into the replacement segment, up to the next damaged batch. Returns the
+    /// offsets that the replacement still lacks.
     ///
     /// # Errors
     /// `Interrupted` if the log was trimmed meanwhile; otherwise I/O errors of the new files.
@@ -147,20 +149,21 @@ impl Repair {
         Ok(false)
     }
 
-    /// Stops reusing batches of the local replica. All earlier segments must already have been replaced in this way.
-    /// Returns the offset after the segment.
+    /// Makes the repair take the whole segment from another replica, without reusing intact local batches. All segments
+    /// before this one must already have been replaced in that way. Returns the offset after the segment.
     pub fn distrust_own(&mut self) -> Offset {
         self.takes_own = false;
         self.replaces_earlier = true;
         self.rest.end
     }
 
-    /// Adds batches that another member has read with [`PartitionLog::read_chunk`], for the offsets that the draft
-    /// lacks. That member may have records that compaction had removed here, so the log counts as not compacted from
-    /// these offsets on.
+    /// Adds batches that another member has read with [`PartitionLog::read_chunk`] to the replacement segment. That
+    /// member may still have records that compaction had removed here, so the log counts as not compacted from these
+    /// offsets on.
     ///
     /// # Errors
-    /// `InvalidData` if the chunk adds nothing or does not fit; otherwise I/O errors of the new files.
+    /// `InvalidData` if the chunk is empty or does not continue at the first missing offset; otherwise I/O errors of
+    /// the new files.
     pub fn add_chunk(&mut self, chunk: Bytes) -> RewriteResult<()> {
         let from = self.rest.start;
         let (log_start, batches) = decode_chunk(chunk)?;
@@ -170,7 +173,7 @@ impl Repair {
         self.marks.compacted_end = self.marks.compacted_end.min(from);
         for batch in batches {
             let mut batch = batch?;
-            // The log start may lie within a batch.
+            // The batch may begin before the first missing offset, because the log start may lie within a batch.
             let continues = batch.base_offset <= self.rest.start && self.rest.contains(&batch.last_offset);
             if !continues || batch.base_offset < self.draft.next() {
                 let base = batch.base_offset;
@@ -178,8 +181,8 @@ impl Repair {
                 let rest = &self.rest;
                 return Err(malformed(format!("offsets {base}..={last} do not continue {rest:?}")).into());
             }
-            // No checksum covers the leader epoch, and a sender whose data directory does not open has no checkpoint to
-            // check it against. So prefer the local epoch.
+            // Prefer the locally known leader epoch. The batch's checksum does not cover the epoch, and a sender that
+            // is salvaging a damaged data directory can't verify it either.
             if let Some(epoch) = self.log.state.lock().epochs.at(batch.base_offset) {
                 batch.set_leader_epoch(epoch);
             }
@@ -194,8 +197,8 @@ impl Repair {
         Ok(())
     }
 
-    /// Completes the draft without another replica: it keeps the intact batches, and leaves out the damaged ones.
-    /// Returns the offsets that it leaves out. Batches whose index is damaged lose their append times.
+    /// Completes the replacement segment without another replica: keeps the intact batches, and leaves out the damaged
+    /// ones. Returns the offsets that are left out. If the index is damaged, the batches lose their append times.
     ///
     /// # Errors
     /// As for [`Self::copy_intact`].
@@ -217,7 +220,7 @@ impl Repair {
     }
 
     fn push(&mut self, batch: &StampedBatch) -> RewriteResult<()> {
-        // The draft makes its own fillers.
+        // Skip fillers: the replacement segment creates its own for any gap between batches.
         if !batch.rest.is_empty() {
             self.draft.push(batch)?;
         }
@@ -226,13 +229,14 @@ impl Repair {
         Ok(())
     }
 
-    /// Makes the new segment durable and puts it in place.
+    /// Makes the replacement segment durable, and swaps it for the damaged one.
     ///
     /// # Errors
-    /// `Interrupted` if a trim has removed the old segment. A failed sync ends all writing.
+    /// `Interrupted` if a trim has removed the old segment. After a failed sync, the node writes to no partition log
+    /// again.
     ///
     /// # Panics
-    /// If the draft lacks offsets.
+    /// If the replacement still lacks offsets.
     pub fn commit(self) -> RewriteResult<()> {
         assert!(self.rest.is_empty(), "a repair lacks the offsets {:?}", self.rest);
         let log = &self.log;
@@ -242,12 +246,13 @@ impl Repair {
             if state.log_start >= end {
                 return Err(RewriteError::Interrupted);
             }
-            // An empty segment for the draft to replace.
+            // The old segment's file is missing, so insert an empty placeholder that the new segment can replace.
             state
                 .segments
                 .push_front(Segment::found(missing_first_segment().base, FILE_HEADER, 0));
         }
-        // The other replica may lack tombstones that the local replica had.
+        // Record that tombstones below `end` may be gone: the replica that supplied the batches may have removed some
+        // that this replica still had.
         log.note_purge(end);
         self.draft.commit(self.append_ms, self.marks)?;
         let repaired = self.old.unwrap_or_else(missing_first_segment).base..end;

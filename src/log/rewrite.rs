@@ -22,10 +22,12 @@ const WRITE_BYTES: usize = 256 << 10;
 /// Why a compaction, a relocation or a repair has ended early. No record is lost.
 #[derive(Debug, thiserror::Error)]
 pub enum RewriteError {
-    /// Rejected, but not a fault: the log was trimmed or closed meanwhile, or other work comes first.
+    /// The work was abandoned without a fault: the log was trimmed or closed meanwhile, or more urgent work, such as a
+    /// repair, must run first.
     #[error("the rewrite was interrupted")]
     Interrupted,
-    /// Rejected because of damage or an I/O error. A failed sync is fatal, and the logs report it themselves.
+    /// The work failed because of damaged data or an I/O error. A failed sync also stops all writes to the logs, which
+    /// `Logs::health` reports.
     #[error(transparent)]
     Failed(#[from] io::Error),
 }
@@ -46,7 +48,7 @@ pub type OnRead<'a> = &'a dyn Fn(usize) -> RewriteResult<()>;
 /// A replacement segment that is being written. Its files are deleted on drop, unless it was committed.
 pub(super) struct SegmentDraft {
     log: Arc<PartitionLog>,
-    /// The first of the segments that the draft replaces.
+    /// The first of the old segments that this new segment replaces.
     first: SegmentId,
     next: Offset,
     end: Offset,
@@ -56,7 +58,8 @@ pub(super) struct SegmentDraft {
 }
 
 impl SegmentDraft {
-    /// Begins a draft that replaces the segments `old`, which end before the offset `end`. `old` must not be empty.
+    /// Begins a new segment that will replace the segments `old`, which end before the offset `end`. `old` must not be
+    /// empty.
     pub fn new(log: &Arc<PartitionLog>, old: &[SegmentId], end: Offset) -> RewriteResult<Self> {
         let generations = old.iter().filter_map(|id| id.rewrite).map(|old| old.generation);
         let generation = generations.max().unwrap_or(0) + 1;
@@ -80,7 +83,7 @@ impl SegmentDraft {
         Ok(draft)
     }
 
-    /// The offset after the last batch so far.
+    /// The offset after the last batch that was added.
     pub fn next(&self) -> Offset {
         self.next
     }
@@ -115,7 +118,8 @@ impl SegmentDraft {
         let index = self.open(FileKind::Index)?;
         let segment = &mut self.segment;
         file.write_all_at(&self.buffer, segment.written)?;
-        // A sync of many dirty pages would delay the syncs of the write-ahead log.
+        // Start write-back now. Otherwise the final sync would flush many dirty pages at once, and delay the syncs of
+        // the write-ahead log.
         file.write_back(segment.written, self.buffer.len() as u64);
         let entries: Vec<u8> = segment.pending.iter().flat_map(IndexEntry::encode).collect();
         index.write_all_at(&entries, FILE_HEADER + segment.indexed * ENTRY_LEN as u64)?;
@@ -143,8 +147,9 @@ impl SegmentDraft {
             for kind in [FileKind::Index, FileKind::Draft] {
                 self.open(kind)?.sync_data().inspect_err(|error| shared.fail(error))?;
             }
-            // The remover thread waits for this lock. So it deletes no later segment before trims can see the new
-            // segment.
+            // The thread that deletes trimmed segments waits for this lock. Hold it until the new segment is in the
+            // log's state, where a trim can find it. Otherwise the segments after it could be deleted while its file
+            // remains.
             let _io = log.io.lock();
             if log.state.lock().segment(self.first).is_none() {
                 return Err(RewriteError::Interrupted);
@@ -175,7 +180,7 @@ impl SegmentDraft {
         state.segments.insert(from, std::mem::take(&mut self.segment));
         state.size = state.size - before + after;
         state.rewrites += 1;
-        // The new segment may lack the trimmed records.
+        // A rewrite copies no records below the log start, so holds can no longer read those records.
         if self.first.base < state.log_start && state.held_start.is_some() {
             state.held_start = Some(state.log_start);
         }

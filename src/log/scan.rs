@@ -64,7 +64,7 @@ pub(super) struct BatchScanner<'a> {
     end: (u64, Offset),
     window: Vec<u8>,
     window_at: u64,
-    /// Bytes that the next read of the file requests.
+    /// The number of bytes that the scanner reads ahead when it next reads the file.
     ahead: usize,
     /// The scanner does not read ahead beyond this file position.
     ahead_to: u64,
@@ -84,7 +84,8 @@ impl<'a> BatchScanner<'a> {
         }
     }
 
-    /// Limits reading ahead to the part of the file that the caller expects in memory.
+    /// Stops the scanner from reading ahead beyond the byte `position`. The caller passes the end of the part that it
+    /// expects in the page cache, so that reading ahead does not block.
     pub fn read_ahead_to(&mut self, position: u64) {
         self.ahead_to = position;
     }
@@ -149,14 +150,16 @@ impl<'a> BatchScanner<'a> {
         check_crc(&self.read(position, len)?[..len]).map_err(|why| Damage { position, why })
     }
 
-    /// Copies a batch that [`Self::next`] returned into memory. Not for references.
+    /// Copies a batch that [`Self::next`] returned into memory. The batch's records must be in the segment file, not in
+    /// an extent.
     pub fn load(&mut self, batch: &BatchLocation) -> Result<Bytes, Damage> {
         let position = batch.position;
         let len = batch.len as usize;
         Ok(Bytes::copy_from_slice(&self.read(position, len)?[..len]))
     }
 
-    /// Returns at least `need` bytes of the file from `position` on. Reads the file only if the window lacks them.
+    /// Returns at least `need` bytes of the file from `position` on. Reads the file only if they are not in the
+    /// scanner's buffer.
     fn read(&mut self, position: u64, need: usize) -> Result<&[u8], Damage> {
         let window = self.window_at..=self.window_at + self.window.len() as u64;
         if !window.contains(&position) || !window.contains(&(position + need as u64)) {
@@ -169,7 +172,8 @@ impl<'a> BatchScanner<'a> {
             self.window_at = position;
             let mut read = self.file.read_exact_at(&mut self.window, position);
             if read.is_err() && need < self.window.len() {
-                // The damage may lie in the bytes that were read ahead.
+                // Retry with only the needed bytes, because the I/O error may concern just the bytes that were read
+                // ahead.
                 self.window.truncate(need);
                 read = self.file.read_exact_at(&mut self.window, position);
             }

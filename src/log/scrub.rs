@@ -15,11 +15,12 @@ const ENTRIES_PER_READ: u64 = 4096;
 /// The result of [`PartitionLog::scrub`].
 #[derive(Debug)]
 pub struct Scrubbed {
-    /// The offset at which the next step begins. After damaged batches, this is the next intact batch.
+    /// The offset at which the next call of `scrub` should begin. After damaged batches, this is the next intact batch.
     pub next: Offset,
     /// Bytes of batches that were verified.
     pub bytes: usize,
-    /// The damage at the step's first offset, or in the files of that offset's segment.
+    /// The damage that was found, if any: in the batch at which the call began, or in the index or file headers of its
+    /// segment.
     pub damage: Option<ReadError>,
 }
 
@@ -42,7 +43,7 @@ impl PartitionLog {
             // The failed read has already recorded the damage.
             Err(damage) => (self.next_readable(from, end), 0, Some(damage)),
         };
-        // A segment may have been removed or replaced meanwhile.
+        // Always advance by at least one offset, even if the segment was removed or replaced during this call.
         let next = next.max(from + 1);
         Scrubbed { next, bytes, damage }
     }
@@ -53,8 +54,8 @@ impl PartitionLog {
         let is_intact = |offset| offset >= end || self.is_readable(offset);
         let mut step = 1;
         while !is_intact(damaged + step) {
-            damaged = damaged + step;
-            step = step * 2;
+            damaged += step;
+            step *= 2;
         }
         let mut intact = end.min(damaged + step);
         while intact - damaged > 1 {

@@ -16,7 +16,8 @@ pub(super) struct Segment {
     pub marks: CompactionMarks,
     /// Bytes of the segment's batches that are in extents, and so are not included in `len`.
     pub extent_bytes: u64,
-    /// Length with the file header, including batches that are still in the tail.
+    /// The length in bytes that the segment file will have once all appended batches are written, including the file
+    /// header.
     pub len: u64,
     /// Bytes in the file; 0 while there is no file.
     pub written: u64,
@@ -24,17 +25,18 @@ pub(super) struct Segment {
     pub indexed: u64,
     /// Index entries that are not written yet.
     pub pending: Vec<IndexEntry>,
-    /// The newest append time and the largest timestamp. `None` for a segment that was found closed at the start, until
-    /// its index is read.
+    /// The newest append time and the largest timestamp. For a segment that was already closed when the node started,
+    /// `None` until its index is read.
     pub times: Option<SegmentTimes>,
-    /// Append time of the segment's first batch. `None` if the segment is empty, or was found closed at the start.
+    /// Append time of the segment's first batch. `None` if the segment is empty, or was already closed when the node
+    /// started.
     pub first_append_ms: Option<i64>,
     /// The position in the segment file to which the last index entry points.
     pub last_entry: u64,
     /// The index file can't be read; batches are found by their headers.
     pub index_damaged: bool,
-    /// Whether a reader has needed an append time that was lost. The index is verified the first time that this
-    /// happens.
+    /// Whether a reader has asked for an append time that this segment's index has lost. The first such request
+    /// triggers a check of the index for damage.
     pub has_lost_time: bool,
     /// The segment takes no more batches.
     pub closed: bool,
@@ -63,7 +65,7 @@ impl Segment {
         }
     }
 
-    /// A segment found at start, with a file of `len` bytes and `indexed` index entries.
+    /// A segment that recovery found on disk, with a file of `len` bytes and `indexed` index entries.
     pub fn found(base: Offset, len: u64, indexed: u64) -> Self {
         Self {
             len,
@@ -87,7 +89,7 @@ impl Segment {
         self.len - FILE_HEADER + self.extent_bytes
     }
 
-    /// Assigns a position to a batch and returns it.
+    /// Accounts for an appended batch, and returns the byte position that it gets in the segment file.
     pub fn push(&mut self, batch: &StampedBatch, index_interval: u32) -> u64 {
         let position = self.len;
         let before = self.times;
@@ -115,7 +117,8 @@ impl Segment {
         position
     }
 
-    /// Closes the segment, and adds the closing entry to its index. `next` is the base offset of the next segment.
+    /// Closes the segment, and adds a final index entry that marks its end. `next` is the base offset of the next
+    /// segment.
     pub fn close(&mut self, next: Offset) {
         if let (false, Some(times)) = (self.closed, self.times) {
             self.pending.push(IndexEntry {

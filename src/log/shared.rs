@@ -18,15 +18,15 @@ use storage::ids::{PartitionId, TopicId};
 use storage::threads::WakeSignal;
 use tokio::sync::watch;
 
-/// Unwritten bytes that start a round of the writer thread. `PARTITION_BYTES` raises this threshold if many partitions
-/// have unwritten bytes.
+/// The writer thread wakes up once this many appended bytes wait to be written. `PARTITION_BYTES` raises this threshold
+/// if the bytes are spread over many partitions.
 const ROUND_BYTES: usize = 4 << 20;
 
-/// Unwritten bytes per partition that start a round: per byte, writes of 4 KiB cost more than twice as much as writes
-/// of 64 KiB.
+/// The writer thread waits for this many unwritten bytes per queued partition on average, so that its writes are large.
+/// Per byte, writes of 4 KiB cost more than twice as much as writes of 64 KiB.
 const PARTITION_BYTES: usize = 64 << 10;
 
-/// Maximal time between an append and the round that writes it.
+/// The longest time that the writer thread waits for more appends before it writes a batch to its segment file.
 const ROUND_WAIT: Duration = Duration::from_millis(250);
 
 /// Pause before writing to a full disk is retried.
@@ -56,7 +56,8 @@ pub(super) struct LogContext {
     pub damage_found: AtomicU64,
     /// How often records were deleted since the start.
     pub deletions: AtomicU64,
-    /// The bytes that are left for [`Piece::Buffered`](crate::Piece::Buffered).
+    /// The remaining memory budget, in bytes, for the buffers from which small extents are sent
+    /// ([`Piece::Buffered`](crate::Piece::Buffered)).
     pub buffers: Arc<tokio::sync::Semaphore>,
     /// The topics that are compacted.
     pub compacted: ArcSwap<HashSet<TopicId>>,
@@ -67,7 +68,7 @@ pub(super) struct LogContext {
     /// Read-locked while a rewrite touches files. Closing the logs takes the write lock, and so waits for the rewrite.
     compacting: RwLock<()>,
     unwritten: AtomicUsize,
-    /// Unwritten bytes that start the next round.
+    /// The current number of unwritten bytes at which the writer thread is woken.
     round_bytes: AtomicUsize,
     closing: AtomicBool,
     space: Mutex<()>,
@@ -102,7 +103,7 @@ struct Removals {
     closed: bool,
 }
 
-/// The number of unwritten bytes that starts a round of the writer thread, if `partitions` partitions have unwritten
+/// The number of unwritten bytes at which the writer thread is woken, if `partitions` partitions have unwritten
 /// batches.
 fn round_bytes(partitions: usize, config: &LogConfig) -> usize {
     partitions
@@ -161,7 +162,7 @@ impl LogContext {
         self.unwritten.fetch_add(cost, Ordering::AcqRel);
     }
 
-    /// Subtracts bytes that were written or dropped.
+    /// Subtracts from the count of unwritten bytes, after batches were written to a file or discarded.
     pub fn release_tail(&self, cost: usize) {
         let before = self.unwritten.fetch_sub(cost, Ordering::AcqRel);
         let bound = self.config.tail_bytes.max(1);
@@ -191,8 +192,8 @@ impl LogContext {
         self.unwritten.load(Ordering::Acquire) >= self.round_bytes.load(Ordering::Acquire)
     }
 
-    /// Waits for the writer thread's next round, and returns the partitions to write. `None` once the logs are closing
-    /// and no partition is queued.
+    /// Waits until the writer thread should write again, and returns the partitions with unwritten batches. `None` once
+    /// the logs are closing and no partition is queued.
     pub fn next_round(&self) -> Option<Vec<Arc<PartitionLog>>> {
         let mut queue = self.queue.lock();
         loop {
@@ -256,7 +257,8 @@ impl LogContext {
         }
     }
 
-    /// Reports that a partition needs fewer extents than before.
+    /// Tells the write-ahead log that some extents of this partition are no longer needed, so that their space can be
+    /// freed.
     pub fn trimmed(&self, id: PartitionId) {
         if let Some(extents) = &self.config.extents {
             extents.trimmed(id);
@@ -310,7 +312,8 @@ impl LogContext {
     /// Marks a dropped partition's files as deleted.
     pub fn removed(&self, id: PartitionId) {
         let mut removals = self.removals.lock();
-        // The partition may have been dropped again meanwhile.
+        // Keep the partition in `dropped` if it was created and dropped again meanwhile, and that second deletion is
+        // still queued.
         if !removals.queue.iter().any(|r| r.last && r.log.id == id) {
             removals.dropped.remove(&id);
         }

@@ -5,17 +5,18 @@ use super::partition::Cursor;
 use super::{Offset, Piece, ReadLimit, Slice, StampedBatch};
 use std::collections::VecDeque;
 
-/// Memory of a batch in the tail, beyond its bytes.
+/// The bookkeeping memory, in bytes, that is charged for each unwritten batch in addition to the batch's size.
 const OVERHEAD_BYTES: usize = 128;
 
-/// Capacity to keep once the tail is empty.
+/// When all batches are written, the queue of unwritten batches shrinks to this capacity, so that idle partitions use
+/// little memory.
 const IDLE_CAPACITY: usize = 16;
 
 pub(super) struct TailBatch {
     pub batch: StampedBatch,
-    /// Base offset of its segment.
+    /// The base offset of the segment to which the batch will be written.
     pub segment: Offset,
-    /// Its position in the segment.
+    /// The byte position that the batch will have in the segment file.
     pub position: u64,
 }
 
@@ -26,7 +27,8 @@ impl TailBatch {
     }
 }
 
-/// Batches in offset order, without gaps, up to the log end.
+/// The appended batches of a partition that are not yet written to a segment file. They are in offset order, without
+/// gaps, up to the log end.
 #[derive(Default)]
 pub(super) struct Tail {
     batches: VecDeque<TailBatch>,
@@ -37,12 +39,13 @@ impl Tail {
         self.batches.push_back(batch);
     }
 
-    /// Offset of the first record in the tail.
+    /// Offset of the first record that is not yet written to a file.
     pub fn first(&self) -> Option<Offset> {
         self.batches.front().map(|tail| tail.batch.base_offset)
     }
 
-    /// The batches from the one that contains `offset` on. Empty if `offset` is before the tail.
+    /// The unwritten batches, beginning with the one that contains `offset`. Empty if `offset` is before the first
+    /// unwritten batch.
     pub fn from(&self, offset: Offset) -> impl Iterator<Item = &TailBatch> {
         let at = match self.first() {
             Some(first) if first <= offset => self.batches.partition_point(|tail| tail.batch.last_offset < offset),
@@ -76,8 +79,8 @@ impl Tail {
         end
     }
 
-    /// Removes batches from the front while `gone` returns true. Returns their cost, which the caller releases from the
-    /// limit on unwritten bytes.
+    /// Removes batches from the front while `gone` returns true. Returns the bytes that were charged for them, which
+    /// the caller must subtract from the node's count of unwritten bytes.
     pub fn drop_while(&mut self, gone: impl Fn(&TailBatch) -> bool) -> usize {
         let mut cost = 0;
         while let Some(batch) = self.batches.front().filter(|batch| gone(batch)) {

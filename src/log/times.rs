@@ -7,11 +7,12 @@ use super::scan::BatchScanner;
 use super::segment::SegmentTimes;
 use super::{Offset, ReadError};
 
-/// Stands for an append time that was lost, in memory, in indexes and in chunks. It is later than any real time, so it
-/// never makes a record expire.
+/// A placeholder for an append time that was lost with a damaged index. It is also stored in indexes and sent to other
+/// members. It is later than any real time, so it never makes a record expire.
 pub const UNKNOWN_TIME: i64 = i64::MAX;
 
-/// Finds the append times of batches in offset order, with one search for each index entry.
+/// Looks up the append times of batches in ascending offset order. It caches the last result, so batches that share an
+/// index entry need only one search.
 pub(super) struct AppendTimes<'a> {
     log: &'a PartitionLog,
     /// The last append time that was found, and the offset before which all further batches have that time.
@@ -81,7 +82,8 @@ impl PartitionLog {
                 max = Some(times.max_timestamp);
                 continue;
             }
-            // Part of the segment is below the log start. Its largest timestamp may be there, so scan the batches.
+            // Part of the segment is below the log start. The segment's largest timestamp may belong to a deleted
+            // record, so scan the remaining batches.
             let scanned = self.find(log_start, end, |timestamp| {
                 max = max.max(Some(timestamp));
                 false
@@ -140,7 +142,8 @@ impl PartitionLog {
             state.view(offset)
         };
         let Some(view) = view else { return Some(unknown) };
-        // A closing entry describes no batch. The search returns such an entry if the next segment is lost.
+        // The final index entry of a closed segment only marks its end, and describes no batch. The search returns that
+        // entry if `offset` is in the next segment, and that segment is lost.
         let describes_batch = |entry: IndexEntry| entry.offset == offset && entry.position < view.end.0;
         Some(match self.search(&view, |entry| entry.offset <= offset) {
             (Some(entry), Some(next)) => (entry.append_ms, next.offset),
@@ -166,7 +169,8 @@ impl PartitionLog {
         false
     }
 
-    /// Ignores errors of a segment that a trim has removed.
+    /// Returns `found`, the result of a lookup in segment `id`. An error becomes `Ok(None)` if the segment was removed
+    /// meanwhile.
     fn unless_removed<T>(&self, id: SegmentId, found: Result<Option<T>, ReadError>) -> Result<Option<T>, ReadError> {
         match found {
             Err(_) if self.state.lock().segment(id).is_none() => Ok(None),
@@ -233,9 +237,9 @@ impl PartitionLog {
         let index = self.file(id, FileKind::Index);
         let last = view.indexed.checked_sub(1);
         let last = last.and_then(|n| index::entry(&self.shared.files, index, n).ok());
-        // Without the index's closing entry, the last append time is unknown. Use the first append time of the next
-        // segment as an upper bound. Do the same if the directly following segment is lost, because its records must
-        // not expire with this segment.
+        // The final index entry has the segment's last append time. If that entry is missing, use the first append time
+        // of the next segment as an upper bound. Do the same if the directly following segment is lost, because its
+        // records must not expire with this segment.
         let closing = last.filter(|last| (last.position, last.offset) == (view.end.0, end));
         let last_append_ms = closing.map(|last| last.append_ms).or_else(|| self.append_ms(end));
         let last_append_ms = last_append_ms.unwrap_or(UNKNOWN_TIME);

@@ -19,7 +19,8 @@ const READ_BYTES: usize = 256 << 10;
 pub(super) struct TombstoneExpiry {
     /// All tombstones below this offset have expired.
     end: Offset,
-    /// The delete horizon at which the search stopped, in milliseconds since the epoch.
+    /// The delete horizon of the first tombstone that had not expired, in milliseconds since the epoch. The search
+    /// resumes at that time.
     due_ms: i64,
 }
 
@@ -44,7 +45,8 @@ impl PartitionLog {
     pub fn may_have_expired(&self, now_ms: i64) -> bool {
         let state = &mut *self.state.lock();
         let compacted_end = state.compacted_end();
-        // A repair may have brought old records back.
+        // Move the search back if less of the log counts as compacted than before. That happens when a repair brings
+        // obsolete records back.
         state.expiry.end = state.expiry.end.min(compacted_end);
         state.expiry.due_ms <= now_ms && state.expired_end() < compacted_end
     }

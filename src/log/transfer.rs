@@ -32,14 +32,15 @@ impl PartitionLog {
         }
     }
 
-    /// Whether compaction has overtaken the transfer that began at `mark`. The chunks read since then may contain a
-    /// deleted key, but lack its tombstone.
+    /// Whether compaction has removed tombstones in the part of the log that was not yet compacted at `mark`, when a
+    /// transfer to another member began. The batches sent since then may contain a deleted key, but lack its tombstone.
     pub fn has_overtaken(&self, mark: TransferMark) -> bool {
         let state = self.state.lock();
         state.rewrites != mark.rewrites && state.purged_end > mark.compacted_end
     }
 
-    /// From this offset on, a tombstone is missing only if a later record of its key has replaced it.
+    /// The offset from which on the log is certain not to have dropped expired tombstones. There, a tombstone is
+    /// missing only if a newer record of its key has replaced it.
     pub fn purged_end(&self) -> Offset {
         let state = self.state.lock();
         state.purged_end.max(state.inherited_end)
@@ -95,8 +96,8 @@ impl PartitionLog {
         let mut at = from.max(log_start);
         for batch in split_batches(slice.load()?) {
             let (header, batch) = batch.map_err(malformed)?;
-            // Skip the fillers that the tail may contain, and create new ones: their boundaries may not match any batch
-            // boundary of the receiver.
+            // Do not send stored fillers, because their boundaries may not match any batch boundary of the receiver.
+            // New fillers are created for the gaps instead.
             if header.base_offset < to && header.record_count > 0 {
                 let append_ms = times.at(header.base_offset);
                 batches.extend(fillers(at..header.base_offset, append_ms));
@@ -108,7 +109,8 @@ impl PartitionLog {
         Ok(encode(log_start, batches))
     }
 
-    /// An empty chunk for a partition that this member no longer has, because its topic was dropped.
+    /// A response without batches to another member's request for the batches up to `to`. It is used if this member no
+    /// longer has the partition, because its topic was dropped.
     pub fn empty_chunk(to: Offset) -> Bytes {
         encode(to, Vec::new())
     }
@@ -179,7 +181,8 @@ pub fn decode_chunk(chunk: Bytes) -> io::Result<(Offset, impl Iterator<Item = io
     Ok((Offset(log_start), batches))
 }
 
-/// Whether a chunk has records whose append times its sender has lost. Another replica may still have those times.
+/// Whether a chunk of batches from another member has batches whose append times that member has lost. Another replica
+/// may still have those times.
 pub fn has_lost_times(chunk: &Bytes) -> bool {
     let is_lost = |sent: &ChunkBatch| sent.append_ms == super::UNKNOWN_TIME && sent.batch.len() > record::HEADER_LEN;
     Chunk::decode(chunk.clone()).is_ok_and(|chunk| chunk.batches.iter().any(is_lost))

@@ -1,4 +1,5 @@
-//! Writes tails to segment files: the writer thread, and code shared with sync jobs.
+//! Writes appended batches from memory to segment files. The writer thread and the syncs for checkpoints both use this
+//! code.
 
 use super::Offset;
 use super::extent::Reference;
@@ -13,12 +14,12 @@ use storage::fs::{File, is_full};
 /// Maximal number of buffers per write: the limit of one system call.
 const RUN_SLICES: usize = 1024;
 
-/// Maximal bytes per write, so that readers and trims see progress. Linux allocates page cache in units as large as the
-/// write, up to 2 MiB. A virtual machine returns free units of that size to its host, and touching them again cost more
-/// than twice as much as the rest of a produce. Smaller units stay allocated. Larger writes save nothing.
+/// Maximum bytes per write, so that readers and trims see progress. Larger writes save nothing, and are slow in a
+/// virtual machine: Linux allocates page cache in blocks as large as the write, up to 2 MiB, and the machine returns
+/// free blocks of that size to its host. Faulting them in again cost more than twice as much as the rest of a produce.
 const RUN_BYTES: usize = 256 << 10;
 
-/// The number of pending index entries at which they are written without waiting for a sync.
+/// Index entries are buffered in memory, and are written once a segment has this many, or at the next sync.
 const INDEX_RUN: usize = 100;
 
 /// Start write-back after this many bytes, so that a checkpoint has little left to sync.
@@ -174,7 +175,7 @@ impl PartitionLogState {
         None
     }
 
-    /// The first batches of the tail, as many as fit in one write.
+    /// A job that writes the oldest unwritten batches, as many as fit in one write.
     fn next_run(&self, segment: Offset, position: u64) -> Option<WriteJob> {
         let mut parts = Vec::new();
         let mut bytes = 0;
@@ -225,7 +226,8 @@ pub(super) fn retry_while_full(shared: &LogContext, write: impl Fn() -> io::Resu
     }
 }
 
-/// The writer thread. Each round covers all partitions with unwritten batches, so that each gets few large writes.
+/// The body of the writer thread. It lets appends accumulate, and then writes all partitions with unwritten batches, so
+/// that each partition gets few large writes.
 pub(super) fn write_rounds(shared: &LogContext) {
     while let Some(logs) = shared.next_round() {
         for log in logs {
@@ -237,7 +239,8 @@ pub(super) fn write_rounds(shared: &LogContext) {
                 flushed
             };
             if retry_while_full(shared, timed).is_err() {
-                // Writing failed, or the logs close with a full disk. The write-ahead log has the remaining batches.
+                // Stop the thread: a write has failed, or the node is shutting down while the disk is full. The
+                // unwritten batches are still in the write-ahead log.
                 return;
             }
         }

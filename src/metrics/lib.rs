@@ -29,7 +29,8 @@ pub type ByName<M> = Family<Names, M>;
 /// Labels with the names of a topic or a group. Text from clients must be [`escape`]d.
 pub type Names = Vec<(&'static str, Arc<str>)>;
 
-/// Defines groups of metrics. Only metrics with known label values have an initial value.
+/// Defines structs whose fields are metrics. A field needs an initialiser only if its label values are known in
+/// advance; all other fields start with their default.
 macro_rules! metrics {
     (@new) => { Default::default() };
     (@new $new:expr) => { $new };
@@ -164,7 +165,7 @@ metrics! {
         /// Attempts of workers to take records from queues, in partitions that this member leads. Includes attempts
         /// that found no record.
         queue_acquisitions: Counter,
-        /// Bytes read for clients. A fetch that waits for more records reads the same bytes again.
+        /// Bytes read for clients. Bytes count again if a fetch waits for more records and then repeats its read.
         read_bytes: Counter,
         /// Bytes of appends that are not acknowledged yet.
         append_in_flight_bytes: Gauge,
@@ -200,7 +201,7 @@ metrics! {
         queue_held_records: ByName<Gauge>,
         /// The age of a queue's oldest unfinished record.
         queue_oldest_age_seconds: ByName<Gauge>,
-        /// Records that a queue has given up since it was declared.
+        /// Records that a queue has stopped delivering as failed, since it was declared.
         queue_dead_letters: ByName<Gauge>,
         /// Records of a queue whose dead letters are not written yet.
         queue_unwritten_dead_letters: ByName<Gauge>,
@@ -214,7 +215,7 @@ metrics! {
         throttled_requests: ByLabel<Counter> = counters("quota", &["write", "read"]),
     }
 
-    /// Connections of a client port. The prefix is `kafka`, `resp` or `http`.
+    /// Metrics of the connections of a client port. Their names begin with `kafka`, `resp` or `http`.
     PortMetrics {
         /// Connections open.
         connections: Gauge,
@@ -230,13 +231,13 @@ metrics! {
         sent_bytes: Counter,
     }
 
-    /// Requests on the Kafka port. The prefix is `kafka`.
+    /// Metrics of the requests on the Kafka port. Their names begin with `kafka`.
     KafkaMetrics {
         /// Time from a request's arrival to the end of its response, including the time a fetch waits.
         request_seconds: ByLabel<Durations>,
     }
 
-    /// Commands on the RESP port. The prefix is `resp`.
+    /// Metrics of the Redis commands on the RESP port. Their names begin with `resp`.
     RespMetrics {
         /// Time from a command's arrival to its response, including the time a blocking read waits.
         command_seconds: ByLabel<Durations>,
@@ -246,7 +247,7 @@ metrics! {
         ]),
     }
 
-    /// Scripts on the HTTP port. The prefix is `http`.
+    /// Metrics of the TessariQL scripts on the HTTP port. Their names begin with `http`.
     HttpMetrics {
         /// Finished scripts, by the HTTP status of the response.
         scripts: ByLabel<Counter, u16>,
@@ -289,7 +290,8 @@ impl TypedMetric for Durations {
 impl EncodeMetric for Durations {
     fn encode(&self, mut encoder: MetricEncoder) -> fmt::Result {
         let buckets = self.buckets();
-        // Sum the buckets, because `count()` may already include later measurements.
+        // Compute the total from the histogram buckets, so that both agree. `count()` may include measurements that
+        // were made after the buckets were read.
         let count = buckets.iter().map(|(_, count)| count).sum();
         encoder.encode_histogram::<NoLabelSet>(self.seconds(), count, &buckets, None)
     }
@@ -313,7 +315,7 @@ pub enum CloseReason {
     Unauthenticated,
     /// The client did not authenticate in time.
     AuthenticationTimeout,
-    /// A listed load balancer sent no valid PROXY header.
+    /// A load balancer that is configured to use the PROXY protocol sent no valid PROXY header.
     ProxyHeader,
     /// A client without TLS on a port with TLS.
     NoTls,

@@ -21,7 +21,8 @@ const RESOURCE_TYPES: &str = "unknown any topic group cluster transactional-id d
 const OPERATIONS: &str = "Unknown Any All Read Write Create Delete Alter Describe ClusterAction DescribeConfigs \
     AlterConfigs IdempotentWrite CreateTokens DescribeTokens TwoPhaseCommit";
 
-/// Converts the source's ACLs into grants. Adds the grants, and all findings about permissions, to `review`.
+/// Converts the Kafka cluster's ACLs into grants, and adds them to `review`. Also adds a message for each ACL that
+/// blocks the migration or is left out.
 pub(crate) fn review(review: &mut Review, state: CatalogState, names: &TopicNames, database: DatabaseId) {
     let source = review.source.clone();
     let hidden = state.running_restores().flat_map(|restore| &restore.topics);
@@ -53,7 +54,7 @@ pub(crate) fn review(review: &mut Review, state: CatalogState, names: &TopicName
     }
 }
 
-/// Returns a finding for each user whose existing grants allow more on a migrating topic than the user's Kafka ACLs do.
+/// Returns a message for each user whose existing grants allow more on a migrating topic than the user's Kafka ACLs do.
 pub(crate) fn earlier_grants(review: &Review, state: &CatalogState) -> Vec<String> {
     let topics: Vec<String> = review.topics.iter().map(|topic| topic.path.join(".")).collect();
     let prefix = review.destination.prefix();
@@ -97,7 +98,7 @@ fn opens(grant: &Grant, topic: &str, others: &Grants) -> bool {
     resource.kind == ResourceKind::Topic && is_covered && !others.allow(grant.operation, ResourceKind::Topic, topic)
 }
 
-/// Returns a finding for each Kafka ACL whose user lacks the matching grant in the store.
+/// Returns a message for each Kafka ACL whose user lacks the matching grant in the store.
 pub(crate) fn missing_grants(state: &CatalogState, to: &Destination, acls: &[SourceAcl]) -> Vec<String> {
     let names = to.names();
     let has_grant = |acl: &SourceAcl| {
@@ -154,7 +155,8 @@ fn creation(acl: &SourceAcl) -> AclCreation {
 
 struct AclTrial<'r> {
     review: &'r mut Review,
-    /// A copy of the catalog with the grants converted so far, and with a stand-in for each missing user.
+    /// A copy of the catalog with the grants converted so far. It has a placeholder for each user that an ACL names but
+    /// the store lacks.
     state: CatalogState,
     names: &'r TopicNames,
     database: Scope,
@@ -230,14 +232,15 @@ impl AclTrial<'_> {
         }
     }
 
-    /// Whether the users of `scope` reach the migrated topics and groups under their Kafka names.
+    /// Whether users who are confined to `scope` can access the migrated topics and groups by the names that these had
+    /// in Kafka.
     fn reaches_migration(&self, scope: Scope) -> bool {
         self.state.is_within(self.database, scope)
             && self.names.group_scope_for(&self.state, scope) == self.review.group_scope
     }
 
-    /// Reports a missing user, and adds a stand-in user to the trial's catalog. The user is thus reported only once,
-    /// and the trial can find further problems of its ACLs.
+    /// Reports a user that an ACL names but the store lacks, and adds a placeholder user to the copy of the catalog.
+    /// The user is thus reported only once, and its other ACLs can still be checked.
     fn add_stand_in(&mut self, name: &str) -> Result<(), String> {
         let to = &self.review.destination;
         let (scope, on) = if self.reaches_migration(Scope::Store) {

@@ -1,5 +1,5 @@
-//! Sets the groups' committed offsets in the hidden topics to exactly the offsets in Kafka. Their committed offsets in
-//! other topics are not changed.
+//! Copies the groups' committed offsets from Kafka to the migrating topics, which are still hidden from clients. The
+//! groups' committed offsets in other topics are not changed.
 
 use crate::review::Review;
 use crate::{MigrationService, PARALLEL_STEPS, Result, ended, not_stored, unavailable};
@@ -21,8 +21,9 @@ impl MigrationService {
         let group_scope = review.group_scope.key();
         let wanted = self.wanted_offsets(review, topics)?;
         let present = self.present_offsets(group_scope, topics).await?;
-        // If the topics are still hidden, no client has committed any of the `present` offsets. The changes are
-        // conditional on these offsets, so a delayed change can't undo a client's commit.
+        // Check that the topics are still hidden from clients, which proves that no client has committed any of the
+        // offsets just read. Each change applies only if the stored offset is still the one that was read, so a delayed
+        // change can't undo a client's later commit.
         let state = self.current_catalog().await?;
         if topics.iter().any(|topic| state.migrating_topic(topic.id).is_none()) {
             return Err(ended());
@@ -75,8 +76,8 @@ impl MigrationService {
         Ok(wanted)
     }
 
-    /// The store's committed offsets in these topics. A hidden topic has some only if an interrupted `Finish` stored
-    /// them.
+    /// The store's committed offsets in these topics. A topic that is still migrating has some only if an interrupted
+    /// `Finish` request stored them.
     pub(crate) async fn present_offsets(&self, group_scope: ScopeKey, topics: &[Arc<Topic>]) -> Result<ReaderOffsets> {
         let group_scopes = BTreeSet::from([group_scope]);
         let mut present = ReaderOffsets::new();
@@ -112,7 +113,8 @@ fn changes(mut present: ReaderOffsets, wanted: ReaderOffsets) -> BTreeMap<String
             .push(ReaderChange::SetIf(id, seen, committed));
     }
     for ((reader, id), seen) in present {
-        // A deletion can't be conditional, so a `SetIf` that changes nothing comes before it.
+        // `Delete` has no condition of its own. So precede it with a `SetIf` that rewrites the same offset, and fails
+        // if the offset has changed.
         let condition = ReaderChange::SetIf(id, Some(Offset(seen.offset)), seen);
         changes
             .entry(reader)

@@ -1,5 +1,5 @@
-//! Compares the committed offsets, settings and grants of finished topics with Kafka's. The migrator compares the
-//! records.
+//! Compares the committed offsets, settings and grants of fully migrated topics with Kafka's. The records are compared
+//! by the migrator, the program that copies them from Kafka.
 
 use crate::review::{Destination, group_scope_for, is_from};
 use crate::{MigrationService, Result, acls, blocking};

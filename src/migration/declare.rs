@@ -13,7 +13,7 @@ use std::sync::Arc;
 use storage::ids::TopicId;
 use storage::planted::{self, Bug};
 
-/// The offsets that migrators have declared for the partitions of a topic.
+/// For each partition of a migrating topic, the offsets that the migrator has announced it will copy from Kafka.
 pub(crate) fn declared_offsets(topic: &Topic) -> &[Range<i64>] {
     topic.migrated_from.as_ref().map_or(&[], |source| &source.offsets)
 }
@@ -35,7 +35,8 @@ impl Review {
         self.topics.iter().map(line).collect()
     }
 
-    /// Looks up each of [`Self::topics`] in the catalog. Fails unless all of them are still hidden.
+    /// Looks up each of [`Self::topics`] in the catalog. Fails unless all of them are still migrating, and so hidden
+    /// from clients.
     fn hidden_topics(&self, state: &CatalogState) -> Result<Vec<Arc<Topic>>> {
         let find = |migrating: &MigratingTopic| {
             let [namespace, database, name] = &migrating.path;
@@ -65,8 +66,8 @@ impl MigrationService {
         Ok(review.findings)
     }
 
-    /// Declares the review's topics as hidden topics, raises their log starts to the declared offsets, and returns the
-    /// topics.
+    /// Creates or updates the migrating topics in the catalog, hidden from clients. Raises their log starts to the
+    /// first offsets that will be copied, and returns the topics.
     async fn declare_topics(&self, caller: &Caller, review: &Review) -> Result<Vec<Arc<Topic>>> {
         self.propose(caller, review.declarations(), review.audit_lines("declare"))
             .await?;
@@ -89,8 +90,8 @@ impl MigrationService {
         if review.is_blocked() || review.topics.is_empty() {
             return Ok(review.findings);
         }
-        // Declare the topics again, because settings and log starts may have changed since the last round. Only a round
-        // may add topics, so they must already exist.
+        // The topics are declared again next, because their settings and log starts in Kafka may have changed since the
+        // last round of copying. `Finish` must not create topics, so check first that they all exist.
         review.hidden_topics(&state)?;
         let topics = self.declare_topics(caller, &review).await?;
         self.check_complete(&review, &topics).await?;
@@ -98,7 +99,8 @@ impl MigrationService {
             self.store_offsets(&review, &topics).boxed().await?;
         }
 
-        // A late request of another migrator may have brought older settings back.
+        // Declare the topics once more, atomically with finishing them: a delayed request of another migrator may have
+        // overwritten their settings with older ones.
         let mut commands = review.declarations();
         let mut lines = review.audit_lines("finish");
         for topic in &topics {
@@ -119,8 +121,8 @@ impl MigrationService {
         Ok(review.findings)
     }
 
-    /// Checks that each partition has exactly its declared offsets, and ends where Kafka's partition ends. Any write
-    /// that is still in flight is then a duplicate.
+    /// Checks that each partition has exactly the offsets that the migrator announced, and ends where Kafka's partition
+    /// ends. Any write that is still in flight is then a duplicate.
     async fn check_complete(&self, review: &Review, topics: &[Arc<Topic>]) -> Result<()> {
         let stored = self.stored_offsets(topics).await?;
         for ((topic, migrating), stored) in topics.iter().zip(&review.topics).zip(stored) {
@@ -175,7 +177,8 @@ impl MigrationService {
         match result {
             Ok(_) => Ok(()),
             Err(CatalogFailure::Range(error)) => Err(not_stored(error)),
-            // The catalog has changed since the review. The caller retries, and the new review names the cause.
+            // The catalog has changed since the request was validated. Return a retriable error: the retry is validated
+            // again, and that reports the cause.
             Err(CatalogFailure::Refused(error)) => Err(unavailable(error)),
         }
     }

@@ -40,12 +40,13 @@ const PARALLEL_STEPS: usize = 64;
 
 type Result<T> = std::result::Result<T, MigrationError>;
 
-/// Serves the requests of migrators. Cheap to clone.
+/// Serves the requests of migrators, the programs that copy topics from Kafka into the store. Cheap to clone.
 #[derive(Clone)]
 pub struct MigrationService {
     /// Stores records and committed offsets.
     pub broker: Arc<Broker>,
-    /// Checks whether the store has capacity for the records. This works without a bucket.
+    /// Used only to check that the store has capacity for the migrated records. That check works even if no backup
+    /// bucket is configured.
     pub backup: Arc<Backup>,
     /// Provides the audit log and the caller's permissions.
     pub auth: Arc<Auth>,
@@ -101,7 +102,7 @@ fn unavailable(why: impl Display) -> MigrationError {
     MigrationError::Unavailable(why.to_string())
 }
 
-/// The error for a hidden topic that no longer exists.
+/// The error for a topic that is no longer migrating, because its migration was finished or discarded.
 fn ended() -> MigrationError {
     MigrationError::Stale("a topic's migration was cancelled, or another migrator finished or restarted it".to_owned())
 }

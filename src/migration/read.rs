@@ -1,4 +1,4 @@
-//! Reads the offsets and the records of migrated topics, hidden or not.
+//! Reads the offsets and the records of topics that are migrating or fully migrated.
 
 use crate::review::Destination;
 use crate::{MigrationService, Result, blocking, ended, unavailable};

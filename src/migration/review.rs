@@ -13,7 +13,8 @@ use std::sync::Arc;
 use storage::ids::{DatabaseId, TopicId};
 use uuid::Uuid;
 
-/// The highest offset that a migrated partition may have. This bounds the number of fillers for one gap.
+/// The highest offset that a migrated partition may have. Offsets without records are stored as fillers, so this bounds
+/// the number of fillers that a gap needs.
 const MAX_OFFSET: i64 = 1 << 46;
 
 /// The database into which the topics are migrated.
@@ -62,9 +63,9 @@ pub(crate) struct Review {
     pub destination: Destination,
     /// The scope to which the migrated consumer groups belong.
     pub group_scope: Scope,
-    /// The topics whose migration is not finished yet.
+    /// The topics that still have to be migrated, or are being migrated.
     pub topics: Vec<MigratingTopic>,
-    /// The grants, each with a line for the audit log.
+    /// The grants that replace Kafka's ACLs, each with a line for the audit log.
     pub grants: Vec<(String, CatalogCommand)>,
     pub findings: Findings,
 }
@@ -87,7 +88,8 @@ impl MigrationService {
     }
 }
 
-/// The group scope of the groups that read the topics of a database.
+/// The group scope for the consumer groups that are migrated with the topics of `database`. With plain names, it is
+/// that database.
 pub(crate) fn group_scope_for(state: &CatalogState, names: &TopicNames, database: DatabaseId) -> Scope {
     match names.plain_database() {
         Some(_) => Scope::Database(database),
@@ -123,7 +125,8 @@ impl Review {
         for topic in &source.topics {
             review.try_topic(&mut state, config, topic, now_ms)?;
         }
-        // Skip the ACLs if all topics are finished: a late retry must not restore a grant that was revoked since.
+        // Convert the ACLs only while some topic is not fully migrated. Otherwise a late retry of the request could
+        // restore a grant that an operator has revoked since.
         if !review.topics.is_empty() || review.is_blocked() {
             review.check_names(&state, names);
             acls::review(&mut review, state, names, database);
@@ -187,7 +190,8 @@ impl Review {
         Ok(())
     }
 
-    /// Adds a finding for each case in which clients need other topic or group names than in Kafka.
+    /// Adds a message to the migration's report for each case in which clients must use different topic or group names
+    /// than in Kafka.
     fn check_names(&mut self, state: &CatalogState, names: &TopicNames) {
         let Findings { blocks, differs } = &mut self.findings;
         let prefix = self.destination.prefix();
@@ -252,8 +256,8 @@ fn obstacle(topic: &SourceTopic, present: Option<&Arc<Topic>>, cluster: &str, na
     ))
 }
 
-/// Whether the migrator based its request on an outdated status. `hidden` is the store's hidden topic of the same name,
-/// if any.
+/// Whether the migrator's request is based on an outdated view of the migration, for example because the store's copy
+/// of the topic has been discarded since. `hidden` is the store's unfinished copy of the topic, if any.
 fn is_stale(topic: &SourceTopic, hidden: Option<&Arc<Topic>>) -> bool {
     match topic.known {
         Some(known) if hidden.is_none_or(|hidden| hidden.id.0 != known) => true,

@@ -1,4 +1,5 @@
-//! Fills and trims the partitions of hidden topics, within their declared offsets.
+//! Writes records to the hidden topics of a migration from Kafka, and raises their log starts. Neither may pass the
+//! offsets that the migrator has declared for the partition.
 
 use crate::declare::declared_offsets;
 use crate::{MigrationService, PARALLEL_STEPS, Result, blocking, ended, not_stored, unavailable};
@@ -16,7 +17,8 @@ use storage::ids::{PartitionId, TopicId};
 
 /// Maximum number of parts in one `Write` request.
 const MAX_PARTS: usize = 10_000;
-/// The lowest append time. The range raises it to the append time of the preceding batch.
+/// The lowest append time that a migrated batch can get. Append times never decrease within a partition, so a batch
+/// with this value is stored with the append time of the preceding batch.
 const EARLIEST_MS: i64 = 1;
 
 /// A valid [`WritePart`].
@@ -57,7 +59,7 @@ impl MigrationService {
         Ok(ends.into_iter().map(|end| end.0).collect())
     }
 
-    /// Raises the log start of each partition to its declared start offset.
+    /// Raises the log start of each partition to the start offset that the migrator has declared for it.
     pub(crate) async fn raise_starts(&self, topics: &[Arc<Topic>]) -> Result<()> {
         let stored = self.stored_offsets(topics).await?;
         let mut steps = Vec::new();
@@ -77,10 +79,12 @@ impl MigrationService {
         try_join_all(steps).await.map(drop)
     }
 
-    /// Raises a partition's log start to `start` with a trim. Only a trim may delete records, because recovery looks
-    /// for trims. A trim can't pass the log end, so fillers first extend the log from `end` to `start`.
+    /// Raises a partition's log start to `start` with a trim, the command that deletes records. No other command may do
+    /// that, because crash recovery finds deletions by looking for trims. A trim can't pass the log end, so fillers
+    /// first extend the log from `end` to `start`.
     async fn raise_start(&self, topic: &Arc<Topic>, index: u32, mut end: Offset, start: Offset) -> Result<()> {
-        // The fillers are skipped if another migrator has raised the end.
+        // Append fillers until the log reaches `start`. This may take several attempts: if another migrator has moved
+        // the log end meanwhile, the range skips these fillers and returns the new end.
         while end < start {
             let fillers = StampedBatch::fillers(end..start, EARLIEST_MS).collect();
             let submitted = self.broker.backup.migrate_batches(topic, index, fillers).await;
@@ -116,7 +120,8 @@ fn validate(state: &CatalogState, parts: &[WritePart], mut batches: Bytes, now_m
     parts.iter().map(validate_part).collect()
 }
 
-/// Validates the batches of a part and gives them append times. Adds fillers for the part's offsets that have no batch.
+/// Validates the batches of one part of a `Write` request, and gives them append times. Adds fillers for the offsets of
+/// `part` that no batch covers.
 fn stamp(
     part: &WritePart,
     declared: &Range<i64>,
@@ -140,7 +145,8 @@ fn stamp(
             return Err(format!("the batch at offset {base} is not within {next} to {to}"));
         }
         validate_migrated(&batch).map_err(|error| format!("the batch at offset {base} is invalid: {error}"))?;
-        // Retention counts from the append time. A record without a timestamp has -1.
+        // Use the batch's newest timestamp as its append time, so that the migration does not restart the retention
+        // period. A batch without timestamps has -1, and gets the current time.
         let append_ms = match header.max_timestamp {
             ..0 => now_ms,
             newest_ms => newest_ms.max(EARLIEST_MS).min(now_ms),
@@ -149,8 +155,8 @@ fn stamp(
         stamped.push(StampedBatch::stored(&header, &batch, append_ms));
         next = end;
     }
-    // Fillers without a record before them get the current time. Otherwise they would expire at once, and so raise the
-    // log start.
+    // The trailing fillers normally inherit the append time of the preceding batch. If no batch precedes them, give
+    // them the current time. Otherwise retention would delete them at once, and so raise the log start.
     let append_ms = if next.0 <= declared.start { now_ms } else { EARLIEST_MS };
     stamped.extend(StampedBatch::fillers(next..Offset(to), append_ms));
     Ok(stamped)

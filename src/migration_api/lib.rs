@@ -19,39 +19,45 @@ pub const MAX_REQUEST_BYTES: usize = 100 << 20;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum MigrationRequest {
-    /// Responds with a [`MigratedTopic`] for each topic that the database has from the cluster, hidden or finished.
+    /// Responds with a [`MigratedTopic`] for each topic that is being migrated, or was migrated, from the given Kafka
+    /// cluster to the given database.
     Status(MigrationScope),
-    /// Changes nothing. Responds with the [`Findings`] of `Declare` and `Finish`.
+    /// A dry run, which changes nothing. Responds with the [`Findings`] that `Declare` and `Finish` would report.
     Plan(Source),
-    /// Adds, changes or replaces hidden topics, and raises their log starts. Ignores groups and ACLs. Responds with
-    /// [`Findings`].
+    /// Creates, changes or replaces the topics to migrate, and raises their log starts to Kafka's. The topics stay
+    /// hidden from clients until `Finish`. Ignores groups and ACLs. Responds with [`Findings`].
     Declare(Source),
-    /// Stores the batches that follow the JSON line. Responds with the partition's log end after each part.
+    /// Stores the record batches in the request's body. Responds with one offset for each `WritePart`: the log end of
+    /// its partition after the write.
     Write(Vec<WritePart>),
-    /// Raises [`MigratedTopic::round_ms`] of hidden topics.
+    /// Records that the migrator has completed a round of copying some topics, by raising their
+    /// [`MigratedTopic::round_ms`].
     NoteRound {
-        /// The topics that the round has copied completely.
+        /// The ids of the topics that the migrator has copied completely in this round of copying.
         topics: Vec<u64>,
-        /// When the round began, in milliseconds since the epoch.
+        /// When the migrator began this round of copying, in milliseconds since the epoch.
         started_ms: i64,
     },
-    /// Drops the listed topics that are still hidden.
+    /// Cancels the migration of the topics with these ids, and drops them. Topics whose migration is finished are kept.
     Discard(Vec<u64>),
-    /// Stores the committed offsets. Then adds the grants and makes the topics visible, in one step. The topics must be
-    /// declared with the offsets in this request, and stored up to their ends. Other hidden topics stay hidden.
+    /// Completes the migration of the given topics. First stores the committed offsets. Then, in one step, adds the
+    /// grants and makes the topics visible to clients. An earlier `Declare` must have named the same start and end
+    /// offsets, and all records up to these ends must be stored. Topics that the request does not list stay hidden.
     /// Responds with [`Findings`].
     Finish(Source),
-    /// Changes nothing. Responds with [`Findings`] about finished topics. Committed offsets that are behind Kafka's are
-    /// listed in `blocks`. Different settings and missing grants are listed in `differs`.
+    /// Compares topics whose migration is finished with Kafka, and changes nothing. Responds with [`Findings`]:
+    /// `blocks` lists committed offsets that are behind Kafka's, and `differs` lists different settings and missing
+    /// grants.
     Compare(Source),
-    /// Reads a hidden or finished topic. Responds with the partition's [`Bounds`], and batches.
+    /// Reads a partition of a migrated topic, even if the topic is still hidden from clients. Responds with the
+    /// partition's [`Bounds`], followed by record batches.
     Read {
         /// The topic's [`MigratedTopic::id`].
         topic: u64,
         partition: u32,
-        /// The offset from which about 1 MiB of batches is read, or from the log start if that is later. The first
-        /// batch may begin earlier, and a batch may have no records. `None` requests one batch with only the
-        /// partition's last record, if there is one.
+        /// The offset to read from, raised to the log start if it is lower. About 1 MiB of batches is returned. The
+        /// first batch may begin before this offset, and a batch may have no records. `None` requests one batch with
+        /// only the partition's last record, if there is one.
         from: Option<i64>,
     },
 }
@@ -66,8 +72,8 @@ pub struct MigrationScope {
     pub database: Option<String>,
 }
 
-/// The topics, committed offsets and ACLs that the migrator has read from Kafka. Except in `Compare`, the store ignores
-/// finished topics and their committed offsets.
+/// The topics, committed offsets and ACLs that the migrator has read from Kafka. Except in a `Compare` request, the
+/// store ignores the topics whose migration is already finished, and their committed offsets.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Source {
@@ -93,10 +99,11 @@ pub struct SourceTopic {
     pub settings: BTreeMap<String, String>,
     /// The log start and the last stable offset of each partition.
     pub partitions: Vec<Bounds>,
-    /// The id of the hidden topic that the migrator has seen under this name. The request is stale if that topic no
-    /// longer exists.
+    /// The store's id of this topic, if the migrator has seen that a migration of it is under way. If that id no longer
+    /// exists, the request fails as stale.
     pub known: Option<u64>,
-    /// Whether `Declare` replaces the `known` topic by an empty topic with a new id.
+    /// Whether to restart this topic's migration: `Declare` then replaces the partial copy, whose id is in `known`, by
+    /// an empty topic with a new id.
     pub starts_anew: bool,
 }
 
@@ -135,14 +142,16 @@ pub struct SourceAcl {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WritePart {
-    /// The [`MigratedTopic::id`] of the hidden topic.
+    /// The [`MigratedTopic::id`] of the topic to write to. Its migration must not be finished yet.
     pub topic: u64,
     pub partition: u32,
-    /// The part's first offset, which must be the partition's current log end.
+    /// The first offset that this write covers. It must be the partition's current log end.
     pub from: i64,
-    /// The offset after the part's last offset. It must not exceed the partition's declared end.
+    /// The offset after the last one that this write covers. It must not exceed the end offset that `Declare` has set
+    /// for the partition.
     pub to: i64,
-    /// The bytes of the part's batches. The batches have Kafka's offsets, leader epoch 0 and no producer id.
+    /// The total size of this write's batches in the request's body. The batches have Kafka's offsets, leader epoch 0
+    /// and no producer id.
     pub bytes: usize,
 }
 
@@ -157,14 +166,16 @@ pub struct MigratedTopic {
     pub uuid: Uuid,
     /// Whether the migration of the topic is finished, so that clients see the topic.
     pub is_finished: bool,
-    /// When the topic's last complete round of copying began, or else its first round, in milliseconds since the epoch.
+    /// When the migrator began its last complete round of copying this topic, in milliseconds since the epoch. Until a
+    /// round is complete, this is the start of the first round.
     pub round_ms: i64,
-    /// The topic's `delete.retention.ms` as of the last round. `None` if the topic was not compacted then.
+    /// The topic's `delete.retention.ms` in Kafka, as of the last round of copying. `None` if the topic was not
+    /// compacted then.
     pub tombstone_ms: Option<u64>,
-    /// The highest offsets that were declared for each partition. Once the topic is finished, they are Kafka's offsets
-    /// at the cut-over.
+    /// For each partition, the highest start and end offsets that the migrator has reported from Kafka with `Declare`.
+    /// Once the migration is finished, they are Kafka's offsets at the cut-over.
     pub declared: Vec<Bounds>,
-    /// The offsets that the store has in each declared partition.
+    /// The log start and the log end of the store's copy of each partition that the migrator has declared.
     pub stored: Vec<Bounds>,
 }
 

@@ -50,8 +50,8 @@ pub(super) async fn warn(catalog: Catalog, node: NodeId, announced: ReportedAddr
     );
 }
 
-/// Whether the node has other members, but no configured or announced address for Kafka clients. `KAFKA NONE` counts as
-/// configured.
+/// Whether the node belongs to a store with other members, but has no configured or announced address for Kafka
+/// clients. A member that was declared with `KAFKA NONE` has no address on purpose, so the result is false for it.
 fn lacks_kafka_address(state: &CatalogState, node: NodeId, listener: Option<&str>) -> bool {
     let own = state.member(node);
     let unnamed = own.is_some_and(|own| {

@@ -108,10 +108,10 @@ fn is_store(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<bool> {
 
 /// The file with the node's id.
 pub const NODE: &str = "node";
-/// Entries that a data directory may have before its first node: leftovers of an interrupted first start, and
-/// `lost+found` of a new file system.
+/// The files and directories that a data directory may contain before it has a node id: leftovers of an interrupted
+/// first start, and `lost+found` of a new file system.
 const BEFORE_NODE: [&str; 6] = ["lock", "wal", "wal.anchor", "wal.anchor.tmp", "node.tmp", "lost+found"];
-/// Files that a data directory has only if it had a node.
+/// Files that are created only after the node id is written. Any of them proves that the data directory was in use.
 const AFTER_NODE: [&str; 3] = ["cluster", META, META_ANCHOR];
 
 /// Returns the id of the data directory's node. A new data directory first gets an empty write-ahead log, and then the
@@ -142,7 +142,8 @@ pub fn existing_node_id(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<No
     Ok(read_node(files, dir)?[0])
 }
 
-/// Reads the node's id, and the second id that `--node-id` may name instead.
+/// Reads the node's id, and the id that was configured with `--node-id`. They differ if the node has rejoined its store
+/// under a new id. The flag may name either one.
 fn read_node(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<[NodeId; 2]> {
     let ids = NodeFile::read(files, dir)?.ids;
     Wal::check_exists(files, &dir.join("wal"))?;
@@ -156,15 +157,16 @@ pub fn former_node_id(files: &dyn FileSystem, dir: &Path, meta: Option<&MetaStor
     stored.or_else(|| Some(NodeFile::read(files, dir).ok()?.ids[0]))
 }
 
-/// Writes the node id of an empty data directory. `configured` is the value of `--node-id`, which stays valid for this
-/// data directory even if it differs from `id`.
+/// Writes the node id of an empty data directory. `configured`, the value of `--node-id`, is stored as well, so that
+/// the node still starts with that flag even if it differs from `id`.
 pub fn replace_node_id(files: &dyn FileSystem, dir: &Path, id: NodeId, configured: Option<NodeId>) -> io::Result<()> {
     NodeFile::new([id, configured.unwrap_or(id)]).write(files, dir)
 }
 
-/// The file with the metadata store.
+/// The file of the metadata store, the local redb database that holds the checkpoints.
 pub const META: &str = "meta.redb";
-/// The file that records how far the metadata store was written, so that a truncated or outdated store is noticed.
+/// The file that records how far the metadata store was written, so that a truncated or outdated `meta.redb` is
+/// noticed.
 pub const META_ANCHOR: &str = "meta.anchor";
 
 /// Opens the metadata store, or creates it for a new node.

@@ -87,8 +87,9 @@ pub(super) fn dropped(id: NodeId) -> anyhow::Error {
     Dropped(id).into()
 }
 
-/// Registers this node in the catalog; initialises the catalog of a new store. An adopted node waits for the store's
-/// catalog, and a member waits until the catalog contains it.
+/// Waits until the catalog lists this node as a member, and returns its broker id. The first node of a new store
+/// initialises the catalog and registers itself. A node that joins an existing store (`adopted`) only waits for that
+/// store's catalog.
 pub(super) async fn join(
     catalog: &Catalog,
     system: &Range,

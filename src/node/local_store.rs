@@ -103,7 +103,7 @@ impl LocalStore {
         reason: &NotReadyReason,
     ) -> anyhow::Result<Self> {
         let DataDir { files, dir, .. } = data_dir;
-        // First finish an interrupted adoption.
+        // First finish emptying the data directory, if the node crashed while it did so to join another store.
         let adopted = adoption::adopted(&**files, dir)?;
         let id = identify(&**files, dir, settings.node_id).map_err(mark_damage)?;
         let node_file = NodeFile::read(&**files, dir).map_err(mark_damage)?;
@@ -239,8 +239,8 @@ impl LocalStore {
         self.broker.forward().stop();
         self.broker.stop();
         self.broker.catalog().close();
-        // A stop takes no checkpoint, so record the store version here. An older build then refuses the directory
-        // before it opens any file.
+        // No checkpoint is taken at shutdown, so record the current store version here. A build that is too old for
+        // this version then refuses the data directory before it opens any file.
         self.meta
             .version()
             .require(self.broker.catalog().view().store_version());

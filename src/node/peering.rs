@@ -20,11 +20,12 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
-/// How long a node waits for a store's adoption request after the first calls from that store's members.
+/// When members of another store begin to call this node, it waits this long for their explicit request to join.
+/// Without such a request, the node concludes that it already was a member of that store.
 const ADOPTION_GRACE: Duration = Duration::from_secs(1);
 
-/// How long a node announces that its data directory is damaged before it leaves, so that no two members leave at the
-/// same time.
+/// How long a node reports its damaged data directory to the other members before it stops to rejoin as a new node. The
+/// delay keeps two members from doing so at the same time.
 const ANNOUNCE_DELAY: Duration = Duration::from_secs(2);
 
 /// Why a running node ends.
@@ -32,11 +33,13 @@ const ANNOUNCE_DELAY: Duration = Duration::from_secs(2);
 pub enum StopReason {
     /// SIGTERM or SIGINT.
     Signal,
-    /// Another store has requested to adopt the node.
+    /// The store with this id has asked the node to join it.
     Wanted(Uuid),
-    /// Members of another store treat the node as their own.
+    /// Members of the store with this id call the node as if it were already their member, for example after it has
+    /// lost its disk.
     Claimed(Uuid),
-    /// Another store wanted or claimed the node, but it has declarations by now.
+    /// The node stopped in order to join another store, but topics or users were declared in its own store meanwhile.
+    /// So it keeps its own store.
     Declined,
     /// The member's data directory is damaged.
     Damaged,
@@ -53,7 +56,8 @@ pub struct PeerPort {
     pub seeds: Vec<String>,
     /// The node's addresses for clients.
     pub announcement: ReportedAddresses,
-    /// The store whose members have called this port while the node had an empty store of its own, if any.
+    /// The id of another store whose members have called this node as their member, while it ran an empty store of its
+    /// own. `None` if there was no such call.
     pub claimed: Option<Uuid>,
     /// Tells the client ports when this node was out of contact with the other members.
     pub tenures: Tenures,
@@ -113,7 +117,7 @@ impl PeerPort {
     }
 }
 
-/// The connections of a node whose ranges are not started.
+/// The connections to other members while the node starts, before its ranges run.
 pub(super) struct Peering {
     pub port: PeerPort,
     pub peers: Peers,
@@ -121,16 +125,16 @@ pub(super) struct Peering {
     pub membership: Membership,
 }
 
-/// A node without a store. It announces itself, so that a store can adopt it.
+/// A node that does not belong to a store yet. It answers calls from peers, so that a store can add it as a member.
 pub(super) struct UnjoinedNode {
     pub peers: Peers,
     pub membership: Membership,
-    /// Set once members of another store treat this node as their own.
+    /// Receives the id of a store once its members call this node as if it were already their member.
     pub claimed: watch::Receiver<Option<Uuid>>,
     pub serving: Serving,
 }
 
-/// A member of a store with its connections.
+/// A running member's connections to the other members, with its peer server and its membership tasks.
 pub(super) struct ClusterLinks {
     pub membership: Membership,
     pub store: StoreHandles,
@@ -141,8 +145,8 @@ pub(super) struct ClusterLinks {
 }
 
 impl Peering {
-    /// Prepares the connections to other members. `adopted` is the store that adopted the node's data directory, if
-    /// any.
+    /// Prepares the connections to other members. `adopted` is the id of the store that the data directory has joined,
+    /// if any.
     pub fn new(port: &PeerPort, node: NodeId, adopted: Option<Uuid>) -> Self {
         Self::of(port, node, Identity::new(node, adopted).with_seeds(&port.seeds))
     }
@@ -198,8 +202,8 @@ impl ClusterLinks {
         self.running = Some(self.membership.start(self.store.clone()));
     }
 
-    /// Resolves when another store requests this node, when its members treat the node as their own, or when the node
-    /// should give up its damaged data directory. Fails when the node was dropped from its store.
+    /// Resolves when the node must restart: another store asks it to join, or already calls it as a member, or the node
+    /// should discard its damaged data directory. Fails when the node was dropped from its store.
     pub async fn stop_reason(&self, damage: DataDirDamage) -> anyhow::Result<StopReason> {
         tokio::select! {
             () = self.must_rejoin(damage) => Ok(StopReason::Damaged),
@@ -209,7 +213,8 @@ impl ClusterLinks {
         }
     }
 
-    /// Resolves when the data directory is damaged, and the other members can replace it.
+    /// Resolves when the data directory is damaged, and the node may discard it because the other members can restore
+    /// its data.
     async fn must_rejoin(&self, mut damage: DataDirDamage) {
         let mut logged = String::new();
         while damage.wait_for(Option::is_some).await.is_ok() {
@@ -234,8 +239,8 @@ impl ClusterLinks {
     /// declarations.
     async fn claimed(&self) -> Uuid {
         let store = wait_for_store(self.claimed.clone()).await;
-        // Wait first: a node that is newly declared in that store also gets such calls, shortly before the adoption
-        // request.
+        // Wait for an explicit request to join first. A node that was just declared as a member of the calling store
+        // gets calls from its members shortly before that request.
         tokio::time::sleep(ADOPTION_GRACE).await;
         if has_declarations(&self.store.catalog.view(), self.store.peers.node()) {
             std::future::pending().await
@@ -260,7 +265,7 @@ impl ClusterLinks {
     }
 }
 
-/// Waits until the channel contains a store.
+/// Waits until the channel contains a store id, and returns the id.
 pub(super) async fn wait_for_store(mut store: watch::Receiver<Option<Uuid>>) -> Uuid {
     match store.wait_for(Option::is_some).await.ok().and_then(|store| *store) {
         Some(store) => store,

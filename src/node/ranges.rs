@@ -31,7 +31,8 @@ pub async fn start_all(
             continue;
         }
         let how = if known.contains(&row.id) {
-            // The range continues from its local state. If it was reassigned meanwhile, its leader reports that.
+            // The node has local state of this range, so continue from it. If the range was reassigned while this node
+            // was down, the range's leader reports that later.
             Start::Join
         } else {
             start_mode(row, node, broker.hosting.was_given_up(row.id)?)
@@ -49,9 +50,12 @@ fn local_ranges(host: &RangeHost, broker: &Broker) -> Result<BTreeSet<RangeId>, 
     Ok(in_log.chain(broker.hosting.stored_ranges()?).collect())
 }
 
-/// How to start a range without local state. `left` is true if the node had the range before, and gave it up. After a
-/// crash, the local catalog may be outdated and still list this node as a founder of a reassigned range. If the node
-/// founded the range again, two Raft groups would exist, and members could follow the empty group.
+/// Chooses how to start a range without local state: an initial voter creates the Raft group, and any other node joins
+/// it.
+///
+/// `left` is true if this node had the range before, and removed its replica. Such a node always joins, although after
+/// a crash its outdated catalog may still list it as an initial voter. If it created the range again, two Raft groups
+/// would exist, and members could follow the empty one.
 fn start_mode(row: &RangeRow, node: NodeId, left: bool) -> Start {
     if row.founders.contains(&node) && !left {
         Start::CreateWith(row.founders.iter().copied().collect())
@@ -70,7 +74,8 @@ async fn start(host: &RangeHost, broker: &Broker, row: &RangeRow, how: Start) ->
 
 /// Interval between checks for ranges that were reassigned to other members.
 const REMOVAL_INTERVAL: Duration = Duration::from_secs(2);
-/// A reassigned range must have been stable without this node for this long before its local state is removed.
+/// How long a node keeps its replica after the range's reassignment to other members is complete. The delay restarts if
+/// the replica receives an entry.
 const REMOVAL_DELAY: Duration = Duration::from_secs(10);
 
 /// Starts the ranges that the catalog assigns to this node, splits the ranges that the node leads, and removes the
@@ -117,9 +122,11 @@ type LastEntry = Option<(u64, u64)>;
 /// Ranges that are being reassigned from this node to other members.
 #[derive(Default)]
 struct ReassignedRanges {
-    /// Ranges that are stable without this node, each with the time since when, and with its last local entry.
+    /// Ranges whose reassignment to other members is complete. For each: when this node noticed that, and the last
+    /// entry of the local replica at that time.
     settled: BTreeMap<RangeId, (Instant, LastEntry)>,
-    /// The settled ranges for which a warning was logged that the other replicas still need the local data.
+    /// The reassigned ranges whose local data is kept because the other replicas still need it. The set ensures that
+    /// the warning is logged only once.
     needed: BTreeSet<RangeId>,
     /// Stopped ranges whose local data is being removed. This process can't start them again, because their partition
     /// logs are ahead of their last checkpoint.
@@ -146,7 +153,8 @@ impl ReassignedRanges {
             state.was_removed(*id) || term.is_some_and(|term| membership.has_settled_without_me(&state, *id, term))
         };
         let given_up: BTreeSet<RangeId> = local_ranges(host, broker)?.into_iter().filter(given_up).collect();
-        // Forget a range whose last entry has changed: a new entry may mean that this node is becoming a replica again.
+        // Restart the removal delay of a range that has received a new entry: this node may be becoming a replica
+        // again.
         self.settled
             .retain(|id, (_, last)| given_up.contains(id) && host.last(*id) == *last);
         self.needed.retain(|id| given_up.contains(id));
@@ -171,7 +179,8 @@ impl ReassignedRanges {
         self.remove(host, broker).await
     }
 
-    /// Stops the `due` ranges. Marks a range for removal only if its last entry is still the one given in `due`.
+    /// Stops the ranges in `due`, and marks them for removal. A range whose last entry differs from the one in `due`
+    /// keeps its data, because a leader may still count on this replica.
     async fn stop(&mut self, host: &RangeHost, due: Vec<(RangeId, LastEntry)>) {
         let stops = join_all(due.iter().map(|(id, _)| host.stop(*id))).await;
         for ((id, last), stopped) in due.into_iter().zip(stops) {
@@ -203,7 +212,8 @@ impl ReassignedRanges {
     }
 }
 
-/// Completes removals that were interrupted by the last stop. Call it before the ranges start.
+/// Finishes deleting the replicas of reassigned ranges, if a shutdown or crash interrupted that. Call it before the
+/// ranges start.
 pub async fn finish_removals(host: &RangeHost, meta: &MetaStore) -> anyhow::Result<()> {
     for id in given_up(meta)? {
         host.forget(id).await?;

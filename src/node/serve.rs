@@ -62,8 +62,8 @@ pub async fn serve(config: &Config) -> anyhow::Result<()> {
     }
 }
 
-/// Serves until the node is stopped or must join another store.
-/// `claimed` is a store that has the node as a member, but has not adopted it yet.
+/// Serves until the node is stopped or must join another store. `claimed` is the id of a store whose members already
+/// call this node as their member, although the node has not joined that store yet.
 async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signal; 2]) -> anyhow::Result<StopReason> {
     let first = Config::initial_user()?;
     raise_descriptor_limit(config);
@@ -92,7 +92,8 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
             return Ok(StopReason::Signal);
         }
     };
-    // Leave the server with the last handle of the listener, so that peers see this node end when the server stops.
+    // Drop this handle of the peer port, so that the peer server holds the last one. The port then closes when the
+    // server stops, and peers notice that this node is gone.
     drop(port);
     let expiries = [
         ports.tls.as_ref().map(|tls| ("clients", tls.expiry())),
@@ -279,9 +280,9 @@ impl ClientPorts {
 }
 
 impl Node {
-    /// Ensures that a node with an initial owner in its settings never serves a store without users. A single node
-    /// declares that owner. A member of a cluster would thereby lock out the clients of the other members, so it only
-    /// replicates until an operator declares a user.
+    /// Ensures that a node whose settings name an initial owner never serves clients while the store has no users. A
+    /// single node creates that user. A member of a cluster does not, because the first user would lock out the
+    /// anonymous clients of the other members. It only replicates until an operator creates a user.
     async fn require_owner(&self, owner: &Credentials, reason: &NotReadyReason) -> anyhow::Result<()> {
         let catalog = self.broker.catalog();
         if catalog.view().members().nth(1).is_none() {
@@ -300,9 +301,9 @@ impl Node {
 }
 
 impl LocalStore {
-    /// Builds the check behind `/ready`. `serving` is true while all ports are open. A node with a full disk stays
-    /// ready, because it still serves consumers and requests that free space. It is not ready if the other members can
-    /// do without it.
+    /// Builds the check behind `/ready`. `serving` is true while all ports are open. A node with a full or slow disk is
+    /// reported as not ready only if most members have healthy disks. Otherwise it stays ready, because it still serves
+    /// consumers and requests that free space.
     pub fn readiness(&self, serving: watch::Receiver<bool>) -> http_api::ReadinessCheck {
         let broker = self.broker.clone();
         let host = self.host.clone();

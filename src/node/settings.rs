@@ -43,7 +43,7 @@ fn host(config: &Config, dir: &Path) -> HostConfig {
         checkpoint_interval: Duration::from_secs(config.storage.checkpoint_seconds),
         log_span: config.storage.checkpoint_bytes.saturating_mul(4),
         fetch_rate: Some(config.storage.catch_up_bytes_per_second).filter(|rate| *rate > 0),
-        // A stalled range must leave enough request memory for the other ranges.
+        // Limit one range to half of the node's request memory, so that a stalled range can't starve the other ranges.
         in_flight_bytes: defaults
             .in_flight_bytes
             .min(config.limits.max_inflight_bytes as usize / 2),
@@ -97,7 +97,7 @@ pub fn console(config: &Config) -> anyhow::Result<ConsoleSettings> {
         url,
         auth: flags.registry_auth_file.clone().map(|file| Secret::File { file }),
         ca: flags.registry_ca.clone(),
-        // The console also shows records that break their schema.
+        // Skip schema validation, so that the console also shows records that violate their schema.
         validate: Some(false),
     });
     let decoder = registry.map(|registry| RecordDecoder::new(&registry, names(config)));
@@ -119,7 +119,7 @@ pub fn names(config: &Config) -> TopicNames {
     }
 }
 
-/// The flags in which all members with a Kafka port must agree; `None` without that port.
+/// The Kafka flags that must be the same on all members, as a text to compare. `None` if this node has no Kafka port.
 pub fn kafka_flags(config: &Config) -> Option<String> {
     let names = names(config);
     let plain = names.plain_database();

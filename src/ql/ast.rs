@@ -93,7 +93,7 @@ pub struct QueueStatement {
 pub enum QueueAction {
     /// `DEFINE GROUP`.
     Define(QueueClauses),
-    /// `ALTER GROUP .. START AT`: the position of the next message.
+    /// `ALTER GROUP .. START AT`: sets the position of the next message that the queue delivers.
     StartAt(MessagePosition),
     /// `ALTER GROUP` with at least one clause of `DEFINE GROUP`.
     Alter(QueueClauses),
@@ -108,7 +108,7 @@ pub enum QueueAction {
     },
 }
 
-/// The clauses of `DEFINE GROUP` and `ALTER GROUP`. `DEFINE GROUP` requires the deadline.
+/// The settings of a queue in `DEFINE GROUP` and `ALTER GROUP`. `DEFINE GROUP` requires `deadline_ms`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueClauses {
     pub deadline_ms: Option<u64>,
@@ -122,9 +122,9 @@ pub struct QueueClauses {
 pub enum BackupStatement {
     /// `ALTER STORE BACKUP`. An omitted clause keeps its previous value, or else gets its default.
     Start {
-        /// `EVERY`, in milliseconds.
+        /// The `EVERY` clause: the interval between backup rounds, in milliseconds.
         every_ms: Option<u64>,
-        /// `KEEP`, in milliseconds.
+        /// The `KEEP` clause: how long restore points are kept, in milliseconds.
         keep_ms: Option<u64>,
     },
     /// `ALTER STORE BACKUP NONE`.
@@ -151,9 +151,10 @@ pub struct RestoreStatement {
     pub new_name: Option<TopicName>,
     /// The `AT` clause: the time whose state is restored.
     pub at: Option<PointInTime>,
-    /// Whether the statement has `RETAIN NONE`.
+    /// The `RETAIN NONE` clause: the restored topics lose their retention limits, so that old records do not expire at
+    /// once.
     pub lifts_retention: bool,
-    /// Whether the statement has `SKIP DAMAGED`.
+    /// The `SKIP DAMAGED` clause: damaged data in the backup leaves gaps instead of failing the restore.
     pub skips_damaged: bool,
 }
 
@@ -196,7 +197,8 @@ pub struct Read {
 pub enum ReadStart {
     /// `AFTER 3`: after this position of a single partition.
     After(MessagePosition),
-    /// `AFTER [3, 7]`: after one position for each partition. Partitions without a position in the list use 0.
+    /// `AFTER [3, 7]`: the list has one position for each partition, and the read begins after it. Partitions beyond
+    /// the end of the list are read from their beginning.
     AfterEach(Vec<MessagePosition>),
     /// `SINCE`: at the first message that was appended at this time or later.
     Since(PointInTime),
@@ -303,7 +305,7 @@ pub enum Declaration {
     DropTopic(TopicName),
 }
 
-/// The settings of a namespace that a statement gives.
+/// The settings in a statement that defines or alters a namespace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NamespaceSettings {
     /// Number of replicas. `REPLICATION NONE` is one.

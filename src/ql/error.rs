@@ -103,7 +103,7 @@ pub enum ErrorKind {
         action: auth::Action,
         table: String,
     },
-    /// The user may not change a group's committed offsets. The role viewer is not enough for that.
+    /// The user may not change a group's committed offsets. The role `viewer` is not enough for that.
     #[error(
         "moving the offsets of {0} needs the role editor or owner, or a read grant on the group; READ without \
          FOR CONSUMER and RESET with PREVIEW move nothing"
@@ -143,7 +143,7 @@ pub enum ErrorKind {
     /// The partition, the group or the catalog has no reachable leader. The statement was surely not applied.
     #[error("{0}; nothing was done, try again")]
     NoLeader(String),
-    /// Surely not applied. The same script may succeed if repeated.
+    /// A transient failure. The statement was certainly not applied, and may succeed if it is repeated.
     #[error("{0}; nothing was done, try again")]
     Retry(String),
     /// The statement may or may not have been applied.

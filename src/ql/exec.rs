@@ -74,13 +74,13 @@ use storage::ids::NodeId;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Maximum size of the messages and information in the response to a script.
+/// Maximum size in bytes of the results in the response to one script: messages and the output of INFO.
 pub const RESPONSE_BYTES: usize = 16 * 1024 * 1024;
 
 /// Approximate memory of one object in a response, including the temporary memory to build it.
 const OBJECT_BYTES: usize = 1024;
-/// A script whose statements need at most this many bytes waits for free memory. A larger script is refused if the
-/// memory is not free.
+/// If the memory for a script's parsed statements is not free, the script waits only if it needs at most this many
+/// bytes. A larger script is refused.
 const MAX_AWAITED_SCRIPT_MEMORY: usize = 4 << 20;
 /// Maximum number of partitions that all READs with WAIT may watch together. Each takes about 200 bytes on this node
 /// and on the partition's leader.
@@ -120,7 +120,8 @@ async fn parse_within(
     match reservation.try_reserve(memory) {
         Ok(()) => Ok(statements),
         Err(NoMemory::Busy) if memory <= MAX_AWAITED_SCRIPT_MEMORY => {
-            // Drop the statements and parse again later, because no reservation covers their memory during the wait.
+            // Free the parsed statements before waiting, because their memory is not reserved yet. Parse them again
+            // after the wait.
             drop(statements);
             reservation.reserve(memory).await.map_err(ErrorKind::from)?;
             Ok(parse_measured(script, parameters)?.0)
@@ -152,8 +153,8 @@ impl Scripts for Engine {
             let mut outcomes = Vec::with_capacity(statements.len());
             for LocatedStatement { span, statement } in statements {
                 if caller.reservation.shared_bytes() > 0 {
-                    // Other requests may need the shared memory that this script holds, so READ no longer waits for
-                    // messages.
+                    // This script holds memory of the shared response pool, which other requests may need. So its
+                    // remaining READs must not wait for new messages.
                     run.waits_until = Instant::now();
                 }
                 match run.confirmed_statement(statement).boxed().await {
@@ -330,12 +331,13 @@ impl ScriptRun<'_> {
             }
             Statement::Read(read) => {
                 permissions.topic(&read.topic, Action::Read)?;
-                // Check the budget before the read advances a reader's committed offsets.
+                // Fail now if the response is already full. Once the read has advanced a reader's committed offsets, an
+                // error would lose messages.
                 if self.budget.left == 0 {
                     return Err(ErrorKind::ResponseTooLarge(engine.response_bytes));
                 }
                 let before = self.budget.left;
-                // The conditions may quote messages, so they are not logged.
+                // Leave the `WHERE` clause out of the audit log, because it may quote the content of messages.
                 let line = || {
                     permissions.audit_line(Statement::Read(Read {
                         filter: None,
@@ -346,7 +348,8 @@ impl ScriptRun<'_> {
                 let outcome = audited(entry, self.read(read).boxed()).await?;
                 quotas::charge_read(engine, &self.caller.subject, before - self.budget.left);
                 if let Outcome::Records { next, .. } = &outcome {
-                    // Count the `next` positions, too: a topic may have many partitions, and a script many statements.
+                    // The response also has the next position to read in each partition. Count these towards its size
+                    // limit, because a topic may have many partitions, and a script many statements.
                     self.budget.left = self.budget.left.saturating_sub(size_of_val(&next[..]));
                 }
                 return Ok(outcome);
@@ -395,7 +398,8 @@ impl ScriptRun<'_> {
             Statement::Administer(change) => {
                 let line = permissions.audit_line(Statement::Administer(change.clone()));
                 let command = permissions.administer(change, &engine.broker, &engine.auth).await?;
-                // Changes of members need no writable member, otherwise the store could become read-only for good.
+                // Allow changes of members even on a member without the role `writable`. Otherwise, once no member had
+                // that role, it could never be given back.
                 if !matches!(command, CatalogCommand::Member(_)) {
                     check_writable(&engine.broker)?;
                 }
@@ -478,7 +482,7 @@ impl ScriptRun<'_> {
 }
 
 impl ScriptSession {
-    /// The initial selection: the user's scope.
+    /// The namespace and database that are selected when a script starts: those of the user's scope.
     fn of(user: &User, view: &CatalogState) -> Self {
         let namespace = |id| view.namespace_by_id(id).map(|namespace| namespace.name.clone());
         match user.scope {

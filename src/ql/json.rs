@@ -37,8 +37,8 @@ pub(super) fn serialize_object<S: Serializer>(fields: &Object, serializer: S) ->
 /// The name of the record header that carries [`Document::types`].
 pub const TYPES_HEADER: &str = "tessari.types";
 
-/// A message's type paths may take at most this many times the size limit of its JSON. A path is rarely longer than
-/// twice its value.
+/// The types header of a message (`Document::types`) may be at most this many times as large as the size limit of the
+/// message's JSON. The header lists paths of values, and a path is rarely longer than twice its value.
 const TYPES_TO_JSON: usize = 8;
 
 /// The stored form of a message.
@@ -53,9 +53,10 @@ pub struct Document {
 }
 
 impl Document {
-    /// Encodes an object. `byte_names` lists the fields whose names come from [`byte_name`]. Returns `None` if the JSON
-    /// exceeds `limit` bytes, or if the type paths exceed a multiple of `limit`, as with one long name in front of many
-    /// paths.
+    /// Encodes an object as a stored message. `byte_names` lists the fields whose names come from [`byte_name`].
+    ///
+    /// Returns `None` if the JSON exceeds `limit` bytes, or if the paths in `types` exceed `TYPES_TO_JSON` times
+    /// `limit`. That can happen if many paths repeat the same long field name.
     pub fn encode(value: &Object, byte_names: &[String], limit: usize) -> Option<Self> {
         let mut json = Vec::new().limit(limit).writer();
         // Strings, numbers and maps with string keys always serialize, so the only error is the limit.
@@ -117,7 +118,7 @@ impl ByteFields {
         let mut fields = |kind: &str| {
             let paths = kinds.remove(kind).unwrap_or_default();
             let names = paths.iter().filter_map(|path| path.strip_prefix('/'));
-            // Deeper paths belong to a field's JSON value.
+            // Keep only top-level fields. A path with a further `/` points to a value that is nested inside a field.
             let names = names.filter(|name| !name.contains('/'));
             names.map(unescape).collect()
         };
@@ -161,7 +162,8 @@ impl TypePaths {
         present.try_for_each(|(name, value)| self.collect(&name.replace('~', "~0").replace('/', "~1"), value))
     }
 
-    /// Collects the type paths within `value`, whose path is the current path followed by `step`.
+    /// Records the path of each value within `value` whose type JSON lacks. The path of `value` itself is `self.path`
+    /// followed by `step`.
     fn collect(&mut self, step: &str, value: &Value) -> Option<()> {
         let length = self.path.len();
         self.path.push('/');

@@ -60,8 +60,8 @@ pub(crate) fn parse_measured(script: &[u8], parameters: &Parameters) -> Result<(
     }
     let mut parser = Parser::new(script, parameters);
     for value in parameters.values() {
-        // Count the parameters themselves, besides their copies in statements. Their bytes were already limited when
-        // they were parsed.
+        // Each parameter counts once towards the script's limit on values, in addition to each use in a statement. Its
+        // bytes are not counted here, because they were limited when the parameter was parsed.
         let values = ScriptSize::of(value).values;
         let script_size = ScriptSize { values, copied: 0 };
         parser
@@ -121,8 +121,8 @@ fn text(script: &[u8]) -> Result<&str, Error> {
     })
 }
 
-/// True if an interactively typed script is complete and a shell may run it: it ends with a semicolon, outside strings
-/// and BEGIN groups. A script that can't become valid is complete, too.
+/// Whether a shell may run the script that was typed so far: it ends with a semicolon that is outside any string and
+/// any `BEGIN .. COMMIT` block. Also true for a lexer error that more input can't fix, so that the error is shown.
 pub fn is_complete(script: &str) -> bool {
     let mut lexer = Lexer::new(script);
     let mut at_start = true;
@@ -205,7 +205,8 @@ struct Parser<'s> {
     /// The size of the script so far.
     script_size: ScriptSize,
     parameters: &'s Parameters,
-    /// The keywords that were tried at the next token. They are the candidates for a suggestion.
+    /// The keywords that the parser has compared with the next token. If none matches, the syntax error suggests the
+    /// most similar one.
     tried: Vec<&'static str>,
 }
 

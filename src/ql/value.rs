@@ -16,7 +16,7 @@ pub enum Value {
     /// Absent: a field that is `NONE` does not exist.
     #[default]
     None,
-    /// Present but empty.
+    /// An explicit null. Unlike a field that is `NONE`, a field that is `NULL` exists.
     Null,
     Bool(bool),
     #[from(i64, u32)]
@@ -152,7 +152,7 @@ fn printable(instant: Timestamp) -> bool {
 
 /// Parses an RFC 3339 datetime; `None` if it is invalid or outside the years 0 to 9999.
 pub fn parse_rfc3339(text: &str) -> Option<Timestamp> {
-    // The calendar library accepts more forms than RFC 3339.
+    // Check the format first, because the date library also accepts forms that RFC 3339 does not allow.
     let shape = |c: char| {
         if c.is_ascii_digit() {
             '0'

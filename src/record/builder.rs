@@ -10,7 +10,7 @@ pub enum BuildError {
     /// A batch needs at least one record.
     #[error("a batch needs at least one record")]
     Empty,
-    /// The protocol has 32-bit lengths and counts.
+    /// A length or a count does not fit into the 32 bits that the batch format has for it.
     #[error("the batch exceeds the protocol's 32-bit lengths")]
     TooLarge,
     /// The difference between two timestamps of the batch exceeds 64 bits.

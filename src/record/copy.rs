@@ -76,7 +76,9 @@ impl CopiedBatch {
         batch
     }
 
-    /// Appends a record with a higher offset. Returns false if the batch cannot express its offset or its time.
+    /// Appends a record, whose offset must be higher than the previous record's. Returns false if the record needs a
+    /// new batch: its offset or timestamp delta is too large, or its timestamp type or LogAppendTime differs from the
+    /// batch's.
     #[must_use]
     pub fn try_push(&mut self, record: &CopiedRecord<'_>) -> bool {
         let offset_delta = record.offset - self.header.base_offset;

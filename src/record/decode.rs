@@ -7,8 +7,8 @@ use super::header::{BatchHeader, HEADER_LEN, HeaderError, TimestampType};
 use super::varint;
 use crate::Offset;
 
-/// Why a stored batch can't be read. The class is `Fatal` if the batch passed validation when it was produced, because
-/// its bytes must have changed since.
+/// Why a stored batch can't be read. If the batch passed validation when it was produced, its bytes must have been
+/// corrupted since, so the error's class is `Fatal`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchDecodeError {
     /// The header is invalid.
@@ -76,7 +76,7 @@ impl ExactSizeIterator for Headers<'_> {}
 /// Reads the records of a batch in order.
 pub struct RecordReader<'a> {
     header: BatchHeader,
-    /// The unread records, if there is no `decompressor`.
+    /// The unread records of an uncompressed batch. Not used if the batch is compressed.
     plain: &'a [u8],
     decompressor: Option<Decompressor<'a>>,
     /// The last decompressed record.

@@ -1,6 +1,6 @@
 //! Errors in the records of a batch.
 
-/// Why some consumer could not read the records of a batch.
+/// A defect in the records of a batch, which would make them unreadable for at least one Kafka client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecordFault {

@@ -42,7 +42,7 @@ impl BatchHeader {
         batch[17..21].copy_from_slice(&crc.to_be_bytes());
     }
 
-    /// The header of a batch without records, producer and leader epoch.
+    /// The header of an empty batch: it has no records, no producer id and no leader epoch.
     pub(super) const EMPTY: Self = Self {
         base_offset: Offset(0),
         length: 0,

@@ -41,8 +41,9 @@ impl<'a> Snappy<'a> {
         })
     }
 
-    /// Decompresses the next block to the start of `out`, if its length is at most `budget` bytes. Returns 0 at the
-    /// end.
+    /// Decompresses the next block to the start of `out`, and returns its length, or 0 at the end of the input. Fails
+    /// if the block would exceed `budget`, the output bytes that are still allowed. `cap` is the limit for the whole
+    /// batch, and is used only in that error.
     pub(super) fn next_block(&mut self, out: &mut Vec<u8>, budget: u64, cap: u64) -> Result<usize, RecordFault> {
         if self.rest.is_empty() {
             return Ok(0);

@@ -4,7 +4,8 @@ use super::header::{BatchHeader, HEADER_LEN, HeaderError, TimestampType};
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
 
-/// A batch in two consecutive parts, with a new header.
+/// A batch whose header has new timestamps. The header is kept apart from the records, so that the records need not be
+/// copied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Restamped {
     /// The new batch header.
@@ -40,7 +41,8 @@ pub fn restamp_time(batch: &Bytes, kind: TimestampType, max_timestamp: i64) -> R
     Ok(Restamped { head, rest })
 }
 
-/// Sets the largest timestamp (ms since the epoch) in the header of these records, and updates the CRC.
+/// Sets `max_timestamp` (ms since the epoch) in the batch header `head`, and recomputes the CRC over the header and
+/// `records`.
 pub fn restamp_header(head: &mut [u8; HEADER_LEN], records: &[u8], max_timestamp: i64) {
     head[35..43].copy_from_slice(&max_timestamp.to_be_bytes());
     let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);

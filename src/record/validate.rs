@@ -11,9 +11,10 @@ use super::header::{BatchHeader, Compression, HeaderError};
 use super::walk::{HeaderKeys, RecordSummary, walk};
 use crate::Offset;
 
-/// End of the length field.
+/// The byte position in a batch at which the length field ends.
 const LENGTH_END: usize = 12;
-/// End of the magic byte. If fewer bytes than this follow a batch, they count as padding and not as a second batch.
+/// The byte position in a batch at which the magic byte ends. If fewer bytes than this follow a batch, they count as
+/// padding and not as a second batch.
 const MAGIC_END: usize = 17;
 /// Smallest valid value of the length field, over all batch versions.
 const MIN_LENGTH: i32 = 14;
@@ -22,7 +23,7 @@ const NO_TIMESTAMP: i64 = -1;
 /// An error names at most this many records, so that a small compressed batch cannot cause a large response.
 const MAX_NAMED_RECORDS: usize = 1000;
 
-/// Limits of the topic and the node.
+/// The topic's and the node's settings that a produced batch is validated against.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchLimits {
     /// Maximal size of a batch as sent, compressed and with its header: the topic's `max.message.bytes`.
@@ -177,8 +178,8 @@ pub fn validate(sent: &[u8], limits: &BatchLimits) -> Result<Validated, RecordBa
         });
     }
     check_crc(batch, &header)?;
-    // Check for extra bytes after the CRC. A corrupt length field also leaves extra bytes, and must be reported as
-    // corruption.
+    // Check for trailing bytes only once the CRC has been verified. A corrupt length field also leaves trailing bytes,
+    // and must be reported as corruption, not as a second batch.
     if sent.len() - batch.len() >= MAGIC_END {
         return Err(RecordBatchError::SeveralBatches);
     }
@@ -283,7 +284,8 @@ fn check_header(header: &BatchHeader, min_records: i64) -> Result<Compression, R
             last_offset_delta: header.last_offset_delta,
         });
     }
-    // A producer could otherwise make its tombstones expire at once.
+    // Refuse a delete horizon (KIP-534), which only compaction may set. A producer could otherwise make its tombstones
+    // expire at once.
     if header.delete_horizon().is_some() {
         return Err(RecordBatchError::Reserved(6));
     }

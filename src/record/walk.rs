@@ -122,7 +122,7 @@ fn walk_record(
     let has_key = skip_nullable(input, end)?;
     skip_nullable(input, end)?; // value
     let headers = varint::read_i32(|| input.byte())?;
-    // A header has at least two bytes.
+    // Each record header takes at least two bytes, so refuse a header count that can't fit into the rest of the record.
     if headers < 0 || input.position() + u64::from(headers as u32) * 2 > end {
         return Err(RecordFault::Length(headers.into()));
     }

@@ -1,4 +1,5 @@
-//! Avro: schemas compiled to a list of nodes, and binary data decoded along them into JSON.
+//! Avro support: compiles a schema into a list of nodes, one for each type, and uses them to decode binary data into
+//! JSON.
 //!
 //! This module parses schemas itself instead of using a library. Registries hold schemas that Java's client accepts
 //! although they break Avro's rules for names and default values, and decoding needs neither rule. Decoding goes

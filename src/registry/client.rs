@@ -107,9 +107,9 @@ impl RegistryClient {
                 let mut in_context = url.clone();
                 in_context.query_pairs_mut().append_pair("subject", subject);
                 match self.schema(with_deleted(in_context.clone())).await {
-                    // The producer may name subjects after record types, so this subject may not exist. Confluent's
-                    // registry then falls back to the default context by itself, but other registries may not. So the
-                    // id is requested again without a subject.
+                    // The subject selects the registry context (a namespace of schema ids), but may not exist if the
+                    // producer names subjects after record types. Confluent's registry then uses the default context,
+                    // but other registries may not. So request the id again without a subject.
                     Err(SchemaFailure::Unknown) => url,
                     found => return Ok((in_context.into(), found?)),
                 }
@@ -151,8 +151,8 @@ impl RegistryClient {
         serde_json::from_slice::<Vec<String>>(&body).map(drop).map_err(wrong)
     }
 
-    /// Checks that a 404 really means an unknown schema, and not a wrong registry address. A wrong address must not
-    /// cause any record to be treated as bad.
+    /// Checks that a 404 really means an unknown schema, and not a wrong registry address. Otherwise a wrong address
+    /// would make valid records look undecodable.
     async fn confirm_not_found(&self, response: Response) -> Result<(), SchemaFailure> {
         #[derive(Deserialize)]
         struct Refusal {
@@ -163,8 +163,8 @@ impl RegistryClient {
         if serde_json::from_slice::<Refusal>(&body).is_ok_and(|r| (40_401..=40_403).contains(&r.error_code)) {
             return Ok(());
         }
-        // Older registries have no endpoint for GUIDs, and return a plain 404 like any web server. So the address is
-        // checked separately.
+        // A 404 without a registry error code is ambiguous: the address may be wrong, or an older registry may lack the
+        // endpoint for GUIDs. So test the address with another request.
         self.check().await
     }
 
@@ -207,7 +207,7 @@ async fn body(mut response: Response) -> Result<Vec<u8>, SchemaFailure> {
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await? {
         if body.len() + chunk.len() > MAX_RESPONSE_BYTES {
-            // A schema is a JSON object. Anything else is some web page.
+            // The registry responds with a JSON object. Any other body comes from some other web server.
             if body.first() != Some(&b'{') {
                 return Err(not_a_registry("the response is too long, and not a schema"));
             }

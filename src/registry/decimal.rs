@@ -44,7 +44,8 @@ pub(crate) fn parse(text: &str) -> Result<(BigInt, i64), String> {
     Ok((unscaled, fraction.len() as i64))
 }
 
-/// The unscaled value of `text` in a type with `scale` and at most `precision` digits. Nothing is rounded.
+/// Converts the decimal `text` to its unscaled value (`text` times 10^`scale`), in big-endian two's complement. Fails
+/// if that would need rounding, or more than `precision` digits.
 pub(crate) fn unscaled(text: &str, scale: i64, precision: Option<usize>) -> Result<Vec<u8>, String> {
     let (given, given_scale) = parse(text)?;
     if !(-MAX_SCALE..=MAX_SCALE).contains(&scale) {

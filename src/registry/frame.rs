@@ -45,7 +45,7 @@ impl SchemaId {
     }
 }
 
-/// A record's key or value, split into its parts.
+/// A record's key or value, split into the id of its schema and the encoded payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Frame<'a> {
     /// The schema that the key or value was written with.
@@ -67,7 +67,8 @@ impl<'a> Frame<'a> {
             Part::Key => "__key_schema_id",
             Part::Value => "__value_schema_id",
         };
-        // The last header with this name counts: a program that copies a record with its headers appends a new header.
+        // If several headers have this name, use the last. A program that republishes a record may keep the old headers
+        // and append its own.
         let header = headers.iter().rev().find(|(key, _)| key == name);
         if let Some(value) = header.and_then(|(_, value)| value.as_deref()) {
             let (schema, rest) = identifier(value).map_err(|e| format!("header {name}: {e}"))?;

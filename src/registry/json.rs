@@ -22,15 +22,15 @@ const MAX_TEXT_DEPTH: usize = 127;
 /// The most memory that one decoded key or value may take, in estimated bytes.
 const MAX_BYTES: usize = 64 << 20;
 
-/// The most memory that a decoded key or value may take for each encoded byte, beyond a first MiB. Without this limit,
-/// a few bytes could stand for millions of values.
+/// A decoded key or value may take 1 MiB of memory, plus this many bytes for each byte of its encoded form. Without
+/// this limit, a few bytes could expand to millions of values.
 const MAX_GROWTH: usize = 512;
 
 /// The most levels that a decoded value may be nested. Deeper data is refused, because receivers would not parse such
 /// JSON either.
 pub(crate) const MAX_DEPTH: usize = 100;
 
-/// What is left of the memory and of [`MAX_DEPTH`] while one key or value is decoded.
+/// The memory and the nesting depth (see [`MAX_DEPTH`]) that the decoding of one key or value may still use.
 #[derive(Debug)]
 pub(crate) struct Budget {
     /// The size of the whole budget, in bytes.

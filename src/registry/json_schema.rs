@@ -19,7 +19,8 @@ use serde_json::value::RawValue;
 pub(crate) struct JsonSchema {
     #[cfg(feature = "validation")]
     validation: validation::Validation,
-    /// Set if a converter of Kafka Connect wrote the schema, and the schema has decimals, dates or times.
+    /// Converts Kafka Connect's encodings of decimals, dates and times to readable JSON. `None` unless a Kafka Connect
+    /// converter wrote the schema and the schema has such types.
     conversion: Option<Conversion>,
     pub(crate) title: Option<String>,
 }
@@ -42,7 +43,8 @@ impl JsonSchema {
 
     pub(crate) fn decode(&self, bytes: &[u8], validate: bool) -> Result<Box<RawValue>, String> {
         let value = json::verbatim(bytes)?;
-        // The converter's records break their own schema: it declares a decimal as a number, and writes base64.
+        // Skip validation for records of Kafka Connect's converter, because they break their own schema: it declares a
+        // decimal as a number, but the converter writes base64.
         if self.conversion.is_some() {
             return Ok(convert(self.conversion.as_ref(), &value));
         }

@@ -58,8 +58,8 @@ impl<I> ProtobufSchema<I> {
         })
     }
 
-    /// Decodes a message. The message indexes, which select its type, are read from `header_rest` if given, and
-    /// otherwise from the start of `bytes`.
+    /// Decodes a Protobuf message. Confluent's message indexes select its type. They are read from `header_rest`, the
+    /// bytes after the schema id in a record header, if given, and otherwise from the start of `bytes`.
     pub(crate) fn decode(&self, header_rest: Option<&[u8]>, bytes: &[u8]) -> Result<(Value, &I), String> {
         let (path, payload) = match header_rest {
             Some(rest) => (message_indexes(rest)?.0, bytes),
@@ -79,7 +79,7 @@ impl<I> ProtobufSchema<I> {
         let path = name.map_or_else(|| Some(vec![0]), |name| path_of(&self.messages, name));
         let found = path.and_then(|path| Some((self.find(&path)?, path)));
         let (message, path) = found.ok_or_else(|| format!("it has no message {}", name.unwrap_or("at all")))?;
-        // An empty path stands for the first message.
+        // Confluent's wire format abbreviates the message indexes `[0]`, the file's first message, as an empty list.
         let path = if path == [0] { &[] } else { &path[..] };
         put_varint(path.len() as i64, out);
         path.iter().for_each(|index| put_varint(*index as i64, out));

@@ -25,7 +25,8 @@ pub(crate) async fn resolve(client: &RegistryClient, root: Registered) -> Result
     })
 }
 
-/// The references of a schema. A subject without a context belongs to the context of the schema that refers to it.
+/// The references of `schema`, with qualified subjects. A subject that names no Schema Registry context (`:.context:`)
+/// gets the context of `schema`.
 fn qualified(schema: &Registered) -> Vec<Reference> {
     let context = (schema.subject.as_deref()).and_then(|subject| subject.strip_prefix(":.")?.split_once(':'));
     let mut references = schema.references.clone().unwrap_or_default();
@@ -49,7 +50,7 @@ struct Resolver<'a> {
 impl Resolver<'_> {
     async fn resolve(&mut self, references: Vec<Reference>) -> Result<(), SchemaFailure> {
         for Reference { name, subject, version } in references {
-            // Two schemas may refer to the same third one.
+            // Skip a schema that is already fetched: several schemas may refer to the same one.
             if self.found.iter().any(|(found, _)| *found == name) {
                 continue;
             }

@@ -34,7 +34,8 @@ pub enum CodecError {
 pub struct Timing {
     /// The timeout of one request.
     pub request: Duration,
-    /// How often an unknown schema is requested. A follower of the registry may not have a new schema yet.
+    /// How many times a schema is requested while the registry reports it as unknown. A follower of the registry may
+    /// not have a new schema yet.
     pub attempts: u32,
     /// The pause between two requests for an unknown schema.
     pub pause: Duration,
@@ -58,7 +59,7 @@ impl Default for Timing {
 pub struct Registry {
     client: RegistryClient,
     timing: Timing,
-    /// See [`RegistryConfig::validate`].
+    /// Whether decoding validates records against their JSON Schema.
     validate: bool,
     /// Compiled schemas by subject and id. An id is unique only within a context of the registry, and the subject
     /// selects the context.
@@ -109,7 +110,7 @@ impl Registry {
         })
     }
 
-    /// Decodes a key or value of `topic` by the schema that its frame or the headers name.
+    /// Decodes a key or value of `topic`. The schema id comes from the start of `bytes`, or from the record's headers.
     ///
     /// If the schema is not cached, the call waits for the registry. Concurrent calls for the same schema share one
     /// request. The future may be dropped at any time.

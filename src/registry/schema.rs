@@ -12,13 +12,13 @@ use std::sync::Arc;
 /// A decoded key or value.
 #[derive(Debug, Clone)]
 pub struct Decoded {
-    /// The typed JSON, on one line.
+    /// The key or value as JSON, on one line.
     pub json: Box<RawValue>,
     /// The schema that the bytes were written with, if the registry decoded them.
     pub schema: Option<Arc<SchemaInfo>>,
 }
 
-/// The description of a record's schema that is included in the record's event.
+/// Describes the schema of a record. The connector includes this in the event that it delivers for the record.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct SchemaInfo {
     /// Identifier in the registry: a number, or a GUID as text.
@@ -26,7 +26,7 @@ pub struct SchemaInfo {
     /// `AVRO`, `PROTOBUF` or `JSON`.
     #[serde(rename = "type")]
     pub kind: &'static str,
-    /// Full name of the record or message type. JSON schemas have their title, if any.
+    /// The full name of the Avro record or Protobuf message type. For a JSON Schema: its title, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
     /// The schema's URL at the registry.
@@ -69,7 +69,8 @@ enum Compiled {
 }
 
 impl Schema {
-    /// Compiles a schema, which may take milliseconds. `url` is the schema's URL at the registry, which events include.
+    /// Compiles a schema, which may take milliseconds. `url` is the schema's URL at the registry, which is reported
+    /// with each decoded record.
     ///
     /// # Errors
     /// A sentence that says what is wrong with the schema.
@@ -113,7 +114,7 @@ impl Schema {
         })
     }
 
-    /// Decodes the payload of a frame that names this schema.
+    /// Decodes the payload of `frame`, a key or value whose schema id refers to this schema.
     ///
     /// # Errors
     /// A sentence that says what is wrong with the payload.

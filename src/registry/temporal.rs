@@ -88,7 +88,8 @@ impl Temporal {
                 (time.duration_since(Time::midnight()).as_nanos(), units)
             }
             Self::Timestamp(units) => match text.strip_suffix('Z') {
-                // The range of `jiff::Timestamp` ends before the last day of 9999.
+                // Parse a UTC time as a date and time without a zone, because `jiff::Timestamp` cannot represent the
+                // last day of 9999.
                 Some(text) => (local(text)?, units),
                 None => (text.parse::<jiff::Timestamp>().ok()?.as_nanosecond(), units),
             },

@@ -64,7 +64,8 @@ impl RespContext {
 pub(crate) struct RespPeer {
     pub shared: Arc<RespContext>,
     pub remote: SocketAddr,
-    /// Remembers which denials and XADD trims are already in the audit log, so that each is logged only once.
+    /// Remembers which permission denials and XADD trims are already in the audit log, so that each is logged only
+    /// once.
     pub logged: RepeatFilter,
     /// The memory reserved for the reply that is being built or written.
     reservation: Mutex<Arc<ResponseReservation>>,
@@ -107,7 +108,7 @@ impl RespPeer {
         }
     }
 
-    /// Changes the user.
+    /// Sets the user as whom the connection's commands run.
     pub fn set_subject(&self, subject: Subject) {
         let holder = self.shared.auth.quota_holder(&subject, self.remote.ip());
         *self.budget.lock() = Arc::new(self.shared.budget.for_holder(holder));
@@ -122,7 +123,8 @@ impl RespPeer {
         self.reservation.lock().clone()
     }
 
-    /// Charges further replies to the current user. This releases the reserved memory, so write large replies first.
+    /// Starts a new response reservation, charged to the connection's current user. This releases the memory of the old
+    /// reservation, so write large replies to the socket first.
     pub fn renew_reservation(&self) {
         *self.reservation.lock() = self.shared.new_reservation(&self.subject(), self.remote);
     }
@@ -148,7 +150,7 @@ impl RespPeer {
                 return;
             }
             if users.changed().await.is_err() {
-                // The port is closing, and its connections with it.
+                // The sender of user changes is gone, so the port is closing. Wait until it drops this connection.
                 std::future::pending::<()>().await;
             }
         }
@@ -173,14 +175,14 @@ pub(crate) struct RespCall<'c> {
     pub shared: &'c RespContext,
     pub peer: &'c RespPeer,
     pub row: &'static CommandRow,
-    /// The index of the row in the command table.
+    /// The command's index in the command table.
     pub number: usize,
     /// Within EXEC: bytes of the replies to the commands before this one.
     pub exec_bytes: Option<usize>,
 }
 
 impl RespCall<'_> {
-    /// Bytes of the reply that precede this command's part.
+    /// Within EXEC: the total size of the replies to the transaction's earlier commands. Otherwise 0.
     pub fn bytes_before(&self) -> usize {
         self.exec_bytes.unwrap_or(0)
     }

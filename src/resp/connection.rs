@@ -110,7 +110,8 @@ struct RespConnection<'s> {
     decoder: CommandDecoder,
     /// Received bytes that are not a complete command yet.
     buffer: BytesMut,
-    /// Maximum size of the buffer.
+    /// How many bytes the input buffer may currently hold. This doubles when the buffer is full, once memory permits
+    /// for the growth are acquired.
     buffer_size: usize,
     /// Memory permits for the part of `buffer` beyond [`READ_AHEAD_BYTES`].
     part: BytePermit,
@@ -187,7 +188,7 @@ impl RespConnection<'_> {
         }
     }
 
-    /// Why no further command may start.
+    /// Returns the reason why the connection must end instead of starting another command, if there is one.
     fn reason_to_end(&self) -> Option<RespEnd> {
         if self.shared.stopping.is_cancelled() {
             Some(RespEnd::Stopping)
@@ -306,7 +307,8 @@ impl RespConnection<'_> {
         if request.is_read() && peer.is_authenticated() {
             self.charge(QuotaKind::Read, self.out.len() - before);
         }
-        // A refused MULTI, EXEC or DISCARD leaves the transaction as it was.
+        // The transaction is still open if this command was a refused MULTI, EXEC or DISCARD. In that case, count its
+        // queued commands as an incomplete request again.
         if let Some(transaction) = self
             .session
             .transaction
@@ -315,8 +317,8 @@ impl RespConnection<'_> {
         {
             self.activity.set_frame_length(transaction.bytes());
         }
-        // Release the reserved memory that the output does not need: that of the data read, or of a reply that an error
-        // has replaced.
+        // Shrink the reservation to the buffered replies. The excess was reserved for reading stored batches, or for a
+        // reply that an error has replaced.
         peer.reservation().shrink_to(self.out.len());
         if self.out.len() >= WRITE_BATCH_BYTES || self.session.is_closing {
             self.flush().await?;
@@ -334,7 +336,7 @@ impl RespConnection<'_> {
     fn admit(&mut self, request: &Request) -> Result<(), AboveQuota> {
         let kind = match request {
             _ if request.is_append() => QuotaKind::Write,
-            // The commands of a transaction were checked when they were queued.
+            // EXEC needs no quota check, because the commands of its transaction were checked when they were queued.
             _ if request.is_read() && !request.is_exec() => QuotaKind::Read,
             _ => return Ok(()),
         };
@@ -354,8 +356,8 @@ impl RespConnection<'_> {
         self.throttle = self.shared.auth.quotas.charge(client, kind, bytes).max(self.throttle);
     }
 
-    /// If the client has exceeded a quota, replies to its pending commands and then waits. Never waits within a
-    /// transaction, because a transaction holds memory.
+    /// If the client has exceeded a quota, replies to its pending commands and then waits for the throttle time. Never
+    /// waits between MULTI and EXEC, because the queued commands would hold their memory meanwhile.
     async fn wait_for_quota(&mut self) -> io::Result<()> {
         if !self.throttle.is_zero() && self.session.transaction.is_none() {
             let delay = std::mem::take(&mut self.throttle);
@@ -451,7 +453,7 @@ impl RespConnection<'_> {
         }
     }
 
-    /// Waits until nothing is pending.
+    /// Waits for all pending XADDs, and replies to them.
     async fn reply_to_all(&mut self) -> io::Result<()> {
         while !self.pending.is_empty() {
             let reply = self.activity.watching_disconnect(front(&mut self.pending)).await;

@@ -39,7 +39,7 @@ fn define_topic(call: &RespCall<'_>, raw: &[u8]) -> Result<CatalogCommand, RespE
     call.topic(Action::Create, raw)?;
     check_writable(&call.shared.broker)?;
     let key = Key::parse(raw);
-    // Otherwise `jobs/0` would create the stream `jobs`.
+    // Refuse a key with a partition suffix. Otherwise the key `jobs/0` would create a stream with another name, `jobs`.
     if key.partition.is_some() {
         return Err(RespError::invalid(format!(
             "{} names a partition of a topic that does not exist; declare it with DEFINE TOPIC, or use : in place of /",

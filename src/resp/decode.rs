@@ -120,11 +120,11 @@ enum Stage {
 }
 
 struct Array {
-    /// Number of parsed bytes.
+    /// How many bytes of the command, at the start of the buffer, are already parsed.
     parsed: usize,
     /// Number of arguments that are not parsed yet.
     left: usize,
-    /// Length of the next argument, if known.
+    /// The length of the next argument in bytes, once its `$<length>` line is parsed.
     coming: Option<usize>,
     arguments: Vec<(u32, u32)>,
 }
@@ -141,7 +141,8 @@ impl CommandDecoder {
                 Stage::Start => {
                     match buffer[..] {
                         [TLS_HANDSHAKE, TLS_VERSION, ..] => return Err(ProtocolError::Tls),
-                        // It may be a TLS client; the next byte decides.
+                        // Wait for more input. A single handshake byte may be the start of a TLS handshake, and only
+                        // the second byte can tell.
                         [] | [TLS_HANDSHAKE] => return Ok(None),
                         [b'*', ..] => {}
                         _ => {
@@ -212,7 +213,8 @@ impl Array {
                         return Ok(false);
                     };
                     let length = usize::try_from(length).map_err(|_| ProtocolError::Length)?;
-                    // Each further argument takes at least six bytes.
+                    // Compute the command's minimum size, to refuse an oversized command early. Each remaining argument
+                    // takes at least six bytes.
                     let least = parsed.saturating_add(length).saturating_add(2 + (self.left - 1) * 6);
                     if least > limits.bytes.min(u32::MAX as usize) {
                         return Err(ProtocolError::Size(limits.bytes));

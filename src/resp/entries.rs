@@ -77,7 +77,7 @@ pub(crate) fn write(record: &RecordView<'_>, documents: bool, id: &str, out: &mu
         Some(Fields(fields)) => fields.len(),
         None => usize::from(record.value.is_some()),
     };
-    // A document's key only repeats one of its fields, so the key is left out.
+    // If TessariQL or XADD appended the record, its key only repeats one of its fields, so the key is left out.
     let key = record.key.filter(|_| !documents);
     array(out, 2);
     bulk(out, id.as_bytes());

@@ -113,7 +113,7 @@ impl From<NameError> for RespError {
     }
 }
 
-/// Append errors have the same text as those of CREATE.
+/// Gives an XADD's error the same text that TessariQL's CREATE would report.
 impl From<ErrorKind> for RespError {
     fn from(kind: ErrorKind) -> Self {
         let word = match (&kind, kind.code()) {

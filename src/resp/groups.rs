@@ -1,4 +1,5 @@
-//! Consumer groups. They are TessariQL's message groups, and a pending entry is a held record of [`broker::queues`].
+//! Redis consumer groups, which are the queues of [`broker::queues`]. A pending entry is a record that a worker has
+//! acquired and not yet acknowledged.
 
 mod admin;
 mod claim;
@@ -33,7 +34,7 @@ use std::sync::Arc;
 /// Bytes of stored batches that one request to a leader reads.
 const READ_BYTES: usize = 1 << 20;
 
-/// A group on a stream, which the caller may use.
+/// A Redis consumer group with its stream. The caller's permission to use the group is already checked.
 struct StreamGroup<'c> {
     call: &'c RespCall<'c>,
     stream: StreamPartition,
@@ -155,7 +156,8 @@ impl<'c> StreamGroup<'c> {
         Ok(count)
     }
 
-    /// Checks the caller's permission to skip or discard entries, or to have finished entries delivered again.
+    /// Checks that the caller may move the group's offsets. That permission is needed to skip or discard entries, or to
+    /// have finished entries delivered again.
     fn check_may_move(&self, key: &[u8]) -> Result<(), RespError> {
         find_stream(self.call, Action::Move, key, &self.queue.group).map(drop)
     }

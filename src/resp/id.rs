@@ -5,9 +5,9 @@ use super::reply::Reply;
 use broker::entry_ids::{EntryId, entry_id, successor};
 use partition_log::Offset;
 
-/// The id `-`.
+/// The smallest entry id, which Redis writes as `-`.
 pub(crate) const MIN: EntryId = EntryId { ms: 0, position: 0 };
-/// The id `+`. No entry has it.
+/// The largest entry id, which Redis writes as `+`. No entry has it.
 pub(crate) const MAX: EntryId = EntryId {
     ms: u64::MAX,
     position: u64::MAX,
@@ -18,7 +18,7 @@ pub(crate) fn parse(text: &[u8]) -> Result<EntryId, RespError> {
     parse_with(text, 0)
 }
 
-/// `missing` is the default for the second number.
+/// Parses an entry id `N-M`. If the text is only `N`, then `M` is `missing`.
 fn parse_with(text: &[u8], missing: u64) -> Result<EntryId, RespError> {
     let wrong = || RespError::invalid("Invalid stream ID specified as stream command argument");
     let text = std::str::from_utf8(text).map_err(|_| wrong())?;

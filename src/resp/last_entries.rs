@@ -68,7 +68,8 @@ impl StreamPartition {
     }
 }
 
-/// Goes back from `end` by up to `count` records. Returns the offset reached, and how many records are still missing.
+/// Steps back from the offset `end` over up to `count` records of `run`. Returns the offset reached, and how many of
+/// the `count` steps remain.
 fn step_back(run: &BatchRun, end: Offset, mut count: usize) -> Result<(Offset, usize), BatchDecodeError> {
     for batch in run.batches.iter().rev() {
         let reader = || RecordReader::new(&batch.bytes, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES);

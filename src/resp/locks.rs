@@ -1,10 +1,11 @@
-//! A lock of redis-py that is taken and released within one transaction. taskiq puts one around XAUTOCLAIM.
+//! Supports a redis-py lock that is taken and released within one transaction. The task queue library taskiq puts such
+//! a lock around XAUTOCLAIM.
 //!
 //! ```text
 //!   MULTI, SET name token NX [PX ms], .., EVALSHA <release> 1 name token, EXEC
 //! ```
 //!
-//! In Redis, no other client ever sees such a lock, so it needs no state. Any other use of these commands is refused.
+//! In Redis, no other client ever sees such a lock, so it needs no state. Any other use of SET and EVALSHA is refused.
 
 use super::decode::Command;
 use super::dispatch::Request;
@@ -32,7 +33,8 @@ pub(crate) fn script(command: &Command) -> Result<Reply, RespError> {
     ))
 }
 
-/// The commands of a transaction within its lock, or all if it has none. `None` if they use SET or EVALSHA otherwise.
+/// Strips the SET and EVALSHA with which redis-py takes and releases a lock around a transaction's commands, if they
+/// are present. Returns `None` if the commands use SET or EVALSHA in any other way.
 pub(crate) fn without_lock(commands: &[Request]) -> Option<&[Request]> {
     let within = match commands {
         [take, within @ .., release]

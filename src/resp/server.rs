@@ -26,7 +26,7 @@ pub struct RespServer {
 }
 
 impl RespServer {
-    /// Serves the connections that `listener` accepts and `acceptor` opens.
+    /// Starts serving the connections that `listener` accepts. `acceptor` does the TLS handshake, if the port has TLS.
     pub fn start(
         listener: TcpListener,
         acceptor: Acceptor,

@@ -17,7 +17,8 @@ use storage::ids::PartitionId;
 
 /// Bytes of stored batches per read.
 const RUN_BYTES: usize = 1 << 20;
-/// The size of the first read, and of all reads if few entries are wanted.
+/// How many bytes of stored batches the first read for a command requests. If the command wants few entries, all its
+/// reads have this size.
 pub(super) const SMALL_READ_BYTES: usize = SMALL_RESPONSE_BYTES / 2;
 /// A read of up to this many entries counts as small, and uses `SMALL_READ_BYTES` throughout.
 const SMALL_READ_ENTRIES: usize = 16;
@@ -37,7 +38,7 @@ pub(crate) struct EntryRange {
     pub min_id: EntryId,
     pub count: usize,
     pub bytes: usize,
-    /// Return the first entry whatever its size.
+    /// If true, the first entry is returned even if it exceeds the byte limit.
     pub first_whole: bool,
 }
 
@@ -125,8 +126,8 @@ impl StreamPartition {
         Ok((result.found.map_or(Offset(0), |found| found.offset), result.offsets))
     }
 
-    /// Returns an offset before which all ids are below `id`. The lookup needs no read barrier. The offset is the first
-    /// with an id of at least `id`, unless the leader is outdated.
+    /// Finds the first offset whose entry id is at least `id`, without a read barrier. An outdated leader may return a
+    /// lower offset, but all entries before the result always have ids below `id`.
     pub(crate) async fn lower_bound(&self, broker: &Broker, id: EntryId) -> Result<Offset, RespError> {
         if id.ms == 0 {
             return Ok(Offset(0));
@@ -215,7 +216,8 @@ impl EncodedEntries {
                     continue;
                 }
                 if record.offset >= span.to || self.len() == span.count {
-                    // Compaction may have left a gap before this record.
+                    // The read is complete. Continue next time at this record, skipping any offsets that compaction
+                    // removed before it.
                     self.next = record.offset;
                     return Ok(());
                 }

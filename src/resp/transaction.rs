@@ -27,7 +27,7 @@ pub(crate) struct Transaction {
     commands: Vec<Request>,
     /// Memory used by the commands, in bytes.
     bytes: usize,
-    /// Memory permits for the bytes beyond [`READ_AHEAD_BYTES`].
+    /// Memory permits for the queued commands. Their first [`READ_AHEAD_BYTES`] need none.
     permit: BytePermit,
     /// True if a command was refused. EXEC then runs no commands.
     is_refused: bool,
@@ -69,7 +69,8 @@ impl Transaction {
         let row = request.admit(peer)?.row;
         match row.kind {
             CommandKind::Refused(why) => return Err(RespError::not_supported(row.name, why)),
-            // The following commands would run as another user, or get their replies in another protocol version.
+            // Refuse AUTH and HELLO in a transaction. The commands after them would run as another user, or get their
+            // replies in another protocol version.
             CommandKind::Auth | CommandKind::Hello => {
                 return Err(RespError::invalid("Command not allowed inside a transaction"));
             }
@@ -110,8 +111,8 @@ pub(crate) async fn exec(peer: &RespPeer, session: &mut RespSession) -> Result<R
         return Err(RespError::new(ErrorWord::ExecAbort, why));
     }
     let Transaction { commands, permit, .. } = transaction;
-    // Release the transaction's permits. The connection has already reserved as much in the budget for complete
-    // requests.
+    // Release the permits that the queued commands held in the memory budget for incomplete requests. The connection
+    // has already reserved the same amount in the budget for complete requests.
     drop(permit);
     let Some(within) = locks::without_lock(&commands) else {
         return Err(RespError::new(

@@ -77,7 +77,8 @@ impl Trim {
     pub(crate) fn check(&self, topic: &Topic) -> Result<(), RespError> {
         let advice = match (topic.cleanup.policy, self.keep) {
             (CleanupPolicy::Compact, _) => "it cannot be trimmed; remove a key with a tombstone, or set RETAIN first",
-            // MAXLEN counts offsets, so it would keep too few entries.
+            // MAXLEN counts offsets. In a compacted topic some offsets have no entry, so the trim would keep too few
+            // entries.
             (CleanupPolicy::CompactDelete, TrimThreshold::Newest(_)) => "its length is not known; trim it with MINID",
             _ => return Ok(()),
         };
@@ -100,7 +101,8 @@ impl Trim {
         }
     }
 
-    /// The new start of a stream with these offsets; `None` if nothing is to be removed.
+    /// Returns the log start offset after this trim, for a stream that now has the offsets `stored`. `None` if nothing
+    /// is to be removed.
     pub(crate) async fn start(
         &self,
         broker: &Broker,

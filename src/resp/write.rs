@@ -172,7 +172,8 @@ async fn trim_after_append(broker: &Broker, trims: Vec<(StreamPartition, Trim, A
             Ok(_) => {}
             Err(error) => {
                 tracing::debug!(%error, "a stream could not be trimmed");
-                // Skip the remaining trims, because each of their lookups could wait for the same election.
+                // Skip the remaining trims. The lookup may have failed because a leader is being elected, and each
+                // further lookup would wait for that election again.
                 break;
             }
         }

@@ -37,7 +37,7 @@ pub(crate) struct XreadArguments<'c> {
     pub count: usize,
     /// How long to block; `None`: not at all; zero: without limit.
     pub block: Option<Duration>,
-    /// Keys, each with its start.
+    /// The key of each stream, with the point at which reading starts.
     pub streams: Vec<(&'c [u8], Start)>,
 }
 
@@ -144,8 +144,8 @@ pub(crate) async fn xread(call: &RespCall<'_>, command: &Command, protocol: Resp
     let mut cursors: Vec<_> = requested.streams.into_iter().map(cursor).collect();
     let mut changes = shared.changes.any.subscribe();
     let mut first = true;
-    // Without BLOCK, an empty reply tells the client that it has reached the end, so the leaders must confirm that. A
-    // blocking client reads again anyway.
+    // Without BLOCK, an empty reply tells the client that it has read everything. Before such a reply, ask the
+    // partitions' leaders for their end offsets. A blocking client needs no such check, as it reads again anyway.
     let mut must_confirm = requested.block.is_none();
     loop {
         changes.mark_unchanged();
@@ -172,14 +172,14 @@ pub(crate) async fn xread(call: &RespCall<'_>, command: &Command, protocol: Resp
         let ends = ends.map(|(stream, next)| (stream.topic.clone(), stream.index, *next));
         tokio::select! {
             () = watch.wait(ends.collect(), left) => {}
-            // Topics or permissions may have changed.
+            // The catalog has changed. Look up the streams and check the permissions again.
             _ = changes.changed() => {}
             () = shared.stopping.cancelled() => {}
         }
     }
 }
 
-/// Whether the confirmed end of a stream lies beyond its cursor.
+/// Asks the leaders for the streams' end offsets, and returns whether any stream extends beyond its cursor.
 async fn has_more(call: &RespCall<'_>, cursors: &[StreamCursor<'_>]) -> Result<bool, RespError> {
     let mut queries = Vec::new();
     let mut nexts = Vec::new();
@@ -251,13 +251,15 @@ async fn read<'c>(
         let span = EntryRange {
             from: *next,
             to: Offset::MAX,
-            // The requested id may lie in the future, so even new entries can have lower ids.
+            // XREAD returns only entries after the requested id. That id may have a time in the future, so even newly
+            // appended entries must be filtered.
             min_id: match cursor.start {
                 Start::After(id) => successor(id),
                 Start::New | Start::Last => id::MIN,
             },
             count: max_entries,
-            // A share of the remaining size, so that the first streams don't use up the reply.
+            // Divide the space left in the reply among the remaining streams, so that the first streams don't use it
+            // all.
             bytes: max_bytes.saturating_sub(size) / (count - at),
             first_whole: found.is_empty(),
         };

@@ -23,7 +23,7 @@ pub(super) struct Assistant {
     pub(super) colors: bool,
 }
 
-/// The words that may come next. They are shown, not inserted.
+/// A hint with the words that may come next. The editor shows them, but does not insert them.
 pub(super) struct NextWords(String);
 
 impl Hint for NextWords {

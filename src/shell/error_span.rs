@@ -32,7 +32,7 @@ fn lines(script: &str, what: &str, span: Range<usize>) -> Option<String> {
     if let Some(name) = named(text, what, place.clone()) {
         place = name;
     } else if text.get(place.clone())?.len() >= text.trim_end_matches(';').trim().len() {
-        // The error is about the whole script.
+        // Underline nothing, because the error's span covers the whole script.
         return None;
     }
     let before = text.get(..place.start)?;
@@ -61,7 +61,8 @@ fn named(script: &str, what: &str, place: Range<usize>) -> Option<Range<usize>> 
     if words.len() < 2 {
         return None;
     }
-    // Ignore the advice that follows the semicolon.
+    // Search only the part of the error message before its first semicolon. The rest is advice, which may mention other
+    // names.
     let what = what.split(';').next().unwrap_or_default();
     let says = |name: &str| {
         let mut names = what.split(|c: char| !c.is_alphanumeric() && !"_-@".contains(c));

@@ -36,10 +36,12 @@ const CLAUSES: [&str; 9] = [
 pub(super) struct Follow {
     /// The script for the first read. FOLLOW is replaced by spaces, so that error spans still match the user's script.
     first: String,
-    /// The last statement without a reader, and without the clauses that say where to begin.
+    /// The `READ` statement without `FOR CONSUMER`, and without the clauses that say where to begin. The reads that
+    /// wait for new messages are built from it.
     next: String,
-    /// If the statement has a reader: the read that advances the reader's committed offsets. This read has no WAIT,
-    /// because after Ctrl-C the node would still advance the reader past the next message.
+    /// If the statement has `FOR CONSUMER`: the read that fetches the messages and advances the reader's committed
+    /// offsets. This read has no WAIT, because after Ctrl-C a waiting node would still advance the reader past the next
+    /// message.
     take: Option<String>,
 }
 
@@ -100,7 +102,8 @@ impl Follow {
 
     /// The statement that waits for messages after these positions.
     fn continued_at(&self, positions: &str) -> String {
-        // With a reader, this statement only waits. The `take` statement then fetches the messages.
+        // With `FOR CONSUMER`, this statement only waits for a message, so one suffices. A separate read, `self.take`,
+        // then fetches the messages.
         let limit = if self.take.is_some() { " LIMIT 1" } else { "" };
         format!("{} AFTER {positions} {WAIT}{limit}", self.next)
     }
@@ -138,7 +141,7 @@ impl Shell {
         if let ScriptTarget::Remote(remote) = &self.store {
             remote.open_session();
         }
-        // Only JSON has the positions where the next read continues.
+        // Request JSON, because only that format has the positions at which the next read continues.
         let mut response = self.execute(JSON, &follow.first)?;
         loop {
             let unknown =

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 /// The pause between two checks of the members' states.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Why the store is not formed.
+/// Why the members have not all joined the store.
 #[derive(Debug, PartialEq, Eq)]
 enum NotFormed {
     /// The reason is transient, so the command keeps trying.
@@ -92,7 +92,8 @@ impl Shell {
     /// Declares the missing members, and checks whether all have joined. Sets `has_declared` if a member was missing.
     fn try_to_form(&self, members: &[(String, String)], has_declared: &mut bool) -> Result<(), NotFormed> {
         self.contact()?;
-        // A store without users accepts any password.
+        // If credentials were given, check that the store has users. A store without users accepts any password, so the
+        // operator would not notice that it is open.
         let has_user = matches!(&self.store, ScriptTarget::Remote(remote) if remote.user().is_some());
         if has_user && self.info("INFO FOR USERS")?.items().is_empty() {
             let why = "the node at --at has no users, so the store would be open. Start it with TESSARIDB_INITIAL_USER";

@@ -104,7 +104,7 @@ BEGIN
 COMMIT
 CANCEL";
 
-/// The forms that contain all these words, for `\h`.
+/// The syntax summaries of the statements that contain all of `words`, for the help command `\h`.
 pub fn forms(words: &str) -> impl Iterator<Item = &'static str> {
     let words: Vec<String> = words.split_whitespace().map(str::to_ascii_uppercase).collect();
     FORMS.lines().filter(move |form| {
@@ -163,14 +163,14 @@ pub(super) fn expected(script: &str, statement: &[SourceWord]) -> Vec<&'static s
     found
 }
 
-/// Splits a form into its fixed head and its optional clauses, without the brackets.
+/// Splits a statement's syntax summary into its fixed start and its optional clauses, without the brackets.
 fn parts(form: &str) -> (&str, &str) {
     form.strip_suffix(']')
         .and_then(|form| form.split_once(" ["))
         .unwrap_or((form, ""))
 }
 
-/// Keywords with `|` between them are alternatives.
+/// Splits one element of a statement's syntax into its alternative keywords, which are separated by `|`.
 fn alternatives(element: &'static str) -> impl Iterator<Item = &'static str> {
     let separator = if is_keywords(element) { '|' } else { '\0' };
     element.split(separator)
@@ -180,13 +180,13 @@ fn is_keywords(element: &str) -> bool {
     !element.is_empty() && element.chars().all(|c| c.is_ascii_uppercase() || c == '|')
 }
 
-/// The result of matching the words of a statement against a form.
+/// The result of matching the typed words against a form: the syntax of one statement, as listed in `FORMS`.
 enum Walked<'w> {
-    /// The whole form matches, and these words are left over.
+    /// The words match the whole syntax pattern, and these words are left over.
     Rest(&'w [SourceWord]),
-    /// All words match, and this element of the form comes next.
+    /// All typed words match, and this element of the statement's syntax comes next.
     Next(&'static str),
-    /// The words do not match the form.
+    /// The words do not match the syntax pattern.
     Other,
 }
 
@@ -200,7 +200,7 @@ fn walk<'w>(form: &'static str, script: &str, mut words: &'w [SourceWord]) -> Wa
                 return Walked::Other;
             };
             words = rest;
-            // A list, such as `GRANT READ, WRITE`.
+            // After a comma, match the same element again, for lists such as `GRANT READ, WRITE`.
             match words.split_first() {
                 Some((comma, rest)) if comma.text(script) == "," => words = rest,
                 _ => break,

@@ -129,7 +129,7 @@ impl Shell {
         Ok(escape_for_terminal(&greeting).into_owned())
     }
 
-    /// Whether the user sees a part of the store only.
+    /// Whether the user may see only part of the store, because the user has a scope, grants or the role `none`.
     fn is_limited(&self) -> bool {
         let ScriptTarget::Remote(remote) = &self.store else {
             return false;
@@ -231,7 +231,7 @@ fn history_file() -> Option<PathBuf> {
     Some(PathBuf::from(std::env::var_os("HOME")?).join(".tessaridb_history"))
 }
 
-/// Keeps passwords out of the history.
+/// Whether `input` may be saved in the history. False if it may contain a password.
 fn worth_keeping(input: &str) -> bool {
     let upper = input.to_ascii_uppercase();
     !upper.contains("PASSWORD") && !upper.contains("PASSHASH")

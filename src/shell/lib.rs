@@ -67,7 +67,8 @@ pub struct Shell {
     store: ScriptTarget,
     parameters: Arc<ParameterSources>,
     selected: Selection,
-    /// The database in which the node begins each script, for the prompt.
+    /// The database of plain names, in which the node begins each script. The prompt shows it until `USE` selects
+    /// another.
     plain_database: Option<String>,
     view: View,
     /// Catches Ctrl-C. Set only while the interactive shell runs an input.
@@ -178,8 +179,8 @@ impl Shell {
         Ok(response::values(&self.ask(TEXT, script)?).next().unwrap_or_default())
     }
 
-    /// Runs a script without the `USE` prefix. Prompts for a password if the store requires one and there is a
-    /// terminal.
+    /// Runs a script as it is, ignoring the namespace and database that `USE` selected. Prompts for a password if the
+    /// store requires one and there is a terminal.
     fn ask(&self, accept: &'static str, script: &str) -> Result<String, StoreError> {
         self.authenticated(self.send(accept, script), accept, script)
     }

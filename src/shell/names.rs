@@ -12,7 +12,7 @@ use std::time::Duration;
 /// How long a lookup for completion may take. After that, no names are offered.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Looks up names.
+/// Looks up the names of topics, groups and other objects in the store, for tab completion.
 pub(super) struct Names {
     pub(super) store: ScriptTarget,
     pub(super) selected: Selection,

@@ -47,7 +47,7 @@ fn ask(question: &str, echo: Echo) -> Option<Zeroizing<String>> {
             b'\r' | b'\n' => break true,
             CTRL_C | CTRL_D => break false,
             BACKSPACE | DELETE if !typed.is_empty() => {
-                // A character may have several bytes.
+                // Delete the whole last character, which may have several UTF-8 bytes.
                 while typed.pop().is_some_and(|last| last & 0xc0 == 0x80) {}
                 if echo == Echo::On {
                     terminal.write_all(b"\x08 \x08").ok()?;

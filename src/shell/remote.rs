@@ -44,7 +44,7 @@ struct Credentials {
     no_session: bool,
 }
 
-/// What a node says about a list of members.
+/// A node's response to the question whether a list of members has joined its store.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Formation {
     /// All listed members have joined the node's store.
@@ -80,7 +80,7 @@ impl Remote {
             .http_status_as_error(false)
             .timeout_connect(Some(Duration::from_secs(10)))
             .user_agent(concat!("tessaridb/", env!("CARGO_PKG_VERSION")))
-            // Connect directly: a proxy can't know the node's address.
+            // Ignore proxy settings in the environment, because a proxy may not be able to reach the node's address.
             .proxy(None);
         if let Some(ca) = ca {
             let ca_certificates = tls::read_certificates(ca)?;
@@ -132,7 +132,7 @@ impl Remote {
         if !needed {
             return;
         }
-        // Without a session, requests send the password.
+        // Ignore a failure to open the session: requests then keep sending the password.
         let opened = self.send("session", "", "application/json").ok();
         let token = opened.and_then(|opened| opened.field("token")).map(Zeroizing::new);
         let mut user = self.user.lock();

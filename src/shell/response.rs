@@ -35,7 +35,7 @@ fn part(line: &str) -> Part<'_> {
     parse_literal(line).map_or(Part::Other(line), Part::Value)
 }
 
-/// The values of a response.
+/// The results of the `INFO` statements in a response, without its messages and notes.
 pub(super) fn values(response: &str) -> impl Iterator<Item = Value> {
     parts(response).filter_map(|part| match part {
         Part::Value(value) => Some(value),
@@ -46,8 +46,8 @@ pub(super) fn values(response: &str) -> impl Iterator<Item = Value> {
 /// A response that was sent as JSON.
 #[derive(Debug, PartialEq)]
 pub(super) struct JsonResponse {
-    /// The results as TessariQL text. In messages that TessariQL wrote, values of types that JSON lacks appear as
-    /// strings.
+    /// The results, converted to TessariQL text. If a message written by TessariQL has a value of a type that JSON
+    /// lacks, such as a datetime, that value appears as a string.
     pub(super) text: String,
     /// The positions at which the next read continues, in the syntax of `AFTER`.
     pub(super) next: Option<String>,
@@ -67,7 +67,8 @@ impl JsonResponse {
                 let (_, key) = record.get("id")?.as_str()?.split_once(':')?;
                 text += &format!("{key}: {}\n", message(record.get("value")?)?);
             }
-            // Hide notes about an unfinished search, because the next read continues the search.
+            // Hide the note that a filtered read has not searched all messages yet, because the next read continues the
+            // search.
             let is_news = |note: &&Json| note.get("kind").and_then(Json::as_str) != Some("unfinished");
             for note in list(result.get("notes")).iter().filter(is_news) {
                 text += &format!("-- {}\n", note.get("message")?.as_str()?);
@@ -96,7 +97,8 @@ fn message(json: &Json) -> Option<Value> {
     typed(json, &serde_json::json!({ "datetime": times, "bytes": bytes }))
 }
 
-/// Converts JSON to a value. `types` lists the paths of the values whose types JSON lacks, as a stored message does.
+/// Converts JSON to a TessariQL value. `types` maps each type that JSON lacks, such as `datetime`, to the paths of the
+/// values that have this type.
 fn typed(json: &Json, types: &Json) -> Option<Value> {
     Document::decode(json.to_string().as_bytes(), Some(types.to_string().as_bytes()))
 }

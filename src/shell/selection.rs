@@ -4,7 +4,7 @@ use super::error_span::split_span;
 use ql::ast::{Declaration, Statement};
 use std::collections::BTreeMap;
 
-/// The current selection.
+/// The namespace and database that `USE` has selected.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Selection {
     pub(super) namespace: Option<String>,
@@ -12,17 +12,18 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    /// The statement that restores the selection.
+    /// The `USE` statement that is put before each script, to select the current namespace and database again.
     pub(super) fn prefix(&self) -> String {
         if *self == Self::default() {
             return String::new();
         }
-        // A user of one namespace may select a database without naming the namespace.
+        // `namespace` may be `None`: a user whose scope is one namespace may select a database without naming the
+        // namespace.
         let Self { namespace, database } = self.clone();
         format!("{}; ", Statement::Use { namespace, database })
     }
 
-    /// Updates the selection after a successful script.
+    /// Applies the `USE` statements of a script that has succeeded.
     pub(super) fn follow(&mut self, script: &str, parameters: &BTreeMap<String, String>) {
         let parsed = ql::parse_parameters(parameters.clone()).and_then(|parameters| ql::parse(script, &parameters));
         let Ok(statements) = parsed else { return };

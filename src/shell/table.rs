@@ -170,7 +170,8 @@ fn list(out: &mut String, fields: &[(String, Value)]) {
     }
 }
 
-/// The fields of an inner object get names such as `load.memory`.
+/// Appends `name` and the text of `value` to `into`. An object gives one pair for each field, with names such as
+/// `load.memory`.
 fn flatten(name: &str, value: &Value, into: &mut Vec<(String, String)>) {
     match value {
         Value::None => {}

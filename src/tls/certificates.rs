@@ -82,8 +82,8 @@ impl FromFiles for PeerCredentials {
         Ok(Self::new(&contents[0], &contents[1], &contents[2])?)
     }
 
-    /// If the CA is replaced before the certificate, the node keeps the old CA and certificate until the files match
-    /// again.
+    /// Refuses a certificate that is not valid now, or that the CA did not issue. If an operator replaces the CA file
+    /// first, the node thus keeps the old CA and certificate until the files match again.
     fn check_replacement(&self) -> Result<(), CertificateError> {
         Ok(self.verify()?)
     }
@@ -96,7 +96,7 @@ pub(super) struct Certificates<T> {
     pub current: Arc<ArcSwap<T>>,
     pub expiry: Expiry,
     hashes: Mutex<FileHashes>,
-    /// Files are compared by hash, so that no copy of the key stays in memory.
+    /// Hashes the files' contents to detect changes, so that no copy of the key file must stay in memory.
     hasher: RandomState,
 }
 
@@ -105,8 +105,8 @@ pub(super) struct Certificates<T> {
 struct FileHashes {
     /// The hash of the files in use.
     active: u64,
-    /// The hash of files that were unusable at the last read only. Replacing several files takes a moment, so an error
-    /// is logged only if the next read finds the same contents.
+    /// The hash of unusable files that only the latest read has seen. Replacing several files takes a moment, so an
+    /// error is logged only if the next read finds the same contents.
     suspect: Option<u64>,
     /// The hash of unusable files whose error is already logged.
     reported: Option<u64>,

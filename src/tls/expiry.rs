@@ -10,8 +10,7 @@ use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 pub struct Expiry(Arc<AtomicI64>);
 
 impl Expiry {
-    /// Computes the expiry of `contents`, which has the same order as for
-    /// [`FromFiles::parse`](super::certificates::FromFiles::parse).
+    /// Computes the expiry from the contents of PEM files: a certificate chain, its key, and then any CA files.
     pub(super) fn of(contents: &[Vec<u8>]) -> Self {
         let expiry = Self::default();
         expiry.update(contents);

@@ -44,7 +44,7 @@ pub enum IssueError {
     /// The CA can't be read.
     #[error(transparent)]
     CertificateAuthority(#[from] CertificateError),
-    /// The CA's certificate does not verify what its key signs.
+    /// A certificate that was signed with the CA's key fails verification against the CA's certificate.
     #[error(
         "{} is not a CA that `tessaridb certs` created, or {} is not its key",
         .0.certificate.display(),
@@ -209,7 +209,8 @@ fn write(path: &Path, text: &str, mode: u32) -> Result<PathBuf, IssueError> {
     let failed = |error| IssueError::Write(path.to_owned(), error);
     let mut beside = path.as_os_str().to_owned();
     beside.push(".new");
-    // A file left by an interrupted run may have another mode.
+    // Remove any temporary file that an interrupted run left behind, because it may have other file permissions than
+    // `mode`.
     match fs::remove_file(&beside) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
         _ => {}

@@ -36,7 +36,7 @@ use storage::tasks;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Interval between two reads of the files.
+/// How often the certificate and key files are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The delay before the files are read again if they were unusable at a SIGHUP. Their replacement may still be in
 /// progress.
@@ -82,8 +82,8 @@ impl NodeCertificate {
             .with_no_client_auth()
             .with_cert_resolver(self.certificates.clone());
         config.alpn_protocols = protocol.map(|name| name.as_bytes().to_vec()).into_iter().collect();
-        // Returning clients resume their session without a new signature. The ticket keys belong to this process and
-        // rotate.
+        // TLS session tickets let returning clients skip the signature of a full handshake. The keys that encrypt the
+        // tickets exist only in this process, and rotate.
         config.ticketer = ring::Ticketer::new()?;
         Ok(Acceptor(Some(TlsAcceptor::from(Arc::new(config)))))
     }

@@ -15,13 +15,13 @@ pub trait SimulatedStream: AsyncRead + AsyncWrite + Unpin + Send + Sync + std::f
 pub enum ClientStream {
     /// A port without TLS, or a connection before its handshake.
     Plain(TcpStream),
-    /// The TLS session may buffer written bytes until a flush.
+    /// A TLS connection. It may buffer written bytes until a flush.
     Tls(Box<TlsStream<TcpStream>>),
     /// A connection in the simulation, without a socket or TLS.
     Simulated(Box<dyn SimulatedStream>),
 }
 
-/// Evaluates an expression with the stream of any variant.
+/// Evaluates an expression on the stream inside a `ClientStream`, whichever variant it is.
 macro_rules! with_inner {
     ($stream:expr, $inner:ident => $call:expr) => {
         match $stream {

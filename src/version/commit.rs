@@ -21,7 +21,8 @@ const DIGITS: usize = 12;
 pub(crate) struct Commit {
     /// `0123456789ab`, `0123456789ab-modified` or `unknown commit`.
     pub name: String,
-    /// At least one of these files changes or disappears when the tree moves to another commit.
+    /// Files that Cargo must watch for a rebuild: at least one of them changes or disappears when the source tree moves
+    /// to another commit.
     pub inputs: Vec<PathBuf>,
 }
 
@@ -29,7 +30,8 @@ impl Commit {
     /// Finds the commit of the tree at `root`. The name `given` may be outdated, so it is used only if the tree does
     /// not reveal its commit.
     pub fn of(root: &Path, given: &str) -> Self {
-        // Without this check, git would find the repository of another project around the sources.
+        // Ask git only if `root` itself has a `.git`. Otherwise git could find another project's repository in a parent
+        // directory.
         let found = if root.join(".git").exists() {
             Self::checked_out(root)
         } else {
@@ -49,7 +51,8 @@ impl Commit {
         let branch = git(root, &["rev-parse", "--symbolic-full-name", "HEAD"])?;
         let inputs = match file("reftable/tables.list") {
             Some(tables) => vec![tables],
-            // A packed branch has no file of its own, but its next commit extends the reflog.
+            // Watch `HEAD` and the branch's ref file. A branch in `packed-refs` has no such file, so watch the reflog
+            // instead, which grows with each commit.
             None => vec![file("HEAD")?, file(&branch).or_else(|| file("logs/HEAD"))?],
         };
         let mut name = abbreviate(&git(root, &["rev-parse", "HEAD"])?)?;

@@ -19,7 +19,8 @@ pub fn version(_: TokenStream) -> TokenStream {
     let root = package.ancestors().find(|path| path.join("Cargo.lock").exists());
     let given = std::env::var(VARIABLE).unwrap_or_default();
     let Commit { name, inputs } = Commit::of(root.unwrap_or(&package), &given);
-    // Cargo compiles a crate again if a variable or file that it includes has changed. Unused constants take no space.
+    // Emit unused constants that include the environment variable and the files that identify the commit. Cargo then
+    // recompiles the calling crate when one of them changes. The constants take no space in the binary.
     let mut watched = format!("const _: Option<&str> = option_env!({VARIABLE:?});");
     for input in inputs {
         watched += &format!("const _: &[u8] = include_bytes!({input:?});");

@@ -11,10 +11,11 @@ use serde::Serialize;
 pub const MAX_DECLARED_BYTES: u64 = 128 << 20;
 /// The memory that the indexes use for one row.
 const ROW_BYTES: u64 = 64;
-/// The charge for a partition, which needs an entry in each response that lists its topic.
+/// The bytes of catalog capacity that each partition is charged, because it needs an entry in each response that lists
+/// its topic.
 const PARTITION_BYTES: u64 = 256;
-/// The charge for a namespace, a database or a user. Their rows are far smaller, but some requests iterate over all of
-/// these rows.
+/// The bytes of catalog capacity that a namespace, a database or a user is charged. This is far more than the size of
+/// its row, to limit their number: some requests iterate over all of them.
 const CONTAINER_BYTES: u64 = 8 << 10;
 
 /// The size of a row in a snapshot, plus the row's memory in the indexes.
@@ -24,7 +25,8 @@ pub fn row_bytes(row: &impl Serialize) -> u64 {
 }
 
 impl CatalogState {
-    /// The charge for a namespace, a database or a user in this scope, without what it contains.
+    /// The fixed charge for declaring one namespace, database or user, made to the account of `scope`. Its topics or
+    /// grants are charged separately.
     pub fn container_charge(&self, scope: Scope) -> Charge {
         (self.scope_account(scope), CONTAINER_BYTES)
     }
@@ -61,7 +63,7 @@ impl CatalogState {
         Ok(())
     }
 
-    /// Computes the charges of a state that was decoded.
+    /// Recomputes each tenant's usage of catalog capacity, after the state was decoded from a checkpoint or snapshot.
     pub(super) fn restore_charges(&mut self) {
         let namespaces = self.namespaces().map(|_| Scope::Store);
         let databases = self.databases.values().map(|row| Scope::Namespace(row.namespace));

@@ -6,7 +6,8 @@ use crate::reassignments::ReassignmentSettings;
 impl CatalogState {
     /// Whether a statement has declared or set anything besides members.
     pub fn has_content(&self) -> bool {
-        // The pattern has no `..`, so that a new field needs a decision here.
+        // This pattern lists every field, so that adding one fails to compile until you decide whether it counts as
+        // content.
         let Self {
             namespaces,
             users,
@@ -22,7 +23,7 @@ impl CatalogState {
             topics: _,
             ranges: _,
             queues: _,
-            // The caller checks the members.
+            // Members don't count as content here. The caller, `has_declarations`, checks them separately.
             members: _,
             banned: _,
             // These fields are the store's own bookkeeping, not declarations.

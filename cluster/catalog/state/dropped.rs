@@ -38,7 +38,8 @@ impl Dropped {
         let name = topic.full_name();
         let mut ranges = topic.partitions.clone();
         if let Some(at) = self.0.iter().position(|topic| topic.name == name) {
-            // An earlier topic may have had more partitions.
+            // An even older dropped topic with this name may have had more partitions. Keep the ranges of those
+            // partitions, too.
             let earlier = self.0.remove(at);
             ranges.extend(earlier.ranges.iter().skip(ranges.len()));
         }

@@ -63,7 +63,7 @@ impl CatalogState {
         was_declared && !self.has_scope(group_scope)
     }
 
-    /// The settings of a group, which need not exist.
+    /// The settings of a group. A group can have settings before it exists.
     pub fn group_settings(&self, group_scope: Scope, group: &str) -> GroupSettings {
         let found = self.group_settings.get(&(group_scope, group.to_owned()));
         found.cloned().unwrap_or_default()

@@ -74,8 +74,8 @@ impl CatalogState {
             self.unplace(topic);
             return;
         };
-        // Pin the coordinator ranges. Otherwise a drop of the namespace would retire its range, and lose the committed
-        // offsets.
+        // Count the dropped topic as a user of its coordinator ranges. Otherwise dropping the namespace would remove
+        // its coordinator range before the backup has saved the committed offsets.
         for range in &kept.coordinators {
             self.change_range(*range, |row| row.coordinated_namespaces += 1);
         }

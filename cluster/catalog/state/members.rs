@@ -32,8 +32,8 @@ impl CatalogState {
         self.banned.contains(&node)
     }
 
-    /// Whether members refuse all contact with a node. A dropped member is not excluded until it has handed over its
-    /// ranges.
+    /// Whether members refuse all contact with a node, because it is banned from the store. A dropped member can still
+    /// be contacted until it has handed over its ranges.
     pub fn is_excluded(&self, node: NodeId) -> bool {
         self.is_banned(node) && self.member(node).is_none_or(|member| member.is_lost)
     }
@@ -305,8 +305,9 @@ impl CatalogState {
             ));
         }
         let row = self.find_range(range)?;
-        // Check only the added voters. A voter that lost its disk is no member any more, but stays in the row while the
-        // range can't be reassigned. The leader may change during that time.
+        // Only newly added voters must be members. An existing voter that lost its disk is no longer a member, but
+        // stays listed until the range can be reassigned. Meanwhile it must still be possible to change the preferred
+        // leader.
         let mut added = voters.iter().filter(|node| !row.voters.contains(node));
         if let Some(stranger) = added.find(|node| self.member(**node).is_none()) {
             return Err(unknown(ObjectKind::Replica, stranger));

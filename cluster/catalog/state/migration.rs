@@ -121,8 +121,8 @@ impl CatalogState {
         self.put_migrating(id, migrating)
     }
 
-    /// Updates a topic that is being migrated. The declared offsets never decrease, because a write up to the earlier
-    /// offsets may still be in flight.
+    /// Updates the settings and offsets of a topic that is being migrated. Each partition's recorded start and end
+    /// offsets never decrease, because a migrator may still be writing up to the previously recorded offsets.
     fn continue_migrating(
         &mut self,
         id: TopicId,

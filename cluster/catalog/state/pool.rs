@@ -10,18 +10,19 @@ use storage::ids::{NodeId, RangeId};
 
 /// Each replication factor's pool has this many ranges for each member that holds data. Splits add more.
 const RANGES_PER_MEMBER: usize = 2;
-/// If all ranges of a pool lack voters, the pool gets an extra range. This factor limits that growth, relative to the
-/// pool's usual size.
+/// A pool grows to at most this multiple of its usual size. It gets an extra range for new partitions whenever all its
+/// ranges have too few voters.
 const MAX_POOL_GROWTH: usize = 4;
 /// The replication factor of a namespace that declares none.
 pub(super) const DEFAULT_REPLICAS: u8 = 3;
 /// The maximum number of replicas of a range. More replicas don't make writes safer in practice.
 pub const MAX_REPLICAS: u8 = 7;
 
-/// Reasons why a range should get no new partitions. Ranges are compared by the first field first.
+/// Reasons to avoid a range when placing new partitions. The fields are in order of severity, so the derived ordering
+/// sorts the best range first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Drawbacks {
-    /// The range has no majority without the avoided members.
+    /// The range has no majority without the members that are down or have full disks.
     is_down: bool,
     /// The range has fewer voters than its replication factor requires. New voters must first copy all its records.
     lacks_voters: bool,
@@ -166,8 +167,8 @@ impl CatalogState {
         if founders.is_empty() {
             return;
         }
-        // A new range starts with all its voters. So an extra range helps only if there are enough members, and a
-        // majority of the voters is running.
+        // If all ranges of the pool have too few voters, add a range for new partitions. That helps only if there are
+        // enough members for all its voters, and a majority of them is running.
         let replicas = self.replicas(replication);
         let running = founders.iter().filter(|node| !self.avoided.contains(node)).count();
         let would_be_complete = founders.len() >= replicas && running > replicas / 2;
@@ -209,9 +210,9 @@ impl CatalogState {
         id
     }
 
-    /// Places new partitions until the topic has `wanted` partitions. If the topic continues a dropped topic, each
-    /// partition goes to the range that it had there. Every other partition goes to the least used range among those
-    /// with the fewest [`Drawbacks`].
+    /// Places new partitions on ranges until the topic has `wanted` partitions. If a dropped topic had the same name,
+    /// each partition goes to the range that held it before, so that its leader epoch does not fall. Every other
+    /// partition goes to the least used range among those with the fewest [`Drawbacks`].
     pub(super) fn place_partitions(&mut self, topic: &mut Topic, wanted: u32) {
         let replication = self.namespace_by_id(topic.namespace).and_then(|row| row.replication);
         self.grow_pool(replication);
@@ -223,8 +224,9 @@ impl CatalogState {
         let mut successors = BTreeSet::new();
         while (partitions.len() as u32) < wanted {
             let earlier = earlier.get(partitions.len());
-            // A restored topic avoids an earlier range that is down. A restore raises the terms anyway, and the outage
-            // may be the reason for the restore.
+            // A recreated topic normally reuses the dropped topic's ranges, so that leader epochs don't fall. A
+            // restored topic skips such a range if it is down: the restore raises the terms anyway, and the outage may
+            // be the reason for the restore.
             let is_usable = |drawbacks: &Drawbacks| !topic.is_restoring || !drawbacks.is_down;
             let target = match load
                 .iter()

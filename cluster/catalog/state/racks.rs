@@ -3,7 +3,8 @@
 use super::CatalogState;
 use storage::ids::NodeId;
 
-/// A member that may get a replica or a vote. Among candidates in equally used racks, the lowest `rank` wins.
+/// A member that may be chosen to hold a replica or to be a voter. Members in the racks with the fewest chosen members
+/// are preferred, and the lowest `rank` breaks ties.
 pub struct Candidate<Rank> {
     pub node: NodeId,
     /// Whether to choose this member only if no other candidate is left, regardless of racks.

@@ -1,8 +1,8 @@
-//! Restores in the catalog's state. Saved objects are matched with existing objects by name. A missing object is
-//! created with a new id, and an existing object is not changed.
+//! Restores in the catalog's state. The namespaces, databases and users of the backup are matched with this store's by
+//! name. Missing ones are created with new ids, and existing ones are not changed.
 //!
-//! Restored topics, users and groups are charged, but never refused for lack of capacity, because they did fit when
-//! they were saved.
+//! Restored topics, users and groups count against their tenant's share of the catalog. But they are never refused for
+//! lack of capacity, because they did fit when they were saved.
 
 use super::CatalogState;
 use crate::backup::{BackupCommand, Restore, RestoreSpec, RestoreState};
@@ -36,8 +36,8 @@ impl CatalogState {
             BackupCommand::BeginRestore { spec, saved, report } => self.begin_restore(spec, &saved, report)?,
             BackupCommand::SkipDamaged { id, report } => {
                 if let Some(restore) = self.add_to_report(id, report) {
-                    // The restored topics now differ from the saved objects, so the backup must not reuse those
-                    // objects.
+                    // The restored topics lack the records of the damaged objects. So the backup must upload these
+                    // topics anew, instead of reusing the objects that they were restored from.
                     self.change_restored(&restore, |topic| topic.restored_from = None)?;
                 }
             }
@@ -256,7 +256,7 @@ impl CatalogState {
     }
 
     fn restore_settings(&mut self, saved: &Self) {
-        // The pattern has no `..`, so that a new field needs a decision here.
+        // This pattern lists every field, so that adding one fails to compile until you decide whether to restore it.
         let Self {
             default_retain_ms,
             quotas,

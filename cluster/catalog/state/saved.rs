@@ -32,8 +32,8 @@ pub struct SavedRows {
     pub next_producer_id: i64,
 }
 
-/// Clears the fields that have a meaning only in the saved store, such as range ids. A split therefore changes no saved
-/// declaration.
+/// Clears the fields that have a meaning only in the store that was backed up, such as range ids. So splitting a range
+/// does not change the backed-up catalog.
 impl From<SavedRows> for SavedCatalog {
     fn from(rows: SavedRows) -> Self {
         let mut state = CatalogState {
@@ -122,7 +122,7 @@ impl CatalogState {
 
     /// The rows of [`Self::to_saved`]. Topics that are being restored are left out.
     pub fn saved_rows(&self) -> SavedRows {
-        // The pattern has no `..`, so that a new field needs a decision here.
+        // This pattern lists every field, so that adding one fails to compile until you decide whether to back it up.
         let Self {
             store,
             default_retain_ms,

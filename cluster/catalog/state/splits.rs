@@ -6,8 +6,9 @@ use super::CatalogState;
 use storage::ids::{NodeId, PartitionId, RangeId};
 use storage::machine::LogIndex;
 
-/// A child starts this many terms above its parent. Terms are leader epochs, which must not fall when a partition
-/// changes its range. The gap covers the elections that the parent may hold before all members know of the split.
+/// The child of a split starts this many Raft terms above its parent. Terms are leader epochs, which must not fall when
+/// a partition changes its range. The gap covers the elections that the parent may hold before all members know of the
+/// split.
 pub const SKIPPED_TERMS: u64 = 100;
 
 impl CatalogState {
@@ -22,9 +23,9 @@ impl CatalogState {
         parent.is_some_and(|parent| parent.split.as_ref().is_some_and(|split| split.child == row.id))
     }
 
-    /// Requires the term of a range to exceed `term`, and the terms of its descendants to be higher still. A member
-    /// that has missed a split reports the parent's term as the leader epoch of the child's partitions, and clients
-    /// then ignore lower epochs.
+    /// Requires the term of a range to exceed `term`, and raises the minimum term of the ranges that were split from it
+    /// even higher. A child must stay above its parent: a member that has missed the split reports the parent's term as
+    /// the leader epoch of the child's partitions, and clients would then ignore a child with a lower term.
     pub(super) fn raise_min_term(&mut self, range: RangeId, term: u64) {
         if self.range(range).is_none_or(|row| row.min_term >= term) {
             return;

@@ -76,8 +76,8 @@ impl CatalogState {
         Ok(CatalogReply::Topic(self.put_topic(topic)))
     }
 
-    /// Places the partitions of a new topic. The topic continues the last dropped topic with the same name, if there is
-    /// one.
+    /// Places the partitions of a new topic on ranges. If a dropped topic had the same name, the new topic records it
+    /// in `previous` and reuses its ranges.
     pub(super) fn place_new_topic(&mut self, topic: &mut Topic, partitions: u32) {
         topic.previous = self.dropped.last(&topic.full_name()).map(|dropped| PreviousTopic {
             topic: dropped.id,
@@ -102,7 +102,7 @@ impl CatalogState {
         let needs_capacity = changes
             .iter()
             .any(|change| !is_of_retention(change) && differs(&topic, change));
-        // Check the cleanup settings first, because placing partitions changes the state.
+        // Apply all cleanup changes first, and validate them together, because these settings depend on each other.
         for change in &changes {
             if let TopicChange::Cleanup(change) = change {
                 topic.cleanup.apply(*change);
@@ -149,8 +149,8 @@ impl CatalogState {
     }
 }
 
-/// Whether a change would alter the topic. Members also propose changes without effect, because their own view may be
-/// outdated.
+/// Whether a change would alter the topic. A change may have no effect: a member proposes it even if it looks
+/// redundant, because the member's view of the catalog may be outdated.
 fn differs(topic: &Topic, change: &TopicChange) -> bool {
     match change {
         TopicChange::Partitions(count) => topic.partitions.len() != *count as usize,
@@ -166,8 +166,9 @@ fn differs(topic: &Topic, change: &TopicChange) -> bool {
     }
 }
 
-/// Whether a change sets the retention, or removes a Kafka setting. Such a change adds a few bytes at most, and needs
-/// no capacity: a tenant that has used up its share of the catalog must still be able to free disk space.
+/// Whether a change sets the retention, or removes a Kafka setting. Such a change adds a few bytes at most, and is
+/// exempt from the capacity check: a tenant that has used up its share of the catalog must still be able to free disk
+/// space.
 fn is_of_retention(change: &TopicChange) -> bool {
     const MAX_DIGITS: usize = 20;
     match change {

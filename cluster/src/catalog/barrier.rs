@@ -23,8 +23,8 @@ use tokio::time::timeout;
 /// The deadline of a barrier. It is long enough for an election.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Notifies the callers that wait for the next round when that round succeeds. The sender is dropped if the round
-/// fails. `None` while no round runs.
+/// Wakes the callers that wait for the next read barrier, which starts after the running one. The sender signals
+/// success, and is dropped on failure. `None` while no barrier is running.
 pub(super) type NextRound = Mutex<Option<watch::Sender<()>>>;
 
 /// Rejected: this member's catalog may be outdated. Another member may be able to serve the request.
@@ -50,11 +50,8 @@ impl Catalog {
         Err(ProposeError::NotLeader { range, leader }.into())
     }
 
-    /// Passes a read barrier, and returns the catalog's state. A response that a client treats as final must be based
-    /// on this view or a later one.
-    ///
-    /// # Errors
-    /// See [`Self::read_barrier`].
+    /// Passes a read barrier, and returns the up-to-date state of the catalog. A response that a client will not retry
+    /// must be based on this view or a later one.
     pub async fn confirm(&self) -> Result<Arc<CatalogState>, Unconfirmed> {
         if !planted::has(Bug::UnconfirmedCatalog) {
             self.read_barrier().await.map_err(|_| Unconfirmed)?;
@@ -62,8 +59,8 @@ impl Catalog {
         Ok(self.view())
     }
 
-    /// Whether a denial that is based on `permissions_version` is final, because that version is still current. If not,
-    /// the client must retry.
+    /// Whether users and permissions are unchanged since `permissions_version`, as confirmed by a read barrier. If so,
+    /// a request that was denied at that version may be refused for good. If not, the client must retry.
     pub async fn confirms_denial(&self, permissions_version: u64) -> bool {
         self.range.leads_alone()
             || self
@@ -75,14 +72,15 @@ impl Catalog {
     fn join_round(&self) -> watch::Receiver<()> {
         let mut next = self.next_round.lock();
         if next.is_none() {
-            // The rounds run in their own task, so that a caller that is dropped or not polled does not delay other
-            // callers.
+            // Read barriers run in their own task, because callers share them. A caller that is dropped or not polled
+            // must not delay the others.
             tasks::spawn("catalog-barrier", self.clone().run_rounds());
         }
         next.get_or_insert_default().subscribe()
     }
 
-    /// Runs barrier rounds until no caller is waiting.
+    /// Runs one read barrier after another, each for all callers that were waiting when it began, until no caller is
+    /// left.
     async fn run_rounds(self) {
         while let Some(callers) = self.begin_round() {
             tokio::select! {

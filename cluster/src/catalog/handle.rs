@@ -40,7 +40,8 @@ pub struct Catalog {
     pub(super) next_round: Arc<NextRound>,
 }
 
-/// The part of a [`CatalogMachine`] that a [`Catalog`] needs. Taken before the state machine is given to its range.
+/// The handle through which a [`Catalog`] reads the state that a [`CatalogMachine`] publishes. Get it before the state
+/// machine is moved into its range.
 pub struct CatalogSource(Arc<PublishedCatalog>);
 
 impl CatalogMachine {
@@ -76,8 +77,8 @@ impl Catalog {
         self.shared.view.load_full()
     }
 
-    /// Calls `on_users` when users or their permissions change. Then calls `on_any` when users, permissions or topics
-    /// change. Other changes don't affect connections. Returns when the catalog is closed.
+    /// Watches the catalog for the changes that affect client connections. A change of users or permissions calls
+    /// `on_users` and then `on_any`. A change of topics calls only `on_any`. Returns when the catalog is closed.
     pub async fn watch_access(&self, on_users: impl Fn(&CatalogState), on_any: impl Fn()) {
         let mut versions = self.changed();
         let mut before = self.view();
@@ -94,7 +95,7 @@ impl Catalog {
         }
     }
 
-    /// A channel with the catalog's version.
+    /// Subscribes to changes of the catalog. The channel's value is the current catalog version.
     pub fn changed(&self) -> watch::Receiver<u64> {
         self.shared.version.subscribe()
     }

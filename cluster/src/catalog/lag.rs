@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// A catalog lags if it lacks a change for this long. A healthy member receives each change within one heartbeat.
+/// This node's catalog counts as lagging if it has not applied a change this long after the leader reported it. A
+/// healthy member receives each change within one heartbeat.
 const MAX_LAG: Duration = Duration::from_secs(5);
 
 /// How long a request waits for this node to apply a change of users or permissions.
@@ -22,8 +23,8 @@ pub struct CatalogLags;
 #[derive(Default)]
 pub(super) struct CatalogLag {
     permissions_version: AtomicU64,
-    /// A version that the leader has reported, and the time of the report. It is replaced only after this node has
-    /// reached it.
+    /// The catalog version that this node must reach, and when the leader reported it. Newer reports replace it only
+    /// once it is reached, so its age shows how long this node has been behind.
     awaited: Mutex<Option<(u64, Instant)>>,
 }
 
@@ -39,7 +40,7 @@ impl Catalog {
         }
     }
 
-    /// Whether this node has lacked a change of the catalog for several seconds.
+    /// Whether this node's catalog has been behind the leader's for several seconds (`MAX_LAG`).
     pub fn lags(&self) -> bool {
         let awaited = *self.shared.lag.awaited.lock();
         awaited.is_some_and(|(version, since)| self.view().version() < version && since.elapsed() >= MAX_LAG)

@@ -24,7 +24,7 @@ const MARKER: &[u8] = b"marker";
 pub(super) struct PublishedCatalog {
     pub(super) view: ArcSwap<CatalogState>,
     pub(super) version: watch::Sender<u64>,
-    /// Index of the last log entry that the view contains; 0 until one is applied in this run.
+    /// Index of the last log entry that the view contains; 0 until an entry is applied after the node's start.
     pub(super) applied: watch::Sender<u64>,
     pub(super) lag: CatalogLag,
     /// Cancelled when the node stops: a checkpoint then no longer waits for disk space.
@@ -98,8 +98,9 @@ impl Machine for CatalogMachine {
     fn apply(&mut self, at: EntryPosition, command: Payload) -> Result<Bytes, NewerVersion> {
         let command = CatalogCommand::decode(&command.head)?;
         let outcome: CatalogResult = self.state.apply(command);
-        // Stop only if the store version has really risen beyond this build. While an operator holds the version, the
-        // log may contain a `RaiseVersion` that was refused.
+        // Check the store version after applying the command, and stop if this build does not support it. Checking the
+        // command itself would be wrong: the log may contain a `RaiseVersion` that is refused because an operator holds
+        // the version.
         if let Err(newer) = check_supported("the catalog", self.state.store_version()) {
             self.state = CatalogState::clone(&self.shared.view.load());
             return Err(newer);
@@ -141,13 +142,15 @@ impl Machine for CatalogMachine {
         self.state = decode_state(&snapshot)?.map_err(io::Error::other)?;
         self.last = marker_index(&marker)?.0;
         self.shared.view.store(Arc::new(self.state.clone()));
-        // Version numbers of another member's catalog say nothing about the local checkpoint.
+        // Force the next checkpoint to write the whole state. The snapshot comes from another member, so an equal
+        // catalog version does not prove that the local checkpoint has the same content.
         self.stored = None;
         Ok(self.checkpoint(marker))
     }
 
     fn checkpoint(&mut self, marker: Vec<u8>) -> CheckpointJob {
-        // Raise the required store version here, not in `apply`: the checks at startup also apply uncommitted entries.
+        // Raise the store version that the data directory requires here, not in `apply`. The checks at startup also
+        // call `apply`, with entries that may never be committed.
         self.meta.version().require(self.state.store_version());
         let meta = self.meta.clone();
         let stop = self.shared.stop.clone();

@@ -27,8 +27,8 @@ use tokio_stream::wrappers::ReceiverStream;
 
 /// The bytes of a stream's capacity that each command uses in addition to its own size.
 const COMMAND_OVERHEAD: usize = 1 << 10;
-/// The maximum number of commands that are queued in the connection but not yet transmitted. These commands count as
-/// sent.
+/// The maximum number of commands that wait in the gRPC connection's send queue. They count as sent, so their outcome
+/// is `Unknown` if the connection breaks.
 const MAX_QUEUED_COMMANDS: usize = 4;
 
 /// The caller that waits for a command's response.
@@ -82,8 +82,8 @@ impl ForwardStream {
         }
     }
 
-    /// Whether any command is in flight. Once this is false, all refusals have been delivered, so the caller may take
-    /// another route.
+    /// Whether any command is in flight. Once this is false, every earlier command has its outcome, so new commands can
+    /// take another route without overtaking one.
     pub fn is_busy(&self) -> bool {
         self.capacity.available_permits() < STREAM_BYTES
     }
@@ -171,8 +171,8 @@ async fn run(
     }
 }
 
-/// Sends commands, and passes each response to its waiter. `Ok` means that the leader has proposed none of the commands
-/// that remain in flight.
+/// Sends the stream's commands to the leader, and passes each response to the waiting caller. After `Ok`, the commands
+/// left in `in_flight` were certainly not proposed. After an error, their outcome is unknown.
 async fn drive(
     open: OpenForwardStream,
     leader: NodeId,
@@ -188,8 +188,8 @@ async fn drive(
         message: Some(message),
         ticket,
     };
-    // This send can't fail, because the channel is empty. Commands are sent only after the leader has accepted the
-    // stream, because an earlier command might get lost.
+    // Send only the `Open` message now, which can't fail because the channel is empty. Commands follow once the leader
+    // has accepted the stream, because a command sent before that might get lost.
     let _ = outgoing.try_send(request(Request::Open(open), None));
     let mut responses = client.propose(ReceiverStream::new(requests)).await?.into_inner();
     let mut more = true;
@@ -212,7 +212,7 @@ async fn drive(
                     Some(Response::NotLeader(_)) => Err(ProposeError::NotLeader { range, leader: None }),
                     Some(Response::NoSpace(_)) => Err(ProposeError::NoSpace),
                     Some(Response::Revoked(_)) => Err(ProposeError::Late),
-                    // `None`: an outcome that only newer members know.
+                    // `None` is a kind of response that this build can't decode, sent by a newer member.
                     Some(Response::Unknown(_)) | None => {
                         Err(ProposeError::Unknown("the leader lost track of the command"))
                     }
@@ -225,8 +225,8 @@ async fn drive(
     Ok(())
 }
 
-/// Resolves `grace` after another member has become the leader. A former leader that has transferred its leadership
-/// responds within that time.
+/// Resolves once a member other than `leader` leads the range, and `grace` has passed since. The delay lets a former
+/// leader that has transferred its leadership respond to the commands in flight.
 async fn leader_changed(routes: &Routes, range: RangeId, leader: NodeId, grace: Duration) {
     let moved = || routes.table().range(range).is_some_and(|now| now.node != leader);
     let mut changed = routes.changed();

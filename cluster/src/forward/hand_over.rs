@@ -9,7 +9,7 @@ use storage::ids::{NodeId, RangeId};
 use storage::tasks;
 use tokio::time::timeout;
 
-/// The time limit for a leader transfer. It covers the two elections of a failed transfer.
+/// The time limit for a leader transfer. It is long enough for two elections, which a failed transfer can take.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Forward {
@@ -41,8 +41,8 @@ impl Forward {
     /// Transfers the leadership of a range that this node leads. The error is a message for operators.
     pub(super) async fn hand_over_local(&self, range: RangeId, to: NodeId) -> Result<(), String> {
         let host = self.inner.parts.host.clone();
-        // The transfer runs in its own task, so that it completes even if the caller is dropped. After a failed
-        // transfer, the leader accepts no commands until it resigns.
+        // The transfer runs in its own task, so that it completes even if the caller is dropped. It must not stop
+        // halfway: after a failed transfer, the leader accepts no commands until it has resigned.
         let transfer = tasks::spawn("leader-transfer", async move { host.transfer_leader(range, to).await });
         let outcome = transfer.await.map_err(|error| error.to_string())?;
         outcome.map_err(|error| error.to_string())

@@ -28,8 +28,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
-/// The number of renewal intervals that a request waits for a lease. A member that has just started or returned grants
-/// the lease at the first renewal.
+/// How long a request waits for a lease from the target member, in lease renewal intervals. A member that has just
+/// started or become reachable again grants the lease at the first renewal.
 const LEASE_WAIT_RENEWALS: u32 = 2;
 
 /// The module that serves a forwarded request.
@@ -74,8 +74,8 @@ pub struct ResponseSender(mpsc::Sender<Result<PeerResponse, Status>>);
 impl ResponseSender {
     /// Sends a part, once the connection has capacity for it.
     pub async fn send(&self, part: Part) {
-        // The handler may itself have forwarded a change and abandoned it. Respond only once that change can no longer
-        // be executed.
+        // The handler may itself have forwarded a change to another member, and given up waiting for it. Respond only
+        // once that change can no longer be executed, so that it can't take effect after the response.
         Origin::current().wait_for_fences().await;
         // If the caller is gone, the handler will be dropped.
         let _ = self.0.send(Ok(PeerResponse { part: Some(part) })).await;
@@ -118,7 +118,7 @@ impl From<PeerError> for ForwardError {
     }
 }
 
-/// The limits on the wait for a response: a deadline, and the expiry of the lease.
+/// When to stop waiting for a response: at a deadline, or when the lease from the responding member expires.
 struct ResponseLimit {
     deadline: Instant,
     lease_expiry: CancellationToken,

@@ -47,7 +47,7 @@ impl Forward {
     /// Reads a chunk from the damaged data directory at the address of `node`.
     ///
     /// # Errors
-    /// No node waits there with a data directory of `store`, or its replica can't be read either.
+    /// No node at that address has a damaged data directory of `store`, or the chunk can't be read from that directory.
     pub async fn salvage(
         &self,
         store: Uuid,

@@ -22,7 +22,8 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-/// The maximum number of commands in flight in one forwarding stream. The range limits their bytes.
+/// The maximum number of commands in flight in one forwarding stream. Their total size needs no limit here, because the
+/// range limits the bytes of its pending commands.
 const MAX_IN_FLIGHT: usize = 8 << 10;
 
 /// The service that receives forwarded commands and requests.
@@ -133,8 +134,8 @@ impl Forward {
             .scope(self.submit_local(local, command))
             .await
         {
-            // Refuse the command, which also ends the stream. The sender may still wait for it, and commands under the
-            // sender's next lease must not overtake it.
+            // The sender's lease has expired. Refuse the command with an error that also ends the stream. The sender
+            // may still be waiting for this command, so later commands under its next lease must not be applied first.
             Err(ProposeError::Late) if leases.ticket_state(from, ticket) == TicketState::Expired => Err(refused()),
             submitted => submitted,
         }
@@ -192,7 +193,8 @@ async fn propose(
             let submitted = forward
                 .submit_forwarded(from, ticket, id, Payload::new(head, parts))
                 .await;
-            // The stream carries the commands of many clients, so a late command of one client must not end the stream.
+            // `Late` means that the sender has given up this one command. That must not end the stream, which also
+            // carries the commands of other clients.
             let refused = submitted.as_ref().is_err_and(|error| *error != ProposeError::Late);
             slot.send(Some(
                 submitted.unwrap_or_else(|error| std::future::ready(Err(error)).boxed()),
@@ -202,7 +204,8 @@ async fn propose(
             }
         }
     };
-    // Cancel-safe: each command was either proposed and reported, or not proposed.
+    // Cancelling `proposing` is safe: each command is either proposed with its outcome queued for the caller, or not
+    // proposed at all.
     tokio::select! {
         biased;
         () = session.stop.cancelled() => {}
@@ -226,7 +229,8 @@ fn outcomes(
             None => return Some((Err(Status::aborted("the forwarding stream broke")), None)),
         };
         if let (ResponseMessage::NotLeader(_) | ResponseMessage::NoSpace(_), Some((_, stop))) = (&message, &open) {
-            // Stop proposing. Later commands that were proposed already still get their responses.
+            // A command was refused, so stop proposing further commands of this stream. Those that were already
+            // proposed still get their responses.
             stop.token().cancel();
         }
         Some((Ok(ProposeResponse { message: Some(message) }), open))

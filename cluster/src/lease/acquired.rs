@@ -29,8 +29,8 @@ struct AcquiredLeaseState {
     /// The sequence number of the last renewal that was sent.
     sequence: u64,
     next_ticket: u64,
-    /// One entry for each forwarded change that has no outcome yet. The limits on requests in flight bound the size of
-    /// this map.
+    /// The forwarded changes that have no outcome yet: the ticket number of each, and who requested it. The limits on
+    /// requests in flight bound the size of this map.
     open: BTreeMap<u64, Origin>,
 }
 
@@ -71,8 +71,8 @@ impl AcquiredLease {
         origin.note_receiver(&self, None);
         let mut state = self.state.lock();
         let last = state.last.filter(|last| last.sent.elapsed() < self.duration)?;
-        // The check is under the lock. Otherwise a request could pass it, stall, and then get a ticket of a newer
-        // lease.
+        // Check under the lock whether the requester has given up. Otherwise a request could pass the check, stall, and
+        // then get a ticket of a newer lease.
         if origin.is_late() {
             return None;
         }
@@ -108,8 +108,9 @@ impl AcquiredLease {
         }
     }
 
-    /// Whether much more time has passed at the grantor than on this node. This is the only way to notice that a
-    /// virtual machine was suspended with its clock stopped.
+    /// Whether `reply` shows that, since the last renewal, much more time has passed on the granting member's clock
+    /// than on this node's. This is the only way to notice that this node's virtual machine was suspended with its
+    /// clock stopped.
     pub fn shows_stopped_clock(&self, reply: RenewResponse) -> bool {
         let last = self.state.lock().last.filter(|last| last.reply.run == reply.run);
         last.is_some_and(|last| {
@@ -133,8 +134,8 @@ impl AcquiredLease {
         self.state.lock().last.map(|last| last.sent)
     }
 
-    /// Returns the time at which the lease expires. If the lease has expired already, cancels [`Self::expiry`] and
-    /// returns `None`.
+    /// Returns the time at which the lease expires. If it has expired already, returns `None` and cancels the token
+    /// that [`Self::expiry`] has handed out.
     pub fn check_expiry(&self) -> Option<Instant> {
         let mut state = self.state.lock();
         let expires = state.last.map(|last| last.sent + self.duration);
@@ -171,7 +172,7 @@ impl AcquiredLease {
     /// little more than the lease's duration.
     pub async fn wait_for(&self, fence: Fence) {
         let mut confirmed = self.confirmed.subscribe();
-        // After the time limit, the grantor refuses all tickets of this lease.
+        // Ignore a timeout: by then the lease has expired at the granting member, which refuses all its tickets.
         let _ = timeout_at(fence.expires, confirmed.wait_for(|last| *last > fence.sequence)).await;
     }
 }

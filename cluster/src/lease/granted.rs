@@ -115,7 +115,7 @@ impl GrantedLeases {
     }
 }
 
-/// Ids are random, so that no ticket from before a restart is valid.
+/// A new lease id. It is random, so that a ticket from before this node's restart matches no new lease.
 fn new_id() -> u64 {
     rand::random_range(1..=u64::MAX)
 }

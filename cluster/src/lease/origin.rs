@@ -16,15 +16,16 @@ tokio::task_local! {
     static ORIGIN: Origin;
 }
 
-/// The client connection or member that has requested the work of a task. The default is the node itself, whose work is
-/// never late. Cheap to clone.
+/// The client connection or member that has requested the work of a task. It tells whether the requester has given up,
+/// so that the work must change nothing. The default is the node itself, which never gives up. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Origin(Option<Arc<OriginState>>);
 
 struct OriginState {
     source: RequestSource,
     is_abandoned: AtomicBool,
-    /// The members that changes were forwarded to, each with the fence that the next response must wait for.
+    /// The lease from each member that this origin's changes were forwarded to. If such a change was abandoned, the
+    /// entry also has the fence that must pass before the client gets its next response.
     receivers: Mutex<Vec<(Arc<AcquiredLease>, Option<Fence>)>>,
 }
 
@@ -87,8 +88,10 @@ impl Origin {
 
     /// Reports that the client has disconnected after it had `waited` for a response.
     ///
-    /// The client's requests become late in two cases. If the client has waited for a lease's duration or longer, it
-    /// has timed out. If this node has just failed a health check, a load balancer may have closed the connection.
+    /// In two cases the client may be retrying at another member, so its pending requests must change nothing:
+    ///
+    /// - The client has waited for a lease's duration or longer, so it has timed out.
+    /// - This node has just failed a health check, so a load balancer may have closed the connection.
     ///
     /// Otherwise the requests still run: the client wants no response, or has only closed its sending side.
     pub fn note_disconnect(&self, waited: Duration) {

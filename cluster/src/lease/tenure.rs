@@ -113,14 +113,15 @@ impl TenureKeeper {
                 self.lacks_majority = false;
                 self.extend_from(at);
             }
-            // A tenure without a majority ends only with a freeze, or when a member returns.
+            // This tenure began without a majority, so keep extending it without one. It ends only if this node
+            // freezes, or when a member becomes reachable again.
             None if self.lacks_majority => self.extend_from(Instant::now()),
             None => {}
         }
     }
 
-    /// Reports that a member responds again. This ends a tenure without a majority, because the same network fault may
-    /// have delayed the requests of clients.
+    /// Reports that a member responds again. If the current tenure has had no majority, this ends it: the network fault
+    /// that cut off the member may also have delayed client requests, which are now stale.
     pub fn note_return(&mut self) {
         if self.lacks_majority {
             self.begin_next("it had lost its majority, and a member is reachable again");
@@ -134,8 +135,8 @@ impl TenureKeeper {
         }
     }
 
-    /// Extends the tenure to one lease after `renewed`. The expiry never moves to an earlier time, so a new voter has
-    /// time for its first response.
+    /// Extends the tenure until one lease duration after `renewed`. The tenure is never shortened, so a newly added
+    /// catalog voter has time to confirm its first renewal.
     fn extend_from(&self, renewed: Instant) {
         let tenure = self.tenures.current();
         let lease = self.lease;

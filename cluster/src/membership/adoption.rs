@@ -39,7 +39,8 @@ pub(super) struct Adoptions {
 struct AdoptionState {
     met: BTreeSet<NodeId>,
     join_errors: BTreeMap<BrokerId, String>,
-    /// The members that are being checked, or were checked less than `RETRY_DELAY` ago.
+    /// The members whose address is being contacted, or was contacted less than `RETRY_DELAY` ago. They are not
+    /// contacted again meanwhile.
     busy: BTreeSet<BrokerId>,
 }
 
@@ -52,8 +53,8 @@ enum Finding {
     Bind(NodeId),
     /// The node has no declarations of its own, so the store can adopt it.
     Adopt(NodeId),
-    /// A node without declarations replaces the member's previous node. The value is the previous node, which must be
-    /// unbound first.
+    /// A new node is at the member's address, and will replace the member's previous node. The value is the previous
+    /// node, which must first be removed from the member's catalog row.
     Unbind(NodeId),
 }
 
@@ -68,8 +69,8 @@ fn judge(
     may_replace: impl Fn(NodeId, Loss) -> Result<(), String>,
 ) -> Result<Finding, String> {
     let node = greeting.node;
-    // A store that was recovered as a drill has banned the members of the original store. Its error must not advise
-    // emptying their data directories.
+    // A copy of a store that was recovered for practice (a drill) has banned the original store's nodes, although they
+    // still run. Detect such a node, so that the error does not advise emptying its data directory.
     let is_in_other_store = greeting.data_dir == DataDirState::Occupied && greeting.store != state.incarnation();
     if state.is_banned(node) && !is_in_other_store {
         return Err(format!(
@@ -119,8 +120,8 @@ fn judge(
     }
     let may_replace = |old| may_replace(old, loss).map_err(|why| format!("{} and can't replace it: {why}", stranger()));
     match (member.node, greeting.data_dir.former_ids()) {
-        // The member's previous node may have been unbound long ago, so check the node that owned the damaged
-        // directory.
+        // The member's catalog row no longer names its previous node. So take that node's id from the damaged
+        // directory, and check that the store can do without its data.
         (None, Some(ids)) => may_replace(ids.node.unwrap_or(node)).map(|()| Finding::Adopt(node)),
         (None, None) => Ok(Finding::Adopt(node)),
         (Some(wanted), _) if wanted == node => Ok(Finding::Adopt(node)),
@@ -136,8 +137,8 @@ fn check_owner(member: &Member, ids: FormerIds, state: &CatalogState) -> Result<
     }
     let is_own = |node: NodeId| match state.member(node) {
         Some(owner) => owner.broker == member.broker,
-        // The id belongs to no member. Accept it if it is an earlier node of this store, or a node that has not been
-        // bound yet.
+        // No member has the directory's node id. Accept the directory only if this member has no node now, and the
+        // directory is known to be from this store: by its store id, or because this store has banned its node.
         None => member.node.is_none() && (ids.store.is_some() || state.is_banned(node)),
     };
     let owner = match (ids.store, ids.node) {
@@ -151,9 +152,9 @@ fn check_owner(member: &Member, ids: FormerIds, state: &CatalogState) -> Result<
     ))
 }
 
-/// Checks that a recovered store may adopt the node at an address that the store has inherited. A recovery drill
-/// inherits the addresses of the original store. The drill differs from a real recovery only in that its surviving
-/// member runs at another address.
+/// Checks that a recovered store may adopt the node at an address taken over from the original store. If the recovery
+/// was only for practice, the original store still uses that address, and must not lose its node. The only sign of such
+/// a practice run is that the recovered member runs at a different address than before.
 async fn check_inherited_address(store: &StoreHandles, state: &CatalogState, member: &Member) -> Result<(), String> {
     if member.inherited_at != member.at {
         return Ok(());
@@ -198,8 +199,8 @@ impl Adoptions {
             let Some(at) = member.at.clone() else { continue };
             let known = &mut *self.known.lock();
             let joined = |node| member.phase == MemberPhase::Joined || seen.replica(SYSTEM_RANGE, node).is_some();
-            // A node that was found at the member's address counts as a former member, because it may lose its disk
-            // before it has joined.
+            // Treat a node as having been a member once it was found at the member's address, even if it has not
+            // finished joining. It may lose its disk before then, and must be replaceable.
             let former = member.node.filter(|node| joined(*node) || member.was_found);
             let is_there =
                 |node| (former.is_none() || seen.live.contains(&node)) && (joined(node) || known.met.contains(&node));

@@ -12,13 +12,14 @@ use storage::tasks;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
-/// The time limit for a change. After this time the next step is chosen anew, although Raft may still complete the
-/// change.
+/// The time limit for one membership change or leader transfer. After it, the control loop decides again what to do
+/// with the range, although Raft may still complete the change.
 pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause before the next change of a range, after a change was refused or has failed.
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(2);
-/// The pause before a failed leader transfer is repeated. Each failed transfer costs the range an election. A hold-down
-/// is not enough, because a drain also tries members that are held down.
+/// The pause before a range's leader transfer is tried again after a failure, because each failed transfer costs an
+/// election. Avoiding the failed target (`HoldDowns`) is not enough: a leader that must step down still tries that
+/// target if no other is ready.
 const TRANSFER_BACKOFF: Duration = Duration::from_secs(15);
 
 #[derive(Default)]
@@ -38,7 +39,8 @@ impl Changes {
         failed.contains_key(&range)
     }
 
-    /// Starts a step, unless another step of the range is in progress. Returns whether the step was started.
+    /// Starts the membership change or leader transfer `step` in the background, unless one is already running for the
+    /// range. Returns whether it was started.
     pub fn consider(&mut self, host: &RangeHost, range: RangeId, step: &Step) -> bool {
         self.running.retain(|_, change| !change.is_finished());
         let Entry::Vacant(idle) = self.running.entry(range) else {

@@ -9,7 +9,8 @@ use tokio::time::Instant;
 /// A replica is out of sync if it lacks an entry that was committed this long ago.
 const MAX_LAG_TIME: Duration = Duration::from_secs(5);
 
-/// Earlier commit indexes of a range. A field is `None` if no entry is known to have been committed at that time.
+/// The commit indexes that a range had at two past moments, for telling how long a replica has lagged. A field is
+/// `None` if no entry is known to have been committed at that moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EarlierCommits {
     /// The commit index at the previous status report.
@@ -24,7 +25,8 @@ pub struct EarlierCommits {
 pub(super) struct CommitHistory(BTreeMap<RangeId, VecDeque<(Instant, Option<u64>)>>);
 
 impl CommitHistory {
-    /// Records the commit index of a new status report, and returns the earlier commit indexes.
+    /// Records a range's current commit index for a new status report. Returns its commit indexes at the previous
+    /// report and `MAX_LAG_TIME` ago.
     pub fn record(&mut self, range: RangeId, committed: Option<u64>) -> EarlierCommits {
         let samples = self.0.entry(range).or_default();
         let previous = samples.back().map_or(committed, |(_, index)| *index);

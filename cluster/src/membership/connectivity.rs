@@ -19,8 +19,8 @@ pub(super) fn are_connected(seen: &ClusterView, one: NodeId, other: NodeId) -> b
 /// Whether a majority of `voters` may continue without `me`. That is the case if `me` can't call a majority, or if a
 /// majority can't call `me`.
 ///
-/// Paths are transitive, so the members of a connected majority all lack the same direction. The two directions can
-/// therefore be counted separately.
+/// Outgoing and incoming calls can be counted separately. Members relay calls for each other, so if the members of a
+/// connected majority are cut off from `me`, they are all cut off in the same direction.
 pub(super) fn is_isolated(seen: &ClusterView, me: NodeId, voters: &[NodeId]) -> bool {
     let outgoing = voters.iter().filter(|voter| lacks_path(seen, me, **voter));
     let incoming = voters.iter().filter(|voter| lacks_path(seen, **voter, me));

@@ -19,11 +19,13 @@ const PLACEMENT_INTERVAL: Duration = Duration::from_secs(3);
 /// The state of the controller, for as long as this node leads the catalog.
 pub struct Controller {
     since: Instant,
-    /// The time and the inputs of the last placement, if that placement had nothing to do.
+    /// When the placement was last computed and from which inputs, if it produced no commands. It is not recomputed for
+    /// `PLACEMENT_INTERVAL` unless the inputs change.
     idle: Option<(Instant, PlacementInputs)>,
 }
 
-/// The catalog's version, the live members, and the number of ranges with a leader.
+/// The values whose change makes the controller recompute the placement at once: the catalog's version, the live
+/// members, and the number of ranges with a leader.
 type PlacementInputs = (u64, BTreeSet<NodeId>, usize);
 
 impl Controller {
@@ -73,15 +75,16 @@ impl Controller {
     }
 }
 
-/// The desired members of the system range. Every node that may have the catalog holds a replica, and some of the
-/// coordinating members vote. `known` has the nodes that were contacted and belong to this store.
+/// The desired voters and learners of the system range. Every member gets a replica, and some of those with the role
+/// `coordinating` vote. A member that has not joined yet counts only if it is in `known`: the nodes that were contacted
+/// and belong to this store.
 pub fn system_goal(state: &CatalogState, known: &BTreeSet<NodeId>, seen: &ClusterView) -> Goal {
     let mut goal = Goal::default();
     let mut candidates = Vec::new();
     for member in state.members() {
         let Some(node) = member.node else { continue };
-        // A leaving member keeps its replica of the catalog until it holds no other range. It may still lead a range,
-        // and must learn its successor from the catalog.
+        // A leaving member keeps its replica of the catalog until it holds no data range. It may still lead such a
+        // range, and learns from the catalog which member should take it over.
         let has = match member.phase {
             MemberPhase::Declared => known.contains(&node),
             MemberPhase::Joined => true,
@@ -140,8 +143,8 @@ fn commands(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
             if member.reported != addresses {
                 commands.push(MemberCommand::ReportAddresses { node, addresses });
             }
-            // A member that should vote on the catalog must do so before it gets data. Once all data ranges have their
-            // voters, the catalog then has its voters, too.
+            // Mark a member as joined, which lets it get data ranges, only once it has caught up with the catalog and
+            // votes on it if it should. So the catalog gets its voters no later than the data ranges get theirs.
             let holds_catalog = |replica: &ReplicaReport| {
                 replica.is_caught_up() && (replica.voter || !is_due_to_vote(state, seen, node))
             };
@@ -149,8 +152,9 @@ fn commands(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
                 commands.push(MemberCommand::Joined { node });
             }
         }
-        // A leaving member is removed once the leader of every range that it may have held confirms its removal. A lost
-        // range has no leader, so it blocks only the members that may still hold its data.
+        // Remove a leaving member once the leader of every range that it may have held confirms that it has no replica
+        // there. A lost range has no leader to confirm that, so the members that may have its data are never removed
+        // while it exists.
         let is_empty = || holds_no_range(state, seen, node) && is_without(seen, SYSTEM_RANGE, node);
         if member.phase == MemberPhase::Leaving && is_empty() {
             commands.push(MemberCommand::Left { node });
@@ -161,7 +165,8 @@ fn commands(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
     let spare = state.spare_ranges().into_iter();
     let terms = spare.filter_map(|range| Some((range, seen.range(range)?.term)));
     commands.extend(terms.map(|(range, term)| MemberCommand::RetireRange { range, term }));
-    // Only recent reports count: a silent member may return with another build.
+    // Raise the store version only on the basis of recent reports, because a silent member may return with an older
+    // release.
     commands.extend(state.version_to_raise(|node| Some(seen.recent(node)?.supported_store_version)));
     commands
 }
@@ -190,7 +195,8 @@ fn useless(state: &CatalogState, seen: &ClusterView) -> impl Iterator<Item = Ran
     let mut leaving = state.members().filter(|member| member.phase == MemberPhase::Leaving);
     let one_is_gone = leaving.any(|member| member.node.is_some_and(|node| !may_return(node)));
     let is_stranded = move |row: &RangeRow| match seen.range(row.id) {
-        // A leader keeps reporting for a while after it has lost its majority, so check the reported voters.
+        // A leader keeps reporting for a while after it has lost its majority, so a report does not prove that the
+        // range works. Check whether a majority of the reported voters can still return.
         Some(report) => {
             let voters = report.members.iter().filter(|(_, member)| member.voter);
             let (back, gone): (Vec<_>, Vec<_>) = voters.partition(|(node, _)| may_return(**node));

@@ -48,8 +48,8 @@ pub(super) fn shortage(seen: &ClusterView, range: RangeId) -> Option<u64> {
     }
     let report = seen.range(range)?;
     let heard = report.voters().filter(|node| report.members[node].heard);
-    // A member that has not measured its load yet counts as having unlimited space. Only the leader's budget protects
-    // its disk until then.
+    // A member that has not reported its free disk space yet counts as having unlimited space. Until it does, only the
+    // leader's check of its own free space limits the writes.
     let mut free: Vec<u64> = heard
         .map(|node| seen.load(node).map_or(u64::MAX, |load| load.disk_free))
         .collect();
@@ -58,8 +58,11 @@ pub(super) fn shortage(seen: &ClusterView, range: RangeId) -> Option<u64> {
     Some(free.into_iter().rev().take(majority).min().unwrap_or(0))
 }
 
-/// Like [`shortage`], but for a range with these `voters` that no leader reports on. A new leader reports only after
-/// its first commit, and members with full disks may have to accept its log entries for that commit.
+/// Like [`shortage`], but for a range that no leader reports on: the least free space among the full disks of `voters`,
+/// in bytes. `None` if a leader reports, or if a majority can write.
+///
+/// A new leader reports only after its first commit. That commit may need members with full disks to accept log
+/// entries, so they must detect the shortage without a report.
 pub(super) fn shortage_without_leader(seen: &ClusterView, range: RangeId, voters: &[NodeId]) -> Option<u64> {
     let live = voters.iter().filter(|node| seen.live.contains(node));
     let (full, writable): (Vec<NodeId>, _) = live.partition(|node| seen.disk(**node) == DiskState::Full);
@@ -81,12 +84,14 @@ pub(super) fn avoids_clients(state: &CatalogState, seen: &ClusterView, me: NodeI
     seen.disk(me) != DiskState::Healthy && members.iter().filter(|node| is_healthy(**node)).count() * 2 > members.len()
 }
 
-/// The replicas whose digest differs from the digest that most replicas have at the same index.
+/// The replicas whose state has diverged: their hash of the state is not shared by a majority of the replicas that
+/// report a hash for the same log index.
 pub(super) fn diverged(seen: &ClusterView) -> BTreeSet<(NodeId, RangeId)> {
     let mut hashes: BTreeMap<_, Vec<(NodeId, u64)>> = BTreeMap::new();
     for (node, report) in seen.live.iter().filter_map(|node| Some((*node, seen.recent(*node)?))) {
         for (range, digest) in &report.digests {
-            // Builds of other store versions may hash other fields.
+            // Compare only hashes from members that support the same store version, because other releases may hash
+            // different fields.
             let key = (*range, digest.index, report.supported_store_version);
             hashes.entry(key).or_default().push((node, digest.hash));
         }

@@ -123,17 +123,19 @@ pub struct StatusReport {
     pub load: Option<MemberLoad>,
     /// The state of the member's disk. A member must not get leaderships unless its disk is healthy.
     pub disk: DiskState,
-    /// The versions that the member's replica of the catalog has reached.
+    /// How up to date the member's replica of the catalog is: its version, and the version of the last change of
+    /// permissions.
     pub catalog: CatalogProgress,
-    /// Recent digests of the member's replicas.
+    /// Recent hashes of the state of the member's replicas. Members compare them to detect a replica that has diverged.
     pub digests: Vec<(RangeId, StateDigest)>,
     /// The bytes copied so far, for each of the member's replicas that has no vote yet or is installing a snapshot.
     pub copied: BTreeMap<RangeId, u64>,
     /// The rate at which the member has recently fetched from other replicas, in bytes per second.
     pub fetch_rate: u64,
-    /// See [`NodeStatus::process`](crate::peer::NodeStatus::process).
+    /// A random number that identifies the member's process. See
+    /// [`NodeStatus::process`](crate::peer::NodeStatus::process).
     pub process: u64,
-    /// The durable end of the member's write-ahead log; 0 while the member starts.
+    /// The byte position up to which the member's write-ahead log is durable; 0 while the member starts.
     pub log_end: u64,
     /// The ranges in which the member has found damaged records.
     pub damaged_ranges: BTreeSet<RangeId>,
@@ -213,7 +215,8 @@ impl Gossip {
     /// The current times on the other members' clocks, estimated from their recent reports. Milliseconds since the
     /// epoch.
     ///
-    /// A former member does not count. Its successor may run on the same machine, whose clock would get two votes.
+    /// Former members are left out. The node that replaced one may run on the same machine, whose clock would then
+    /// count twice.
     pub fn clocks(&self, me: NodeId, is_member: impl Fn(NodeId) -> bool) -> Vec<i64> {
         let reported = self.reported.lock();
         let others = reported.iter().filter(|(node, _)| **node != me && is_member(**node));

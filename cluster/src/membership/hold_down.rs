@@ -17,10 +17,12 @@ use tokio::time::Instant;
 
 const FIRST_PERIOD: Duration = Duration::from_secs(15);
 const MAX_PERIOD: Duration = Duration::from_secs(8 * 60);
-/// After this time without a fault, a member's next hold-down starts again at `FIRST_PERIOD`.
+/// A member that loses a leadership gets none for a period that doubles with each loss. After this time without a
+/// fault, the period is reset to `FIRST_PERIOD`.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(30 * 60);
 
-/// The hold-downs that this node derives from the status reports. There is at most one entry per range and per member.
+/// Tracks the members that get no leaderships for a while (a hold-down), because they have lost one unexpectedly.
+/// Derived from the status reports. There is at most one entry per range and per member.
 #[derive(Default)]
 pub(super) struct HoldDowns {
     expected: BTreeMap<RangeId, ExpectedLeader>,
@@ -41,13 +43,15 @@ struct ExpectedLeader {
 struct HoldDown {
     process: u64,
     last_loss: Instant,
-    /// When the member last lost a leadership or was unreachable. The hold-down period counts from this time.
+    /// When the member last lost a leadership or was unreachable. The period in which it gets no leaderships counts
+    /// from this time.
     last_fault: Instant,
     period: Duration,
 }
 
 impl HoldDowns {
-    /// Detects lost leaderships. Call this in each round, with all ranges and their preferred leaders.
+    /// Detects members that have lost a leadership unexpectedly. Call this in each round of the control loop, with all
+    /// ranges and their preferred leaders.
     pub fn observe(
         &mut self,
         seen: &ClusterView,
@@ -104,7 +108,8 @@ impl HoldDowns {
         let period = match self.members.get(&node) {
             None => FIRST_PERIOD,
             Some(hold_down) if leader.since > hold_down.last_loss => MAX_PERIOD.min(2 * hold_down.period),
-            // One fault can cost a member several leaderships, and must lengthen the period only once.
+            // One fault can cost a member several leaderships. It must lengthen the member's period without leaderships
+            // only once.
             Some(hold_down) => hold_down.period,
         };
         tracing::debug!(%range, %node, ?period, "a member has lost a leadership, and is held down");
@@ -118,7 +123,8 @@ impl HoldDowns {
         self.members.insert(node, hold_down);
     }
 
-    /// Whether a member is held down.
+    /// Whether leaderships should be kept away from a member, because it has recently lost one or has not started its
+    /// ranges yet.
     pub fn applies_to(&self, node: NodeId) -> bool {
         let hold_down = self.members.get(&node);
         self.starting.contains(&node)

@@ -23,12 +23,14 @@ pub type Addresses = Arc<BTreeMap<NodeId, String>>;
 #[derive(Clone)]
 pub struct Identity {
     pub(super) node: NodeId,
-    /// The store that adopted the node. It identifies the store until the store's catalog arrives.
+    /// The id of the store that has adopted this node, if any. With it, the node knows its store before the store's
+    /// catalog has arrived.
     adopted: Option<Uuid>,
     node_status: watch::Sender<NodeStatus>,
     addresses: watch::Sender<Addresses>,
-    /// The catalog with all entries of the node's own log applied, including uncommitted entries. It is removed once
-    /// the committed catalog has caught up.
+    /// The catalog as it would be with all entries of this node's log applied, including uncommitted ones. After a
+    /// restart, it supplies the store id and the members' addresses. It is cleared once the committed catalog has
+    /// caught up.
     expected: Arc<Mutex<Option<CatalogState>>>,
     pub(super) gossip: Gossip,
     /// Addresses at which to search for members, in addition to the declared addresses.
@@ -89,10 +91,12 @@ impl Identity {
         self.addresses.subscribe()
     }
 
-    /// Assumes the store id and the addresses in `state`, until the catalog has caught up with `state`. `state` may
-    /// contain uncommitted entries. Without this, members that all stopped before the next checkpoint of the catalog
-    /// would never reconnect, because they need each other to learn what is committed. Call this once, before
+    /// Uses the store id and the members' addresses in `state` until the committed catalog has caught up with it.
+    /// `state` is the catalog with this node's whole log applied, including uncommitted entries. Call this once, before
     /// [`Self::follow`].
+    ///
+    /// After a restart, the catalog's checkpoint may lack the current addresses. Members need each other to learn which
+    /// later entries are committed, so without this they might never reconnect.
     pub fn expect(&self, state: &CatalogState) {
         *self.expected.lock() = Some(state.clone());
         let address = state.member(self.node).and_then(|member| member.at.clone());
@@ -102,8 +106,9 @@ impl Identity {
         self.publish(&CatalogState::default(), &BTreeMap::new());
     }
 
-    /// Keeps the status, the addresses and the paths up to date, until the catalog is closed. Run this in its own task.
-    /// For `reached`, see [`PeerServer::reached`](crate::peer::PeerServer::reached).
+    /// Keeps this node's status, the members' addresses and the network paths to them up to date, until the catalog is
+    /// closed. Run this in its own task. `reached` tells whether a call from this node's store has arrived; see
+    /// [`PeerServer::reached`](crate::peer::PeerServer::reached).
     pub async fn follow(self, catalog: Catalog, peers: Peers, reached: watch::Receiver<bool>) {
         tokio::select! {
             () = self.follow_catalog(&catalog, &peers) => {}
@@ -148,8 +153,9 @@ impl Identity {
         }
     }
 
-    /// Publishes the status and the addresses. Returns the members that may be at another address than the catalog
-    /// says. `found` has the members that have responded at such an address, which is then published instead.
+    /// Publishes this node's status and the members' addresses. Returns the members for which a log entry not yet
+    /// applied to `state` has a different address, so that the caller can try it. `found` has the members that have
+    /// responded at that address, which is then published instead.
     fn publish(&self, state: &CatalogState, found: &BTreeMap<NodeId, String>) -> BTreeMap<NodeId, String> {
         let mut now = node_status(state, self.node, self.adopted);
         let mut addresses = addresses(state, self.node);
@@ -173,7 +179,7 @@ impl Identity {
         }
         let before = std::mem::replace(&mut *self.declared.lock(), addresses.clone());
         self.moved.send_if_modified(|moved| {
-            // A newly declared address replaces the address that the search has found.
+            // Forget the address at which a member was discovered once the catalog declares a new address for it.
             moved.retain(|node, at| {
                 addresses
                     .get(node)
@@ -222,7 +228,8 @@ fn addresses(state: &CatalogState, node: NodeId) -> BTreeMap<NodeId, String> {
 }
 
 /// Whether anything is declared in the store of `node`. If so, the node must not leave its store for another store. The
-/// first owner from the node's settings does not count, so that all members can have the same settings.
+/// initial owner account, which a node creates from its settings, does not count: a node that is about to join may have
+/// the same settings as the members.
 pub fn has_declarations(state: &CatalogState, node: NodeId) -> bool {
     let others = state.members().any(|member| member.node != Some(node));
     let named = state.member(node).is_some_and(|member| member.name.is_some());

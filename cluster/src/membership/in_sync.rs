@@ -25,11 +25,13 @@ pub enum NotInSync {
 /// Tracks whether this member is in sync. The control loop updates the verdict in each round.
 pub(super) struct SyncWatch {
     pub verdict: Result<(), NotInSync>,
-    /// Whether the member has caught up since it started, or since it last lacked a majority. From then on, the verdict
-    /// ignores elections, new replicas, and lag that other members have too. These can affect all members at once.
+    /// Whether the member has caught up since it started, or since it last lacked a majority. Once it has, elections,
+    /// new replicas, and lag that other members share no longer make it count as out of sync. Such events could
+    /// otherwise make all members unready at once.
     has_caught_up: bool,
-    /// Whether the member started without replicas. The replicas of its lost disk may be rebuilt on other members,
-    /// which count as in sync meanwhile. So this member waits for all ranges, not only for its own.
+    /// Whether the member started without replicas, for example after losing its disk. Its old replicas may be being
+    /// rebuilt on other members, which report themselves as in sync meanwhile. So to hold up a rolling restart, this
+    /// member waits for all ranges, not only for its own.
     began_empty: bool,
 }
 
@@ -92,8 +94,8 @@ fn is_caught_up(state: &CatalogState, me: NodeId, seen: &ClusterView, began_empt
         let wanted = wanted[&row.id];
         let has_vacancy = row.voters.iter().copied().filter(has_disk).count() < wanted;
         let is_awaited = began_empty || row.voters.contains(&me) || (member.holds_data() && has_vacancy);
-        // A replica that is only being reassigned to this member is not needed yet, because the previous member still
-        // votes.
+        // Wait only for a range that has too few voters. If a replica is merely moving to this member, the member that
+        // it moves from still votes, so the range is not at risk.
         let lacks_voters = |report: &RangeReport| report.voters().filter(has_disk).count() < wanted;
         let is_behind = match seen.range(row.id) {
             Some(report) if report.voters().any(|voter| voter == me) => !report.in_sync().contains(&me),
@@ -101,8 +103,8 @@ fn is_caught_up(state: &CatalogState, me: NodeId, seen: &ClusterView, began_empt
             None if is_awaited && row.has_majority(|node| heard.contains(&node)) => {
                 return Err(NotInSync::NoReport(row.id));
             }
-            // The range waits for a member that is down. That member's own readiness probe fails, so this member's
-            // probe need not.
+            // The range has no leader's report, and either does not concern this member or lacks a majority because
+            // other members are down. Their readiness probes fail, so this member's need not.
             None => false,
         };
         if is_behind {

@@ -96,7 +96,8 @@ async fn follow_leaders(store: StoreHandles, gossip: Gossip, node: NodeId) {
     }
 }
 
-/// Marks a member as down while its lease is expired. The member loses a leadership only if most voters find it silent.
+/// Marks the member `node` as down while the lease that this node granted it is expired. That alone does not cost the
+/// member a leadership: most voters of the range must find it silent.
 async fn follow_lease(store: StoreHandles, node: NodeId) {
     let mut silent = store.leases.silent();
     while silent.wait_for(|silent| silent.contains(&node)).await.is_ok() {

@@ -124,8 +124,8 @@ fn member_state(state: &CatalogState, member: &Member, me: NodeId, seen: &Cluste
     }
 }
 
-/// Whether the node votes in every range that is or will be assigned to it. Until then, such a range may need its
-/// previous members.
+/// Whether the node already votes in every range that is or will be assigned to it. Until it does, those ranges may
+/// still depend on the members that it replaces.
 fn votes_wherever_given(
     state: &CatalogState,
     seen: &ClusterView,

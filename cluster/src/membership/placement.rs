@@ -24,8 +24,8 @@ use storage::ids::NodeId;
 
 /// No range is split once the members have this many replicas on average. Each replica costs heartbeats and memory.
 const MAX_REPLICAS_PER_MEMBER: usize = 32;
-/// A range is split only if it has more than this percentage of a member's share. Smaller ranges can be balanced
-/// without a split.
+/// A range is split only if its load is more than this percentage of the average member's load. Smaller ranges can be
+/// balanced without a split.
 const MIN_SPLIT_PERCENT: u64 = 25;
 /// The planner simulates splits for this many ranges of the busiest members, and for as many ranges of the least busy
 /// members.
@@ -69,7 +69,7 @@ pub fn placement(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand>
     layout.ranges.iter().filter_map(place).chain(split).collect()
 }
 
-/// Whether a split is about to change the ranges.
+/// Whether a range that has a leader is being split.
 fn is_splitting(state: &CatalogState, seen: &ClusterView) -> bool {
     state
         .ranges()
@@ -92,8 +92,8 @@ fn is_settled(seen: &ClusterView, row: &RangeRow) -> bool {
 fn balanced(mut layout: Layout<'_>) -> Layout<'_> {
     layout.balance_replicas();
     layout.balance_leaders();
-    // Only a member with a replica can lead. So replicas that are only nearly even may prevent an even spread of the
-    // leaders.
+    // A member can lead only ranges of which it has a replica, so slightly uneven replicas may prevent even
+    // leaderships. If the led partitions are still uneven, try again with the replicas spread exactly evenly.
     let imbalance @ [_, leaders, _] = layout.imbalance();
     if leaders > 0 {
         let mut level = layout.clone();

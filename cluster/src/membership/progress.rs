@@ -1,7 +1,9 @@
-//! Finds the operations that make no progress, for INFO FOR HEALTH.
+//! Finds the long-running operations that make no progress, for INFO FOR HEALTH: splits, reassignments, repairs, and
+//! members that join, catch up or drain.
 //!
-//! Each member derives the running operations from the catalog and the status reports, and compares them with its last
-//! sample. Operations don't report themselves, so an operation that hangs or never starts is found, too.
+//! Each member periodically derives the running operations from the catalog and the status reports, and compares their
+//! progress with the previous time. Operations don't report themselves, so an operation that hangs or never starts is
+//! found, too.
 
 use super::gossip::ClusterView;
 use super::overview::{MemberState, overview};
@@ -16,10 +18,10 @@ use tokio::time::Instant;
 
 /// An operation without progress for this long is stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(5 * 60);
-/// The minimum time between two samples, because taking a sample visits all partitions.
+/// The minimum time between two checks of the operations' progress, because a check visits all partitions.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
-/// An operation is forgotten once no sample has shown it for this long. So an election, which hides an operation only
-/// briefly, does not reset its timer.
+/// An operation, such as a reassignment, is forgotten once it has not been seen running for this long. An election
+/// hides an operation only briefly, and so does not reset its time without progress.
 const FORGET_AFTER: Duration = Duration::from_secs(30);
 
 /// An operation makes progress if `done` rises or `left` falls. The units don't matter. A fall of `done` or a rise of
@@ -31,7 +33,7 @@ struct Progress {
 }
 
 impl Progress {
-    /// Adds the bytes that a replica has fetched, and the entries that it lacks.
+    /// Adds the bytes that the replica on `node` has copied to `done`, and the log entries that it lacks to `left`.
     fn add_replica(&mut self, seen: &ClusterView, range: RangeId, node: NodeId) {
         let copied = seen.reports.get(&node).and_then(|report| report.copied.get(&range));
         // Skip a replica that has caught up: its numbers change with each write, which would look like progress.
@@ -42,15 +44,16 @@ impl Progress {
     }
 }
 
-/// The running operations.
+/// The splits, reassignments, repairs, joins, catch-ups and drains that are running, each with its progress.
 fn operations(state: &CatalogState, me: NodeId, seen: &ClusterView) -> BTreeMap<Operation, Progress> {
     let mut operations = BTreeMap::new();
-    // For each member, the bytes that the replacements of its replicas have fetched.
+    // For each member that is giving up replicas: the bytes that the new replicas on other members have copied so far.
+    // This measures the progress of a drain.
     let mut handed_over: BTreeMap<NodeId, u64> = BTreeMap::new();
     for row in state.ranges() {
         if let Some(split) = &row.split {
-            // Use the child's id as the progress, so that the next split of the same range does not count as the old
-            // split being stuck.
+            // Use the child range's id as the progress counter. If the same range is split again, the id rises, so the
+            // new split is not mistaken for the old one being stuck.
             let done = split.child.0.into();
             operations.insert(Operation::Split(row.id), Progress { done, left: 0 });
         }

@@ -22,7 +22,7 @@ pub struct Replica {
     /// Whether the member has lost a leadership recently, or is restarting. It then gets a leadership only if the
     /// current leader must step down and no other voter is ready.
     pub is_held_down: bool,
-    /// Whether the member is banned and silent, and so will never vote again.
+    /// Whether the node was dropped from the store or lost its disk, and does not respond. It will never vote again.
     pub gone: bool,
     /// Whether the member has found damaged records in this range.
     pub has_damaged_records: bool,
@@ -40,7 +40,8 @@ impl Replica {
 /// What a member gives up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
-    /// The member gives up its node id, because an empty node is at its address. Its data is gone already.
+    /// An empty node has appeared at the member's address, so the member's old node id is retired. The old node's data
+    /// is already gone.
     Id,
     /// The member gives up its vote, in a reassignment or a drain.
     Vote,
@@ -70,8 +71,9 @@ pub enum Obstacle {
 
 /// Whether `node` may give up its replica of a range with these members.
 ///
-/// A majority must remain that is complete, writable and not known to be damaged. An unreachable replica is of no use
-/// to the range, so a complete majority is enough to give up such a replica.
+/// A majority must remain that is complete, writable and not known to be damaged. If the replica's data is already
+/// gone, or it is unreachable and only loses its vote, keeping it would not help. Then it is enough that the majority
+/// is complete.
 pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>) -> Result<(), Obstacle> {
     if planted::has(Bug::IgnoresRemainingReplicas) {
         return Ok(());
@@ -83,7 +85,8 @@ pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>
         .collect();
     let needed = match loss {
         Loss::Vote => others.len() / 2 + 1,
-        // The member's vote counts towards the quorum until the other voters have removed it.
+        // Count this node's own vote when computing the majority, because it remains a voter until the other voters
+        // have removed it.
         Loss::Id | Loss::DataDir { .. } => (others.len() + usize::from(own.voter)) / 2 + 1,
         // Require all voters to be complete, because keeping the files longer costs only disk space.
         Loss::Files => others.len().max(1),
@@ -96,13 +99,14 @@ pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>
     if loss == Loss::Id || loss == Loss::Vote && !own.heard {
         return Ok(());
     }
-    // Damage on any other voter blocks the loss. Only a completed repair proves that a remaining replica has the
-    // damaged batch.
+    // Keep this replica while another voter has damaged records. Until they are repaired, this replica may have the
+    // only intact copy.
     if let Some((other, _)) = others.iter().find(|(_, replica)| replica.has_damaged_records) {
         return Err(Obstacle::Damaged(**other));
     }
-    // A data directory that does not open can't replace another damaged directory. In that case, ignore damaged
-    // directories on other members, because waiting would keep both damaged.
+    // A node that still serves keeps its data directory if the majority would otherwise depend on another member's
+    // damaged directory. A node that can't even open its directory is no such fallback, so it does not wait: waiting
+    // would only keep both directories damaged.
     let can_stand_in = !matches!(loss, Loss::DataDir { is_serving: false, .. });
     let mut unhealthy = complete.iter().filter_map(|(other, replica)| {
         if replica.is_ineligible {
@@ -159,7 +163,8 @@ pub fn check_range(
     let mut members = report
         .map(|report| replicas(state, seen, range, report))
         .unwrap_or_default();
-    // Count a member as heard only if it sends its own reports. Without them, the state of its disk is unknown.
+    // Count a member as responsive only if its own status reports arrive, too. Without them, the state of its disk is
+    // unknown.
     members
         .iter_mut()
         .for_each(|(member, replica)| replica.heard &= seen.live.contains(member));

@@ -224,7 +224,8 @@ impl Membership {
         join_all(led.into_keys().map(|range| self.transfer_leadership_of(store, range))).await;
     }
 
-    /// Returns without a transfer if this node does not lead the range, or if no other voter is reachable.
+    /// Transfers the leadership of a range to a voter that has caught up, and waits briefly for one if needed. Does
+    /// nothing if this node does not lead the range, or if no other voter is reachable.
     async fn transfer_leadership_of(&self, store: &StoreHandles, range: RangeId) {
         let deadline = Instant::now() + SUCCESSOR_TIMEOUT;
         while let Some(progress) = store.host.progress(range) {
@@ -304,7 +305,7 @@ impl Membership {
         state.members().all(|member| member.node == Some(self.me()))
     }
 
-    /// Waits for the next tick that needs a round.
+    /// Waits until the control loop should run its next round. While nothing changes, every second tick is skipped.
     async fn next_round(&self, store: &StoreHandles, tick: &mut Interval, cadence: &mut Cadence) {
         loop {
             tick.tick().await;
@@ -338,8 +339,8 @@ impl Membership {
         loop {
             let state = store.catalog.view();
             let is_alone = self.is_alone(&state);
-            // After a start, the catalog may come from an old checkpoint. The members of the system range are current,
-            // so use them.
+            // To tell whether this node has peers, use the Raft membership of the system range. It is current, whereas
+            // just after a start the catalog may come from an old checkpoint.
             let system = store.host.range(SYSTEM_RANGE);
             let has_peers = system.is_none_or(|range| range.members().iter().any(|node| *node != self.me()));
             self.inner.clock.set_has_peers(has_peers);
@@ -532,8 +533,8 @@ fn led(store: &StoreHandles, me: NodeId) -> BTreeMap<RangeId, RangeProgress> {
     ranges.filter_map(progress).collect()
 }
 
-/// The replicas of a range that this node leads. A replica that lacks a few committed entries still counts as near,
-/// because Raft sends these entries before any membership change.
+/// The replicas of a range that this node leads. A replica that lacks a few committed entries still counts as caught
+/// up, because Raft sends it these entries before any membership change.
 fn replicas(
     me: NodeId,
     range: RangeId,

@@ -41,7 +41,8 @@ pub(super) fn status(
     // Just after this node has restarted, the other members still report that they can't call it. Ignore that while
     // starting.
     let is_connected = |node: &NodeId| alive(node) && (starting || are_connected(seen, me, *node));
-    // An isolated member may still report, but it can serve no client.
+    // A member that is cut off from the catalog's majority counts as unreachable. Its status reports may still arrive,
+    // but it can serve no client.
     let is_unreachable = |node: &NodeId| !alive(node) || *node != me && is_isolated(seen, *node, &catalog_voters);
     let cut_off = seen.recent(me).map(|report| report.broken_links.cut_off.clone());
     let versions = seen
@@ -75,13 +76,15 @@ pub(super) fn note_silent(status: &mut MemberStatus, state: &CatalogState, silen
     }
 }
 
-/// Hides the members whose process has ended, without waiting for a timeout. While such a member is listed, consumers
-/// of its rack are sent to it, and Java's share consumer does not turn to the new leader.
+/// Hides the members whose process has ended from clients, without waiting for a timeout. While such a member is
+/// listed, consumers in its rack are told to fetch from it, and Java's share consumer does not switch to the new
+/// leader.
 pub(super) fn hide_ended(status: &mut MemberStatus, ended: &BTreeSet<NodeId>) {
     for in_sync in status.in_sync.iter_mut().flat_map(BTreeMap::values_mut) {
         in_sync.retain(|node| !ended.contains(node));
     }
-    // While a whole store stops, its clients must not forget all members but the last.
+    // Hide the stopped members only while a majority is still up. Otherwise, when the whole store shuts down, clients
+    // would be left knowing only the last member that stopped.
     let is_up = |node: &&NodeId| !status.unreachable.contains(node) && !ended.contains(node);
     if status.catalog_voters.iter().filter(is_up).count() * 2 > status.catalog_voters.len() {
         status.unreachable.extend(ended);

@@ -52,8 +52,8 @@ pub fn next_step(me: NodeId, goal: &Goal, members: &BTreeMap<NodeId, Replica>) -
         may_give_up(*node, Loss::Vote, members).is_ok().then_some(fewer)
     };
 
-    // Remove a dead voter first, because it still counts towards the quorum. If its successor were added first, one
-    // more silent voter could stop the range.
+    // Remove a voter that is gone for good before adding its replacement, because it still counts towards the quorum.
+    // In the opposite order, one more silent voter could leave the range without a majority.
     let gone = voters.iter().find(|node| members[node].gone);
     if let Some(fewer) = gone.and_then(without) {
         return Some(Step::Voters(fewer));
@@ -69,7 +69,8 @@ pub fn next_step(me: NodeId, goal: &Goal, members: &BTreeMap<NodeId, Replica>) -
     // leadership.
     let mut unwanted: Vec<_> = voters.difference(&goal.voters).collect();
     unwanted.sort_by_key(|node| (**node == me, heard(node)));
-    // A voter is replaced once all desired voters vote, or once enough voters remain without it.
+    // An unwanted voter may be removed if the remaining voters, `fewer`, include all desired voters, or are at least as
+    // many.
     let replaced = |fewer: &BTreeSet<NodeId>| goal.voters.is_subset(fewer) || fewer.len() >= goal.voters.len();
     if let Some(fewer) = unwanted.into_iter().find_map(without).filter(replaced) {
         if fewer.contains(&me) {

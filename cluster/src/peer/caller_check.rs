@@ -60,14 +60,16 @@ impl CallerCheck {
                 None => "this node belongs to no store yet".into(),
             }));
         }
-        // A ban holds only within one incarnation of a store.
+        // Check for a dropped node only if the caller names this store or none. A node that this store has dropped may
+        // since belong to another store or incarnation.
         if store.is_none() || store == node_status.store {
             node_status.admits(caller)?;
         }
         if !self.allow_other_stores {
             node_status.admits_process(caller, field(metadata, PROCESS_KEY)?)?;
         }
-        // A node that searches its seed addresses may call itself. Such a call does not confirm its declared address.
+        // A node that looks for members at its seed addresses may happen to call itself. Such a call does not prove
+        // that this process is reachable at the node's address in the catalog.
         let is_own_search = caller == self.node && to.is_none();
         if store == node_status.store && !is_own_search && !*self.reached.borrow() {
             self.reached.send_replace(true);

@@ -104,7 +104,7 @@ impl From<Status> for PeerError {
         let why = describe(&status);
         match status.code() {
             Code::FailedPrecondition | Code::Unimplemented => Self::Refused(why),
-            // Only the check for dropped nodes uses this code.
+            // Peers return this status code only to a node that was dropped from the store.
             Code::PermissionDenied => Self::Dropped(why),
             Code::InvalidArgument => Self::InvalidResponse(why),
             _ => Self::Unreachable(why),
@@ -181,7 +181,8 @@ impl Peers {
         self.inner.node
     }
 
-    /// See [`NodeStatus::unconfirmed_address`].
+    /// This node's address in the catalog, until a call from its store has reached this process. See
+    /// [`NodeStatus::unconfirmed_address`].
     pub(crate) fn unconfirmed_address(&self) -> Option<String> {
         self.inner.node_status.borrow().unconfirmed_address.clone()
     }
@@ -231,7 +232,7 @@ impl Peers {
         self.inner.connections.lock().retain(|(to, _), _| *to != node);
     }
 
-    /// The channel for one call to a peer, on the current path.
+    /// The channel for one call to a peer: direct, or through other members if the direct link is down.
     pub(crate) fn channel(&self, node: NodeId, class: Class) -> Result<PeerChannel, PeerError> {
         let route = self.links().route(node, class).ok_or(PeerError::NoPath(node))?;
         let first = route.path[0];

@@ -33,11 +33,11 @@ pub struct BrokenLinks {
 /// What the probes of a link have shown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum LinkState {
-    /// No probe has completed yet, or the member refuses the probes. Calls go directly, so that they get the reason for
-    /// a refusal.
+    /// No probe has completed yet, or the member refuses the probes. Calls are sent to the member directly, so that a
+    /// caller that is refused gets the member's reason.
     #[default]
     Untested,
-    /// The member responds to the probes. The value has the paths that the member offers.
+    /// The member responds to the probes. The value has the paths on which it offers to relay calls to other members.
     Up(Vec<Path>),
     /// The member does not respond to the probes.
     Down,
@@ -46,7 +46,8 @@ pub(super) enum LinkState {
 /// How a call travels.
 pub(super) struct CallRoute {
     pub path: Path,
-    /// The class of the connection to the first member of the path.
+    /// Which of the connections to the path's first member the call uses, such as the one for urgent or for bulk
+    /// traffic.
     pub class: Class,
     /// Cancelled when the call must end.
     pub ended: CancellationToken,
@@ -56,7 +57,8 @@ pub(super) struct CallRoute {
 struct Link {
     state: LinkState,
     up_since: Option<Instant>,
-    /// The classes whose connections can't be opened. Calls of these classes share the urgent connection.
+    /// The traffic classes whose own connection to this member can't be opened. Their calls use the connection of
+    /// `Class::Urgent` instead.
     blocked: BTreeSet<Class>,
     /// Ends all calls on this link.
     calls: CancellationToken,
@@ -81,7 +83,8 @@ impl Link {
         std::mem::take(&mut self.calls).cancel();
     }
 
-    /// Whether the link works again, and has worked for as long as it was broken, or for `MAX_TRIAL_TIME`.
+    /// Whether calls may return from the relayed path `detour` to this direct link. The link must have worked again for
+    /// as long as it was broken, or for `MAX_TRIAL_TIME` if that is shorter.
     fn has_passed_trial(&self, detour: &Detour) -> bool {
         let trial_time = |up: Instant| MAX_TRIAL_TIME.min(up - detour.since);
         self.state != LinkState::Down && self.up_since.is_none_or(|up| up.elapsed() >= trial_time(up))
@@ -119,7 +122,7 @@ impl LinkTable {
         })
     }
 
-    /// The padding of the probes between this node and a member.
+    /// The state that decides how large the probes between this node and a member are.
     pub fn padding(&mut self, node: NodeId) -> Padding {
         self.links.entry(node).or_default().padding.clone()
     }
@@ -168,7 +171,8 @@ impl LinkTable {
         }
         let was_blocked = link.blocked.remove(&class);
         if was_blocked {
-            // End the running calls. Otherwise long-lived streams would stay on the urgent connection for ever.
+            // The class has its own connection again, so end the running calls. Otherwise long-lived streams that fell
+            // back to the urgent connection would stay there for ever.
             link.end_calls();
             self.choose_paths();
         }
@@ -181,8 +185,8 @@ impl LinkTable {
         self.choose_paths();
     }
 
-    /// Chooses a detour for each broken link. A change of the path ends the calls in progress, so a detour is kept as
-    /// long as its relay offers it.
+    /// Chooses a path through other members for each broken link. Changing a path ends its calls in progress, so the
+    /// current path is kept while its relay offers it, even if a shorter one appears.
     fn choose_paths(&mut self) {
         let is_broken = |link: &Link| link.state == LinkState::Down || link.detour.is_some();
         let broken = self.links.iter().filter(|(_, link)| is_broken(link));

@@ -28,8 +28,8 @@ pub struct Greeting {
     /// The release version of the node's program.
     pub build: String,
     pub data_dir: DataDirState,
-    /// The highest end of the caller's write-ahead log that was reported to the node; 0 if the node has had no such
-    /// report.
+    /// The highest write-ahead log position that the caller has ever reported to the responding node; 0 if none. A
+    /// caller whose log now ends before it has an outdated data directory.
     pub caller_log_end: u64,
     /// The newest store version that the node supports.
     pub supported_store_version: u32,

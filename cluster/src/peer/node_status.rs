@@ -22,9 +22,9 @@ pub struct NodeStatus {
     /// A random number for this run of the node. A node that runs on a copy of the data directory has the same id, but
     /// another number.
     pub process: u64,
-    /// The node's declared address, until a call from the node's store reaches this process. The node requests no votes
-    /// while this is set. This stops a node that runs on a copy of a member's data directory, because such a node gets
-    /// no call.
+    /// The node's address in the catalog, until a call from the node's store reaches this process. The node starts no
+    /// election while this is set. This keeps a second process, started on a copy of a member's data directory, from
+    /// disturbing the store: calls to the address reach only the original.
     pub unconfirmed_address: Option<String>,
     /// One entry for each other member that has reported since this node's start.
     pub observed: BTreeMap<NodeId, ObservedPeer>,
@@ -59,7 +59,7 @@ pub struct FormerIds {
 pub struct ObservedPeer {
     /// The process that sends the reports. `None` while no reports arrive.
     pub process: Option<u64>,
-    /// The highest end of the member's write-ahead log in any report.
+    /// The highest durable end position of its write-ahead log that the member has reported.
     pub log_end: u64,
 }
 

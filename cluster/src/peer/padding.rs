@@ -14,27 +14,30 @@ use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
 
-/// This padding fills a jumbo frame.
+/// The padding of a full-size probe. It fills a jumbo Ethernet frame, so the probe detects a link that drops large
+/// packets.
 pub(super) static FULL: [u8; 9000] = [0; 9000];
 /// This many bytes fill an ordinary Ethernet frame.
 const ETHERNET_BYTES: usize = 1500;
-/// On a quiet link, every n-th probe fills an Ethernet frame.
+/// On a link without large messages, every n-th probe is padded to fill an ordinary Ethernet frame.
 const ETHERNET_EVERY: u64 = 3;
-/// On a quiet link, every n-th probe has full size.
+/// On a link without large messages, every n-th probe is padded to fill a jumbo frame.
 const FULL_EVERY: u64 = 120;
-/// Messages below this size fit into the packets of any link.
+/// A message of at least this size may be lost on a link that drops large packets, so sending one makes the link's
+/// probes large too.
 const LARGE_BYTES: usize = 1000;
-/// Probes keep their full size for this long after the last large message, or the last slow or failed probe.
+/// Probes are padded to a jumbo frame for this long after the last large message, or the last slow or failed probe.
 const FULL_FOR: Duration = Duration::from_secs(3);
 
-/// The padding of one link's probes. Cheap to clone; all clones share their state.
+/// Decides how much padding the probes of one link carry. Large probes detect a link that drops only large packets.
+/// Cheap to clone; all clones share their state.
 #[derive(Clone, Default)]
 pub(super) struct Padding {
     full_until: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Padding {
-    /// Gives the probes of the next seconds their full size.
+    /// Pads the link's probes to a jumbo frame for the next `FULL_FOR`, to detect whether the link drops large packets.
     pub fn enlarge(&self) {
         *self.full_until.lock() = Some(Instant::now() + FULL_FOR);
     }
@@ -50,13 +53,15 @@ impl Padding {
         } else if number.is_multiple_of(ETHERNET_EVERY) {
             &FULL[..ETHERNET_BYTES]
         } else {
-            // Use one byte, because empty padding marks the probes of the non-urgent connections.
+            // Use one byte instead of none. The receiver takes a probe without padding for a check of a non-urgent
+            // connection, and never pads its response to that.
             &FULL[..1]
         }
     }
 
-    /// The padding of the response to the other member's probe. That member can't see which packets to it are lost. So
-    /// the response also has full size if this node's own probes are enlarged.
+    /// The padding of the response to another member's probe. The response is large if the probe was large, or if this
+    /// node is sending large probes itself. The second case lets the other member detect that large packets from this
+    /// node don't reach it.
     pub fn of_reply(&self, probe: &[u8]) -> &'static [u8] {
         if probe.len() >= FULL.len() || (!probe.is_empty() && self.is_enlarged()) {
             &FULL
@@ -65,7 +70,8 @@ impl Padding {
         }
     }
 
-    /// Wraps the body of a call, so that its large messages enlarge the probes.
+    /// Wraps the body of a call, so that each large message in it makes the link's probes large for a while. They then
+    /// detect whether the link drops large packets.
     pub fn observe(&self, body: Body) -> Body {
         let padding = self.clone();
         Body::new(ObservedBody { body, padding })

@@ -24,7 +24,7 @@ use tonic::{Request, Response, Status};
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between the probes of a link after a failure, and while paths change.
 const SHORT_INTERVAL: Duration = Duration::from_millis(250);
-/// Paths count as changing for this long after any path has changed.
+/// After a link has broken or recovered, or its relay has changed, probes are sent at `SHORT_INTERVAL` for this long.
 const SETTLING_TIME: Duration = Duration::from_secs(3);
 /// A link is down once its probes have failed for this long. With the default lease, Raft gives up on a leader at about
 /// the same time.
@@ -81,7 +81,8 @@ impl Peers {
         let mut was_down = false;
         for number in 0_u64.. {
             let began = Instant::now();
-            // Only a probe of full size proves that a link works again.
+            // After a failure or a change of paths, send large probes. Small ones would also pass a link that drops
+            // only large packets.
             let padding = if failing_since.is_some() || began < settled_at {
                 &FULL[..]
             } else {
@@ -127,8 +128,9 @@ impl Peers {
         Ok(select_ok([open.boxed(), new.boxed()]).await?.0)
     }
 
-    /// Keeps the connection of `class` open, and detects a link on which only new connections fail. A probe has no
-    /// timeout: it ends when its connection or its link fails.
+    /// Keeps the connection of `class` to `node` open by probing it. Detects when it can't be opened although the
+    /// existing urgent connection works, so that its calls can use that one. These probes have no timeout: they end
+    /// when the connection or the link fails.
     async fn watch_connection(self, node: NodeId, class: Class) {
         loop {
             sleep_until(next_tick(CONNECTION_INTERVAL)).await;
@@ -136,8 +138,8 @@ impl Peers {
                 continue;
             };
             let fails = |class| self.probe(node, class, &[]).map(|response| response.is_err());
-            // Probe the connection again after the urgent probe has succeeded. A second failure rules out that the
-            // member has merely restarted.
+            // The connection counts as blocked only if it fails both before and after a successful probe of the urgent
+            // connection. A single failure could mean that the member has merely restarted.
             let test = async { fails(class).await && !fails(Class::Urgent).await && fails(class).await };
             if let Some(is_blocked) = route.ended.run_until_cancelled(test).await
                 && self.change_links(|links| links.set_blocked(node, class, is_blocked))

@@ -28,8 +28,9 @@ pub(crate) struct RoutedConnection {
     /// The URI prefix that names the rest of the path; empty for a direct call.
     prefix: String,
     ended: CancellationToken,
-    /// The link's probe padding, which large messages enlarge. `None` for urgent calls: they share their connection
-    /// with the probes, so a lost packet stalls the probes anyway.
+    /// Makes the link's probes large while this connection carries large messages, to detect a link that drops large
+    /// packets. `None` for urgent calls: they share their connection with the probes, so a lost packet stalls the
+    /// probes anyway.
     padding: Option<Padding>,
 }
 
@@ -93,7 +94,8 @@ fn path_ended() -> Status {
     Status::unavailable("the link is down, or calls take another path now")
 }
 
-/// A response that fails when its path is given up.
+/// A response body that fails as soon as this node stops using the call's network path, so that the caller does not
+/// wait for a TCP timeout.
 struct RoutedBody {
     body: Body,
     ended: Pin<Box<WaitForCancellationFutureOwned>>,

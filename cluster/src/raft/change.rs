@@ -19,7 +19,8 @@ const MAX_TRANSFER_LAG: u64 = 4096;
 /// snapshots are throttled to the reassignment rate.
 const MAX_UNTHROTTLED_BYTES: u64 = 1 << 20;
 
-/// Why a membership change or leader transfer failed. Each variant names its outcome class.
+/// Why a membership change or leader transfer failed. Each variant's description begins with the kind of outcome:
+/// rejected, invalid, unknown or fatal.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
     /// Rejected: another member leads, the range has no leader yet, or this node has no replica of it.
@@ -170,8 +171,8 @@ impl RangeHost {
             return Err(ChangeError::Behind(to));
         }
         let _transfer = local.begin_transfer().await;
-        // An election took place while the pending commands drained. The wait below would mistake that election for the
-        // end of the transfer.
+        // Another election took place while this node waited for its pending commands to finish. Give up, because the
+        // wait below would mistake that election for the end of the transfer.
         if leadership.borrow().term > progress.term {
             return Err(ChangeError::Busy);
         }

@@ -15,23 +15,24 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// The pause before a range tries again to purge its entries in a damaged segment. The entries must be applied before
-/// they can be purged.
+/// The pause before a range tries again to purge its entries from a damaged file of the write-ahead log. A retry may be
+/// needed because entries can be purged only once they are applied.
 const DAMAGE_RETRY: Duration = Duration::from_secs(1);
 
 /// The state of a range on this node that its state machine and its tasks share.
 pub(super) struct ReplicaState {
     /// The metadata of the last checkpoint. The lock is held while the state machine's data is written.
     pub durable: tokio::sync::Mutex<Option<SnapshotMeta>>,
-    /// The index after the last applied entry. Raft's metrics show the applied index only after a whole run of entries,
-    /// which may be long.
+    /// The index after the last applied entry. Raft's metrics can lag far behind it, because they are updated only
+    /// after a whole batch of entries is applied.
     pub next: AtomicU64,
     /// The changes since the last checkpoint. Receivers are woken only when the value leaves [`Unsaved::Nothing`], and
     /// when it becomes [`Unsaved::Due`].
     pub unsaved: watch::Sender<Unsaved>,
     /// Bytes of commands after which a checkpoint is due.
     limit: u64,
-    /// Members that lack an entry up to this index are no longer sent the log.
+    /// The leader stops sending log entries to a member that lacks an entry up to this index, so that these entries can
+    /// be purged. Such a member needs a snapshot.
     pub floor: watch::Sender<u64>,
     /// See [`Machine::split_index`](storage::machine::Machine::split_index).
     pub split_index: AtomicU64,
@@ -41,11 +42,12 @@ pub(super) struct ReplicaState {
     pub awaits_chunk: watch::Sender<bool>,
     /// Set once Raft has started.
     pub started: AtomicBool,
-    /// The last periodic digest, and the digest of the last checkpoint.
+    /// Two hashes of the replica's state, which members compare to detect divergence: the one from the last multiple of
+    /// `DIGEST_INTERVAL` entries, and the one from the last checkpoint.
     pub digests: parking_lot::Mutex<[Option<StateDigest>; 2]>,
     /// Cancelled when the range stops. After that, the state machine's data is not written any more.
     pub stop: CancellationToken,
-    /// Why this node no longer writes.
+    /// The fatal error that has stopped all writes of this node, if any.
     pub fatal: watch::Sender<Option<Arc<str>>>,
 }
 
@@ -83,8 +85,8 @@ impl ReplicaState {
         }
     }
 
-    /// Records a run of applied commands. `next` is the index after the run, and `is_due` is true if the state machine
-    /// requests a checkpoint.
+    /// Records that a batch of commands with `bytes` bytes was applied. `next` is the index after its last entry, and
+    /// `is_due` is true if the state machine requests a checkpoint.
     pub fn applied(&self, next: u64, bytes: u64, is_due: bool) {
         self.next.store(next, Ordering::Relaxed);
         self.unsaved.send_if_modified(|unsaved| {
@@ -117,8 +119,8 @@ impl ReplicaState {
         tokio::select! {
             biased;
             _written = self.durable.lock() => self.stop.cancel(),
-            // Don't wait for the chunk, which may never come: reassignments may be paused, or no member has the records
-            // any more.
+            // A snapshot installation is waiting for records from another member. Stop at once, because they may never
+            // come: reassignments may be paused, or no member has them any more.
             _ = awaits_chunk.wait_for(|awaits| *awaits) => self.stop.cancel(),
             () = sleep(limit) => return Err(io::Error::new(io::ErrorKind::TimedOut, "its checkpoint takes too long")),
         }
@@ -171,8 +173,8 @@ impl NodeLog {
         } else {
             0
         };
-        // For a range with few writes, even its share may reach far back. Limit that too, because the shared log can't
-        // release anything after its oldest kept entry.
+        // Also keep no entry that is more than `keep` bytes back in the shared write-ahead log. A range with few writes
+        // could otherwise keep a very old entry, and nothing written after that entry could be freed.
         group.first_index_to_keep(share, keep)
     }
 }
@@ -195,13 +197,14 @@ async fn next(raft: &Raft, group: &GroupLog, state: &ReplicaState, log: &NodeLog
             }
             checkpoint(raft, state, log.config.checkpoint_interval).await?;
         }
-        // Without changes, these events only purge the entries that were kept for lagging members.
+        // The range has no changes to checkpoint. If the disk is full or the log too long, only purge the entries that
+        // were kept for lagging members.
         () = log.wal.filled() => {}
         () = log.too_long.notified() => requested = true,
     }
     purge_unneeded(raft, group, state, log).await?;
-    // The log becomes shorter only once all ranges have purged their entries. A range that was itself notified does not
-    // notify again, or the ranges would wake each other in a loop until then.
+    // If the shared log is still too long, ask all ranges to purge: it shrinks only once all have done so. A range that
+    // was woken by such a request does not repeat it, or the ranges would keep waking each other.
     if !requested && log.is_too_long() {
         log.too_long.notify_waiters();
     }
@@ -228,8 +231,8 @@ async fn checkpoint(raft: &Raft, state: &ReplicaState, wait: Duration) -> Option
     }
 }
 
-/// Purges a range's entries in damaged segments, even entries that other members lack. Returns `None` once the range
-/// has stopped.
+/// Purges a range's entries from damaged files of the write-ahead log, even entries that other members still lack.
+/// Returns `None` once the range has stopped.
 pub(super) async fn purge_damaged(
     raft: Raft,
     group: GroupLog,
@@ -239,7 +242,7 @@ pub(super) async fn purge_damaged(
     let mut damaged = log.wal.damaged_segments();
     loop {
         let newest = *damaged.wait_for(|all| !all.is_empty()).await.ok()?.last()?;
-        // This write makes the log switch to a new segment if its current segment is damaged.
+        // This write makes the write-ahead log switch to a new file if its current file is damaged.
         let written = durable(|done| {
             group.sync_committed(done);
             Ok(())

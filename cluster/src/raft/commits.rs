@@ -1,4 +1,5 @@
-//! Commit indexes that members exchange outside Raft: for reads from followers, and for the records of snapshots.
+//! Lets members exchange commit indexes outside Raft's own messages. A follower uses them to serve reads of new
+//! commits. A member that is asked for a snapshot's records uses them to apply the entries that contain those records.
 
 use super::synthetic::{learn_commit, skip_to_term};
 use super::{Range, Types, from_raft, to_raft};
@@ -18,8 +19,9 @@ impl Range {
             let now = metrics.borrow_watched();
             (now.local_committed, now.last_log)
         };
-        // The metrics of a busy range lag, but the metrics of an idle range are current. Using them saves a wake-up of
-        // the Raft task.
+        // If openraft's metrics show the whole log as committed and applied, the range is idle and the metrics are
+        // current. Using them saves a wake-up of the Raft task. In a busy range the metrics lag, so that task must be
+        // asked.
         if committed == last && committed.is_some_and(|entry| self.state().next.load(Acquire) == entry.index + 1) {
             return committed.map(from_raft);
         }
@@ -59,7 +61,8 @@ impl Range {
             learn_commit(self.raft().clone(), to_raft(committed)).await;
             std::future::pending().await
         };
-        // `learn_commit` also waits until later entries are on the disk, so it may end after the entry is applied.
+        // Returns as soon as the entry is applied, without waiting for `learn_commit` to end. That call can take
+        // longer, because it also waits until later entries are on the disk.
         tokio::select! {
             biased;
             is_applied = self.wait_applied(LogIndex(committed.index)) => is_applied,
@@ -70,9 +73,9 @@ impl Range {
     /// Applies the log up to an entry that was committed in `term` or earlier, even if the range has no leader. Does
     /// nothing if this replica lacks the entry.
     ///
-    /// A member that installs a snapshot does not vote until it has fetched the records. If the snapshot's sender is
-    /// lost, the range may have no leader. The only member that has the records would then never learn that they are
-    /// committed.
+    /// This prevents a deadlock. A member that installs a snapshot does not vote until it has fetched the records, so
+    /// if the snapshot's sender is lost, the range may be unable to elect a leader. The remaining member has the
+    /// records in its log, but serves them only once they are applied, and no leader tells it that they are committed.
     ///
     /// # Errors
     /// The range has stopped, or an entry can't be read or applied.

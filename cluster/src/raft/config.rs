@@ -19,14 +19,15 @@ pub struct HostConfig {
     pub checkpoint_bytes: u64,
     /// Longest time from a change to the checkpoint that covers it. Default 30 s.
     pub checkpoint_interval: Duration,
-    /// When the log spans more bytes than this, every range takes a checkpoint. Default 1 GiB.
+    /// When the node's write-ahead log spans more bytes than this, every range takes a checkpoint, so that old entries
+    /// can be purged. Default 1 GiB.
     pub log_span: u64,
     /// Bytes of log that all ranges together keep for lagging members, although checkpoints already cover these
     /// entries. Default 256 MiB.
     ///
-    /// A member that lags further starts from a snapshot. While a member is being sent the log, the entries that it
-    /// needs are purged only once the log spans twice its limit. Ranges without other members keep nothing, and neither
-    /// does any range on a full disk.
+    /// A member that lags further starts from a snapshot. Entries that are being sent to a member are kept longer,
+    /// until the write-ahead log spans twice the sum of `log_span` and `keep_bytes`. Ranges without other members keep
+    /// nothing, and neither does any range on a full disk.
     pub keep_bytes: u64,
     /// The most bytes per second that all ranges together fetch from other replicas to catch up. A limit protects
     /// client requests, but a member never catches up if the store is written faster than the limit. Default: no limit.
@@ -61,8 +62,8 @@ impl HostConfig {
     /// Builds and validates openraft's configuration from these settings.
     pub(super) fn raft(&self) -> Result<Config, HostError> {
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        // openraft's own elections begin after 1.5 to 2 leases. They replace a leader that still renews its leases, but
-        // has stopped doing a leader's work.
+        // A fallback: openraft's own elections begin after 1.5 to 2 lease durations. They replace a leader whose node
+        // still renews its leases, and so does not count as down, but which has stopped doing a leader's work.
         let election_timeout_max = millis(self.lease);
         let raft = Config {
             cluster_name: "tessaridb".into(),
@@ -77,12 +78,13 @@ impl HostConfig {
             max_payload_entries: 1024,
             api_channel_size: Some(4096),
             notification_channel_size: Some(4096),
-            // The `heartbeats` module sends the heartbeats. Elections have a timer of their own.
+            // openraft's periodic tick is not needed: the `heartbeats` module sends the heartbeats, and elections have
+            // a timer of their own.
             enable_tick: false,
             enable_pre_vote: Some(true),
             // A restarted leader must win a new term. The first entry of that term then confirms what is committed.
             enable_leader_restore: Some(false),
-            // A follower whose log has become shorter gets the entries again.
+            // If a follower has lost entries that it had acknowledged, the leader sends them again.
             allow_log_reversion: Some(true),
             quorum_loss_probe_interval: Some(election_timeout_max.saturating_mul(3)),
             ..Config::default()

@@ -19,8 +19,8 @@ use storage::machine::{Payload, SpaceNeed, SpaceUse};
 pub use proto::DiskState;
 
 impl RangeHost {
-    /// Includes another writer in the detection of slow disks. That writer may use another disk than the write-ahead
-    /// log.
+    /// Adds a timer to the detection of slow disks. The timer measures writes outside the write-ahead log, which may go
+    /// to a different disk.
     pub fn watch_writes(&self, timer: Arc<WriteTimer>) {
         self.inner.write_timers.lock().push(timer);
     }
@@ -43,16 +43,16 @@ impl RangeHost {
         self.inner.log.wal.is_slow() || timers.lock().iter().any(|timer| timer.is_slow())
     }
 
-    /// Whether this node, as a follower, accepts these commands from the range's leader.
+    /// Whether this node, as a follower, has the disk space to accept these commands from the range's leader.
     ///
-    /// With a full disk, the node accepts only what it would accept as the leader. It accepts more if the range can't
-    /// commit without it. In that case the leader enforces the same limits itself, and the commands that the leader has
-    /// already admitted must commit, because the commands that free space follow them in the log.
+    /// With a full disk, the node applies the limits of `Headroom::admit`. If the range can't commit without voters
+    /// whose disks are full, it applies the looser limits of `Headroom::admit_backlog`. The leader then already
+    /// restricts new commands, and refusing those that it has admitted would block the later commands that free space.
     pub(super) fn admit_as_follower<'a>(&self, id: RangeId, commands: impl Iterator<Item = &'a Payload>) -> bool {
         let log = &self.inner.log;
         let Some(space) = log.wal.full_space() else { return true };
-        // The catalog is always replicated: a member that falls behind in other ranges learns from it which data it may
-        // delete.
+        // Even a full disk accepts the catalog's commands. A member that falls behind in its data ranges then still
+        // learns from the catalog which data it may delete.
         if id == SYSTEM_RANGE {
             return true;
         }

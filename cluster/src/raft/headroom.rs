@@ -1,4 +1,5 @@
-//! Shares the headroom of a full disk among commands, so that space can always be freed.
+//! Shares the headroom of a full disk among commands, so that space can always be freed. The chart shows down to how
+//! much free space each kind of command is admitted:
 //!
 //! ```text
 //!   free space    headroom      3/4        1/2        1/4        0
@@ -10,8 +11,9 @@
 //! ```
 //!
 //! A command takes most of its space later, in a checkpoint. An estimate of that space is reserved when the command is
-//! applied, and no longer counts as free. The free space is still no safe limit: a small command may cause a large
-//! write, and the reports of other members lag. The budget bounds what is admitted meanwhile.
+//! applied, and no longer counts as free. Checking the free space is still not enough: a small command may cause a
+//! large write, and the reports of other members lag. So `Growth` and `Update` commands also share a budget: a number
+//! of bytes that refills over time, like a token bucket.
 //!
 //! A deletion needs no free space, because the write-ahead log allocates its segments ahead.
 
@@ -20,17 +22,21 @@ use std::time::Duration;
 use storage::machine::{Payload, SpaceNeed, SpaceUse};
 use tokio::time::Instant;
 
-/// The budget is the headroom divided by this number. Up to two budgets are spent between checkpoints, and each byte
-/// takes three bytes on the disk: one in the log, and two in the metadata store. These six budgets are less than the
-/// quarter of the headroom that lies between two limits.
+/// On a full disk, commands that add or update state share a budget of bytes, which refills over time. Its size is the
+/// headroom divided by this number.
+///
+/// Up to two budgets are spent between checkpoints, and each byte takes three on the disk: one in the log, and two in
+/// the metadata store. The total, 6/32 of the headroom, fits into the quarter of the headroom that separates the limits
+/// for two kinds of command.
 const BUDGETS: u64 = 32;
 
-/// The shortest time in which a spent budget refills. It is far longer than the delay of a member's report of its free
-/// space.
+/// On a full disk, commands share a budget of bytes. An empty budget takes at least this long to refill, which is far
+/// longer than a member's report of its free space takes to arrive.
 const MIN_REFILL_TIME: Duration = Duration::from_secs(30);
 
-/// A range takes a checkpoint once it has reserved this many bytes. Commands that overwrite each other reserve far more
-/// than they need, and such reservations must not keep the disk marked as full.
+/// A range takes a checkpoint once its commands have reserved this much disk space for that checkpoint, which releases
+/// the reservation. Commands that overwrite each other reserve far more than they need, and that must not keep the disk
+/// marked as full.
 pub(super) const RESERVATION_LIMIT: u64 = 16 << 20;
 
 /// The bytes to reserve for saving a command in a checkpoint. Each byte of the command takes two bytes in the metadata
@@ -47,7 +53,8 @@ pub(super) fn checkpoint_space(command: &Payload) -> u64 {
 pub(super) struct Headroom {
     bytes: u64,
     refill_time: Duration,
-    /// The time at which the budget is completely refilled. It lies at most `refill_time` in the future.
+    /// When the budget of bytes for commands on a full disk will be completely refilled. Each charge moves this time
+    /// forward, to at most `refill_time` from now.
     refilled_at: Mutex<Instant>,
 }
 
@@ -60,7 +67,8 @@ impl Headroom {
         }
     }
 
-    /// Whether a full disk with `free` bytes takes a command. If so, the command is charged to the budget.
+    /// Whether a command may be written to a disk that counts as full and has `free` bytes left. An admitted `Growth`
+    /// or `Update` command is charged to the budget that limits the rate of such commands.
     pub fn admit(&self, need: SpaceNeed, free: u64) -> bool {
         let quarter = self.bytes / 4;
         match need.purpose {
@@ -80,8 +88,8 @@ impl Headroom {
         free >= self.bytes / 2 || need.purpose < SpaceUse::Records && self.charge(bytes)
     }
 
-    /// Takes `bytes` from the budget, and returns whether that succeeded. It fails if `bytes` are more than half of
-    /// what is left, so that large commands can't starve small ones.
+    /// Takes `bytes` from the budget for commands on a full disk, and returns whether that succeeded. It fails if
+    /// `bytes` are more than half of what is left, so that large commands can't starve small ones.
     fn charge(&self, bytes: u64) -> bool {
         let share = bytes as f64 / (self.bytes / BUDGETS).max(1) as f64;
         let cost = self.refill_time.mul_f64(share.min(1.0));

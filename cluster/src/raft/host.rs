@@ -44,7 +44,7 @@ pub enum HostError {
     Config(String),
     #[error("range {0} is already running")]
     Running(RangeId),
-    /// The log has no data of the range, and the start mode does not create it.
+    /// The write-ahead log has no data of the range, and the requested `Start` mode does not create ranges.
     #[error("this node has no replica of range {0}")]
     Missing(RangeId),
     /// The host is shutting down.
@@ -180,7 +180,7 @@ impl RangeHost {
         })
     }
 
-    /// The leaders of this node's ranges, for peers to watch.
+    /// The feed through which other members watch who leads each of this node's ranges.
     pub fn feed(&self) -> LeadershipFeed {
         self.inner.feed.clone()
     }
@@ -190,8 +190,8 @@ impl RangeHost {
         self.inner.log.wal.groups()
     }
 
-    /// Whether the log of a range continues the checkpoint with this marker, that is, whether no entry after the
-    /// checkpoint was purged.
+    /// Whether a range can be recovered from a checkpoint plus its log: true if no entry after the checkpoint was
+    /// purged. `marker` is the checkpoint's encoded last log id and membership.
     ///
     /// # Errors
     /// The marker can't be read.
@@ -202,8 +202,8 @@ impl RangeHost {
         Ok(purged.map(|purged| purged.index) <= covered.map(|covered| covered.index))
     }
 
-    /// Whether entries were removed from the log because a checkpoint covers them. The node can't start without that
-    /// checkpoint.
+    /// Whether any range has purged entries from its log. The log alone then can't rebuild the state, so the node can't
+    /// start without its checkpoints.
     pub fn needs_checkpoint(&self) -> bool {
         let ranges = self.ranges_in_log();
         ranges.into_iter().any(|id| self.group(id).state().purged.is_some())
@@ -229,7 +229,8 @@ impl RangeHost {
         self.inner.running.lock().get(&id)?.bulk.clone()
     }
 
-    /// The record source of an arbitrary running range, for requests about a range that has no source on this node.
+    /// The `BulkSource` of an arbitrary running range. It serves a fetch of records whose range does not run on this
+    /// node: after a split, the records may be here in another range.
     pub(super) fn any_bulk(&self) -> Option<Arc<dyn BulkSource>> {
         self.inner
             .running
@@ -462,8 +463,8 @@ async fn bootstrap(raft: &Raft, how: Start) -> Result<bool, Box<dyn std::error::
     {
         match raft.initialize(founders).await {
             Ok(()) => is_candidate = true,
-            // Another founding voter was faster: this node has already received an entry or a vote request from that
-            // voter.
+            // Not a failure: another initial voter has created the range first, and this node has already received an
+            // entry or a vote request from it.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
             Err(error) => return Err(error.into()),
         }
@@ -471,8 +472,9 @@ async fn bootstrap(raft: &Raft, how: Start) -> Result<bool, Box<dyn std::error::
     let alone = raft
         .with_raft_state(move |state| state.membership_state.effective().voter_ids().eq([me]))
         .await?;
-    // openraft gives the last known leader a new lease at each start, which only lease reads need. That lease would
-    // delay the first election after a restart of all members.
+    // At each start, openraft gives the last known leader a new lease, during which this node refuses to vote for
+    // others. Only reads that rely on leader leases need that. The lease is ended here, because it would delay the
+    // first election after a restart of all members.
     let vote = raft.with_raft_state(|state| *state.vote_ref()).await?;
     if vote.committed && vote.leader_id.voted_for != me {
         super::synthetic::end_lease(raft, vote).await?;

@@ -48,10 +48,12 @@ pub(super) async fn follow(range: Range, feed: LeadershipFeed, state: Arc<Replic
     state.fail("a range stopped unexpectedly");
 }
 
-/// The term to report to other members, which then ignore the leaders of all earlier terms.
+/// The term that this node reports to other members for their routing tables. They then ignore the leaders of all
+/// earlier terms.
 ///
-/// A term without a leader may exist only on this node. If the node ended, the other members might never reach that
-/// term. Without a leader, at most the term after `applied_term` is therefore reported.
+/// If no leader is known, the report is capped at `applied_term + 1`, where `applied_term` is the term of the last
+/// applied entry. A higher term may exist only on this node. If this node then stopped, the others could keep ignoring
+/// a valid leader of a lower term.
 fn reported_term(leader: Option<NodeId>, term: u64, applied_term: u64) -> u64 {
     if leader.is_some() {
         term
@@ -60,13 +62,13 @@ fn reported_term(leader: Option<NodeId>, term: u64, applied_term: u64) -> u64 {
     }
 }
 
-/// The leader, if known, and the term.
+/// The range's leader, if known, and the term, according to openraft's metrics.
 ///
-/// The vote in the metrics is the last one on disk, but their `current_leader` belongs to the latest vote in memory.
-/// While a vote is being written, the two are of different terms. A leader therefore counts only if the saved vote
-/// names it.
+/// `metrics.vote` is the last vote on disk, but `metrics.current_leader` comes from the latest vote in memory. While a
+/// vote is being written, the two are of different terms. A leader therefore counts only if the saved vote names it.
 ///
-/// A leader that was removed from the range keeps the vote that names it, even after a restart, but it no longer leads.
+/// This node counts only while it is in the leader state: after its removal from the range, its saved vote still names
+/// it.
 fn leader(metrics: &RaftServerMetrics<Types>) -> (Option<NodeId>, u64) {
     let vote = &metrics.vote;
     let leader = if planted::has(Bug::LeadsUnelected) {

@@ -145,8 +145,8 @@ impl RaftNetworkV2<Types> for RangeClient {
             Ok(client) => client,
             Err(error) => return Box::pin(ready(Err(error))),
         };
-        // A client gets the response to a declaration only once its member has applied that declaration. The catalog's
-        // commit notices are therefore never delayed.
+        // The system range announces each commit to its followers at once. A client gets the response to a declaration
+        // only after the member that it is connected to has applied it, so a delay would slow that client down.
         let input: BoxStream<'static, _> = if self.network.range == SYSTEM_RANGE {
             Box::pin(input)
         } else {

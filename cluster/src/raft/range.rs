@@ -34,7 +34,8 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a leader transfer waits for the results of the commands that were submitted before it.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Why a command failed. Each variant names its outcome class.
+/// Why a command failed. The description of each variant begins with the outcome: rejected (surely not applied),
+/// invalid, unknown (may still be applied) or fatal.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// Rejected: surely not applied. Another member leads, or none yet; the caller may try another member.
@@ -120,11 +121,13 @@ struct Inner {
     stalled_at: AtomicU64,
     /// See [`Range::set_shortage`].
     shortage: Mutex<Option<u64>>,
-    /// The last term in which another member is known to have replaced this node as the leader.
+    /// The latest term in which another member is known to have taken over from this node as the leader. openraft's
+    /// metrics may lag, and must not make this node serve again in an earlier term.
     replaced_in: AtomicU64,
     /// Notified to fail all commands that wait for their results. See [`Range::abandon_commands`].
     abandoned: Arc<Notify>,
-    /// The last term in which this node has resigned because it was isolated.
+    /// The last term in which this node resigned as the leader because it had lost contact with a majority of the
+    /// voters.
     resigned_in: AtomicU64,
     /// The token of the latest leader transfer. It is cancelled when that transfer ends.
     transfer: Mutex<Option<CancellationToken>>,
@@ -224,8 +227,8 @@ impl Range {
         }
     }
 
-    /// Sets the range's shortage of disk space. If the range has no majority without voters whose disks are full,
-    /// `free` is the bytes that a majority of the voters still has free. Otherwise it is `None`.
+    /// Records whether the range can commit only with the help of voters whose disks are full. If so, `free` is the
+    /// free disk space, in bytes, that a majority of the voters still has. Otherwise `free` is `None`.
     pub(crate) fn set_shortage(&self, free: Option<u64>) {
         *self.inner.shortage.lock() = free;
     }
@@ -242,7 +245,8 @@ impl Range {
         }
     }
 
-    /// The digests of this replica's state at a few recent indexes.
+    /// Hashes of this replica's state at a few recent log indexes. Members compare them to detect replicas that have
+    /// diverged.
     pub(crate) fn digests(&self) -> Vec<StateDigest> {
         self.inner.state.digests.lock().iter().flatten().copied().collect()
     }
@@ -279,7 +283,8 @@ impl Range {
         }
         let bytes = inner.acquire_capacity(size).await?;
         let permit = inner.log.wal.scheduler().acquire(&command).await;
-        // This check follows all waits, so that no later request of the same client can get ahead of the command.
+        // Refuses the command if its client may have given up and continued at another member. The check comes after
+        // all waits, because otherwise the command could enter the log behind a newer request of that client.
         if Origin::current().is_late() {
             return Err(ProposeError::Late);
         }
@@ -460,8 +465,8 @@ impl Inner {
         }
         let mut permit = pin!(self.free_capacity.clone().acquire_many_owned(share));
         let mut before = self.applied();
-        // While the range is stalled, new commands are refused at once. Waiting ones would hold memory that other
-        // ranges need.
+        // Waits for capacity only while the range is not stalled. A stalled range, which applies no entries, refuses
+        // new commands at once, because waiting commands would hold memory that other ranges need.
         while self.stalled_at.load(Relaxed) != before {
             match timeout(STALL_TIMEOUT, &mut permit).await {
                 Ok(Ok(permit)) => return Ok(permit),

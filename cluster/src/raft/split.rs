@@ -1,7 +1,8 @@
-//! What Raft needs for the split of a range. The state machine does the rest.
+//! The Raft side of splitting a range. The state machine does the rest.
 //!
-//! The child is a new Raft group. Each replica of the parent gives it the same first checkpoint, so its log counts as
-//! purged from the start, and every other member begins with a snapshot.
+//! The child is a new Raft group. Each replica of the parent creates a replica of the child from an identical first
+//! checkpoint. No entry in the child's log holds that initial state, so a member without a replica of the parent must
+//! begin with a snapshot.
 
 use super::host::RangeHost;
 use super::state_machine::encode_marker;
@@ -16,7 +17,8 @@ use std::io;
 use storage::ids::{NodeId, RangeId};
 use storage::wal::{self, GroupLog};
 
-/// The marker of a child's first checkpoint. `term` is the term of the parent's entry that contains the split.
+/// Encodes the last log id and the membership for the first checkpoint of a range that a split creates. `term` is the
+/// term of the parent's entry that contains the split.
 pub fn child_marker(term: u64, voters: BTreeSet<NodeId>) -> Vec<u8> {
     let term = term + SKIPPED_TERMS;
     let last_log_id = Some(to_raft(wal::LogId { term, index: 1 }));
@@ -46,7 +48,7 @@ pub(super) async fn inherit_term(group: &GroupLog, checkpoint: &SnapshotMeta) ->
 
 impl RangeHost {
     /// Stands for election in a range without a leader, and does not wait for the election timeout. Returns when the
-    /// range has a leader, or when the ordinary elections begin.
+    /// range has a leader, or after one lease duration, when openraft's own election timer takes over.
     pub async fn elect(&self, range: RangeId) {
         if let Some(range) = self.range(range) {
             // An error means that the range is stopping.

@@ -27,12 +27,13 @@ use tokio::time::{Instant, timeout, timeout_at};
 /// `Machine::applied` is called at least once per this many entries.
 const MAX_RUN_ENTRIES: usize = 1024;
 
-/// How long a run of committed entries waits for this node's own write of them, if other members have committed them
-/// first. After that time, the machine gets the entries without their location in the log, and copies their records.
+/// How long applying waits for this node's own write-ahead log to write large entries that other members have already
+/// committed. Once written, their records can stay in the log as extents. After the timeout, the state machine copies
+/// the records instead.
 const DISK_WAIT: Duration = Duration::from_secs(1);
 
-/// Every replica takes a digest at each multiple of this index. Busy replicas take their checkpoints at different
-/// indexes, so the digests from checkpoints alone could not be compared.
+/// Every replica hashes its state at each log index that is a multiple of this number, so that replicas can be compared
+/// at the same index. Checkpoints alone would not do: busy replicas take them at different indexes.
 const DIGEST_INTERVAL: u64 = 1 << 16;
 
 /// A hash of a replica's state. At the same index, all replicas of a range have the same hash.
@@ -82,7 +83,7 @@ pub(super) fn quorum(configuration: &[BTreeSet<NodeId>]) -> u32 {
     voters as u32 / 2 + 1
 }
 
-/// The source of the report that entries are committed and can be applied.
+/// Who has requested that committed entries be applied: the local Raft instance, or another member.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Requester {
     Raft,
@@ -96,7 +97,8 @@ pub(super) struct StateMachine {
     machine: Mutex<Box<dyn Machine>>,
     group: GroupLog,
     position: SnapshotMeta,
-    /// The last entry that Raft has asked to apply. It is before `position` only after [`Self::apply_ahead`].
+    /// The last entry that openraft has asked to apply. It lags behind the last entry that was really applied
+    /// (`position`) only if [`Self::apply_ahead`] has applied entries before openraft knew of their commit.
     raft_applied: Option<LogId>,
     state: Arc<ReplicaState>,
     fetcher: Fetcher,
@@ -209,8 +211,9 @@ impl StateMachine {
                 bytes += command.size() as u64;
                 self.space.grow(checkpoint_space(command));
                 if !commit_is_synced && self.machine.get_mut().deletes(command) {
-                    // The command is applied even if this sync times out: the log may be waiting for the space that the
-                    // command frees.
+                    // Before a command deletes data, the commit index is synced, so that a restart repeats the
+                    // deletion. If the sync times out, the command is applied anyway: the log may be waiting for the
+                    // space that the command frees.
                     let _ = timeout(DISK_WAIT, self.sync_committed()).await;
                     commit_is_synced = true;
                 }
@@ -272,8 +275,8 @@ impl StateMachine {
             })
     }
 
-    /// Ends a run of applied entries whose commands had `bytes` bytes. Publishes their effects first and sends the
-    /// responses afterwards, so that a client can read its own write.
+    /// Completes a series of applied entries, whose commands total `bytes` bytes. Makes their effects visible to
+    /// readers before it sends the responses, so that a client can read its own write.
     fn finish(&mut self, bytes: u64, responses: &mut Vec<(ApplyResponder<Types>, Bytes)>) -> io::Result<()> {
         self.catch_panic(|machine| machine.applied())?;
         let next = self.raft_applied.map_or(0, |applied| applied.index + 1);
@@ -287,8 +290,8 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Calls the machine for work that grows with its whole state. Such work may take longer than a lease, so it must
-    /// not block the runtime's other tasks.
+    /// Runs a call of the state machine whose duration grows with the size of the state, such as a snapshot. The call
+    /// may take longer than a lease, so the runtime's other tasks move to another thread meanwhile.
     fn with_whole_state<T>(&mut self, call: impl FnOnce(&mut dyn Machine) -> T) -> io::Result<T> {
         storage::threads::block_in_place(|| self.catch_panic(call))
     }
@@ -318,7 +321,7 @@ impl Drop for StateMachine {
 }
 
 impl RaftStateMachine<Types> for StateMachine {
-    /// Log positions and state. Record data is transferred separately.
+    /// A snapshot's content: the state machine's encoded state. The records are transferred separately.
     type SnapshotData = Bytes;
     type SnapshotBuilder = Checkpointer;
 
@@ -330,7 +333,8 @@ impl RaftStateMachine<Types> for StateMachine {
     where
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
-        // These entries lack their commands: see `LogStore::entries_stream`.
+        // openraft passes these entries without their commands, to save memory (see `LogStore::entries_stream`). Only
+        // their indexes and responders are used, and the full entries are read from the log.
         let requested = entries.map_ok(|(entry, responder)| (entry.log_id.index, responder));
         let requested: Vec<_> = requested.try_collect().await?;
         let Some(&(from, _)) = requested.first() else {
@@ -345,8 +349,9 @@ impl RaftStateMachine<Types> for StateMachine {
     async fn get_snapshot_builder(&mut self) -> Checkpointer {
         let marker = encode_marker(&self.position);
         let job = self.with_whole_state(|machine| machine.checkpoint(marker));
-        // Replicas reach the size limit (`Unsaved::Due`) at different indexes, so the digests of such checkpoints could
-        // not be compared.
+        // Hashes the state for comparison with other replicas, unless the amount of unsaved data triggered this
+        // checkpoint (`Unsaved::Due`). Replicas take such checkpoints at different indexes, so their hashes could not
+        // be compared.
         if self.state.unsaved.send_replace(Unsaved::Nothing) != Unsaved::Due {
             self.take_digest();
         }
@@ -393,9 +398,9 @@ impl RaftStateMachine<Types> for StateMachine {
                 snapshot: Bytes::new(),
             }));
         }
-        // The receiver accepts no entries until it has fetched the snapshot's records, so it can't help to commit. The
-        // commit index must therefore be durable: after a restart, this node must reach the snapshot's state without
-        // the receiver.
+        // Makes the commit index durable before a snapshot is sent. The receiver can't help to commit anything until it
+        // has fetched the snapshot's records. So after a restart, this node must be able to apply its log up to the
+        // snapshot, and serve those records, without a quorum.
         self.sync_committed().await?;
         Ok(Some(Snapshot {
             snapshot: self.with_whole_state(|machine| machine.snapshot()).flatten()?,
@@ -428,7 +433,8 @@ pub(super) struct Checkpointer {
 impl RaftSnapshotBuilder<Types> for Checkpointer {
     type SnapshotData = Bytes;
 
-    /// The result carries no data: Raft asks for the current snapshot when it needs one.
+    /// Writes the checkpoint. The returned snapshot has only metadata: openraft calls `get_current_snapshot` when it
+    /// needs the data for a follower.
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, Bytes>> {
         let job = self.job.get_mut().take();
         let job = job.unwrap_or_else(|| Err(io::Error::other("a checkpoint job runs only once")));
@@ -439,7 +445,9 @@ impl RaftSnapshotBuilder<Types> for Checkpointer {
             write(&self.state, "a checkpoint", job).await?;
             *durable = Some(self.position.clone());
         }
-        // Raft must not learn of a checkpoint beyond its commit index: it would purge entries that it has yet to apply.
+        // The checkpoint may include entries that were applied before openraft knew of their commit. The reported
+        // position is capped at the last entry that openraft has applied, or openraft would purge entries that it still
+        // wants to apply.
         let mut meta = durable.clone().unwrap_or_default();
         meta.last_log_id = meta.last_log_id.min(self.raft_applied);
         Ok(Snapshot {

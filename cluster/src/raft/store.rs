@@ -1,4 +1,4 @@
-//! openraft's log storage on top of a group of the write-ahead log.
+//! openraft's log storage, on top of one range's part of the shared write-ahead log (`GroupLog`).
 
 use super::{Entry, LogId, Types, Vote, from_raft, to_raft, vote};
 use futures::stream::{self, Stream, StreamExt, TryStreamExt};
@@ -111,9 +111,10 @@ pub(super) fn read_in_steps(group: GroupLog, from: u64, to: u64) -> impl Stream<
 }
 
 impl RaftLogReader<Types> for LogStore {
-    /// Yields commands as blank entries. openraft calls this only to apply entries, and collects the whole stream
-    /// first, however many bytes it has. So the state machine reads the commands itself, in steps. Membership entries
-    /// stay as they are, because openraft takes the result of a membership change from them.
+    /// Streams the entries that openraft is about to apply, with each command replaced by a blank entry. This bounds
+    /// memory, because openraft collects the whole stream first, however large it is. The state machine reads the real
+    /// commands itself, a few at a time. Membership entries stay as they are, because openraft takes the result of a
+    /// membership change from them.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,

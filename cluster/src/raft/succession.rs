@@ -25,7 +25,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 /// The length of a candidate's first turn, the time slot in which it alone stands for election. Each further turn is
 /// twice as long.
 const FIRST_TURN_TIME: Duration = Duration::from_millis(80);
-/// Delay before the first turn, because the other followers may notice slightly later that the leader is down.
+/// Delay before the first follower stands for election, because the other followers may notice slightly later that the
+/// leader is down.
 const START_DELAY: Duration = Duration::from_millis(10);
 
 /// The order in which followers stand for election, so that they don't split the vote.
@@ -37,7 +38,7 @@ pub(super) struct ElectionOrder {
 }
 
 impl ElectionOrder {
-    /// The order of a single candidate.
+    /// The election order for a node that is the only candidate, and so waits for no other.
     pub const ALONE: Self = Self { position: 0, count: 1 };
 
     /// Computes this node's position among the voters other than `ended`. The order begins with a different member for
@@ -55,7 +56,8 @@ impl ElectionOrder {
         }
     }
 
-    /// The start times of this node's turns, counted from the moment when the leader was reported as down.
+    /// The times at which this node stands for election, counted from the moment when the leader was reported as down.
+    /// Candidates take turns, and the turns double in length with each round.
     fn turns(self) -> impl Iterator<Item = Duration> {
         let before = move |round: u32| self.count * ((1 << round) - 1) + (self.position << round);
         (0..16).map(move |round| START_DELAY + FIRST_TURN_TIME * before(round))
@@ -64,8 +66,8 @@ impl ElectionOrder {
 
 impl RangeHost {
     /// Reports that a member's process has ended or that the member is silent. The ranges that it led soon elect
-    /// another leader, if a quorum also considers it down. Returns when all these ranges have a leader, or when the
-    /// ordinary elections begin.
+    /// another leader, if a quorum also considers it down. Returns when all these ranges have a leader, or after one
+    /// lease duration, when openraft's own election timer takes over.
     pub async fn member_is_down(&self, ended: NodeId) {
         self.inner.down.insert(ended);
         join_all(self.running_ranges().into_iter().map(|range| async move {
@@ -101,15 +103,16 @@ impl RangeHost {
             return Ok(());
         }
         tracing::info!(range = %range.id(), leader = %ended, "the leader has ended or is silent");
-        // Learners end the lease, too, because the other members may already count on their votes.
+        // Ends the old leader's lease, so that this node can vote for a successor. A learner does so, too: it may have
+        // been promoted to a voter without knowing it yet.
         end_lease(range.raft(), now.vote).await?;
         let order = ElectionOrder::of(range.id(), now.membership_config.voter_ids(), ended, now.id);
         self.campaign(range, order).await
     }
 
-    /// Stands for election in each turn until a new leader has committed an entry, or until the ordinary elections
-    /// begin. A won election is not enough: a candidate with a higher term may still depose the winner, and then lose
-    /// because its log is shorter.
+    /// Stands for election in each of the time slots that `order` gives this node, for at most one lease duration.
+    /// Stops once a new leader has committed an entry. A won election is not enough: a candidate with a higher term may
+    /// still depose the winner, and then lose because its log is shorter.
     pub(super) async fn campaign(&self, range: &Range, order: ElectionOrder) -> Result<(), Fatal<Types>> {
         let metrics = range.raft().server_metrics();
         let vote = || metrics.borrow_watched().vote;
@@ -126,8 +129,8 @@ impl RangeHost {
                         break;
                     }
                 } else if now == seen || now.leader_id.voted_for == *range.raft().node_id() {
-                    // If another candidate has stood since the last turn, this branch is skipped, so that the candidate
-                    // has until the next turn to win.
+                    // This node stands only if no other candidate has requested its vote since its previous attempt.
+                    // Otherwise it skips one attempt, to give that candidate time to win.
                     let pre_vote = true;
                     range.raft().trigger().elect(pre_vote).await?;
                 }

@@ -29,7 +29,7 @@ const NO_MEMBER: NodeId = NodeId(0);
 /// Tests: `a_leader_whose_process_ended_is_not_waited_for`, `one_follower_cannot_depose_a_live_leader`.
 pub(super) async fn end_lease(raft: &Raft, vote: Vote) -> Result<(), Fatal<Types>> {
     let transfer = TransferLeaderRequest::new(vote, vote.leader_id.voted_for, None);
-    // A refusal means that the vote has changed, which ended the lease already.
+    // A refusal is ignored: it means that this node's vote has changed, which has already ended the old leader's lease.
     raft.handle_transfer_leader(transfer).await.map(drop)
 }
 
@@ -130,16 +130,16 @@ pub(super) async fn learn_commit(raft: Raft, committed: LogId) {
     }
 }
 
-/// Installs a snapshot of a leader with `vote`, unless the log already holds the snapshot's last entry. In that case
-/// only the commit index moves. Returns the vote that this node holds.
+/// Installs a snapshot from the leader with `vote`, unless the log already holds the snapshot's last entry. In that
+/// case only the commit index moves. Returns the vote that this node holds.
 ///
-/// Entries may still have been in flight when the leader switched to a snapshot. openraft takes the end
-/// of an installed snapshot for the end of the log. It would not apply the entries after it until more are written.
+/// The log may hold that entry and later ones, because entries were still in flight when the leader switched to a
+/// snapshot. After an installation, openraft would treat the snapshot's end as the end of the log, and would not apply
+/// those later entries until more are written.
 ///
-/// The heartbeat also protects entries that were applied ahead of Raft. On a conflict it truncates the log at the
-/// snapshot's index, whereas an installation would truncate it at Raft's commit index.
-///
-/// Message: a heartbeat of the snapshot's sender.
+/// Message: a heartbeat of the snapshot's sender, which tests whether the log holds the snapshot's last entry. On a
+/// conflict, it truncates the log at the snapshot's index. An installation alone would truncate at Raft's commit index,
+/// and so remove entries that `apply_ahead` has already applied.
 ///
 /// Assumption: a snapshot holds only committed entries of its sender, so the sender could have sent the heartbeat.
 ///

@@ -15,8 +15,8 @@ use storage::ids::{NodeId, RangeId};
 use storage::machine::{EntryPosition, LogIndex, Machine, Payload};
 use storage::wal::{self, GroupLog};
 
-/// Number of terms to skip. Lost members may have led in terms that this node never saw, and a term has only one
-/// leader.
+/// A forced recovery raises the range's term by this much. Lost members may have led in terms that this node never saw,
+/// and reusing such a term would give it two leaders.
 const SKIPPED_TERMS: u64 = 1000;
 /// Bytes of log per read.
 const READ_BYTES: usize = 1 << 20;

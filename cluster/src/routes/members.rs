@@ -1,4 +1,5 @@
-//! The members that are alive and in sync. Membership reports them; clients see them in Metadata.
+//! The status of the store's members, such as which are alive and in sync. The `membership` module supplies it, and
+//! Kafka clients see it in Metadata responses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,10 +11,10 @@ pub struct MemberStatus {
     /// Members that neither this node nor the leader of any range can reach, that are cut off from the majority, or
     /// whose process has ended.
     pub unreachable: BTreeSet<NodeId>,
-    /// Members that this node can't call now, not even through a relay. A member appears here some seconds before it
-    /// counts as `unreachable`.
+    /// Members that this node can't call now, neither directly nor through another member. A member appears here some
+    /// seconds before it counts as `unreachable`.
     pub cut_off: BTreeSet<NodeId>,
-    /// The broken links between live members. Calls go around these links through a relay.
+    /// The pairs of live members of which one can't call the other directly. Another member relays their calls.
     pub broken_links: BTreeSet<BrokenLink>,
     /// For each range, the voters that are close to the end of its log, as its leader reports them. `None` if this node
     /// has no peers.
@@ -48,7 +49,7 @@ pub struct BrokenLink {
     pub from: NodeId,
     /// The member that is called.
     pub to: NodeId,
-    /// The first member that the calls go through.
+    /// The member that relays the calls. If they pass through several members, this is the first.
     pub relay: NodeId,
 }
 
@@ -58,7 +59,7 @@ pub struct BrokenLink {
 pub enum Operation {
     /// A member repairs damaged segments, or replaces its damaged data directory.
     Repair(String),
-    /// A declared member gets the catalog.
+    /// The member with this name was added to the store, and is still receiving its replica of the catalog.
     Join(String),
     /// A member gives up its replicas or its leaderships.
     Drain(String),
@@ -100,8 +101,8 @@ impl MemberStatus {
         alive.count() * 2 > voters.len()
     }
 
-    /// The declared `voters` of a range, and then the members that keep their replicas until a reassignment is
-    /// complete.
+    /// All members that hold a replica of a range: first `voters`, which the catalog assigns to it, then the outgoing
+    /// members of a reassignment in progress.
     pub fn replicas(&self, range: RangeId, voters: &[NodeId]) -> Vec<NodeId> {
         let removing = self
             .reassignments

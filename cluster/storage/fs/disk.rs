@@ -187,7 +187,8 @@ impl File for DiskFile {
     fn write_pages_at(&self, pages: &Pages, offset: u64) -> io::Result<()> {
         if let Some(direct) = self.direct() {
             match direct.write_all_at(pages, offset) {
-                // Some file systems report missing support only when they write, and a disk may have larger blocks.
+                // On `EINVAL`, falls back to a buffered write. Some file systems reject direct I/O only at the first
+                // write, and a disk's blocks may be larger than a page.
                 Err(e) if e.raw_os_error() == Some(libc::EINVAL) => {}
                 done => return done,
             }
@@ -241,7 +242,7 @@ impl File for DiskFile {
     #[cfg(target_os = "linux")]
     #[allow(unsafe_code)]
     fn evict(&self) -> bool {
-        // The files of tmpfs exist in the page cache only.
+        // On tmpfs there is nothing to evict: its files exist only in the page cache.
         if rustix::fs::fstatfs(&self.file).is_ok_and(|stat| stat.f_type == libc::TMPFS_MAGIC) {
             return true;
         }

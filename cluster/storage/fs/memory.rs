@@ -30,7 +30,7 @@ struct State {
     /// The number of crashes and kills so far. Handles and locks from before the last of them are invalid.
     generation: u64,
     names: BTreeMap<PathBuf, Node>,
-    /// Names that survive a crash, without the `unsynced` changes.
+    /// The directory entries that are durable. A crash keeps these, plus a random prefix of the changes in `unsynced`.
     durable_names: BTreeMap<PathBuf, Node>,
     unsynced: Vec<NameChange>,
     locks: BTreeSet<PathBuf>,
@@ -39,7 +39,7 @@ struct State {
     syncs: u64,
     /// The directory whose syncs are slow, and the longest duration of such a sync.
     slow: Option<(PathBuf, Duration)>,
-    /// Threads that waited for a disk read.
+    /// The thread of each read that missed the simulated page cache, and so would have waited for the disk.
     waited: Vec<ThreadId>,
     random: StdRng,
 }

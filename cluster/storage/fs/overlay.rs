@@ -20,8 +20,8 @@ pub struct Overlay {
 
 #[derive(Debug, Default)]
 struct Content {
-    /// The path of the file in the base file system. Only handles keep that file open, because a store may have more
-    /// files than a process can open.
+    /// The path of the original file in the underlying file system. The path is kept instead of an open handle, because
+    /// a store may have more files than a process can open.
     origin: Option<PathBuf>,
     changes: Mutex<Changes>,
 }
@@ -29,7 +29,8 @@ struct Content {
 #[derive(Debug, Default)]
 struct Changes {
     len: u64,
-    /// This many bytes of the base file are visible, except where a written page covers them.
+    /// How many leading bytes of the original file are still part of this file. Pages that were written through the
+    /// overlay take precedence over them.
     origin_len: u64,
     /// Written pages, by number.
     pages: BTreeMap<u64, Vec<u8>>,
@@ -137,7 +138,7 @@ impl FileSystem for Overlay {
     }
 
     fn volume_space(&self, _dir: &Path) -> io::Result<VolumeSpace> {
-        // Changes take no space, so a full disk must not stop them.
+        // Reports unlimited free space: the overlay keeps writes in memory, so a full disk must not stop them.
         let free = u64::MAX;
         let size = u64::MAX;
         Ok(VolumeSpace { free, size })

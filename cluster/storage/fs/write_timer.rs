@@ -21,9 +21,9 @@ pub struct WriteTimer(Mutex<Timing>);
 struct Timing {
     /// When the write in progress began.
     begun: Option<Instant>,
-    /// The duration of the slow writes since the last quick one.
+    /// The total duration of the consecutive slow writes. A write that is not slow resets it to zero.
     run: Duration,
-    /// When `run` last reached [`SLOW_RUN`].
+    /// When consecutive slow writes last added up to [`SLOW_RUN`], which marks the disk as slow.
     slow_at: Option<Instant>,
 }
 

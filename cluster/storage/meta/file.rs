@@ -37,11 +37,12 @@ pub(super) fn reopen(files: &dyn FileSystem, path: &Path) -> Result<Database, Me
     Ok(builder().create_with_backend(Backend(files.open(path)?))?)
 }
 
-/// Writes a new anchor for the metadata store at `path`, if its anchor is missing or damaged. The caller vouches that
-/// the store is up to date: with an outdated store, a start deletes the records that the store does not know.
+/// Writes a new anchor, the file that reveals an outdated metadata store, if the anchor of the store at `path` is
+/// missing or damaged. The caller must be sure that the metadata store is up to date. Otherwise the node's next start
+/// deletes the records that the store does not list.
 ///
 /// # Errors
-/// The store is damaged itself, or the anchor can't be written.
+/// The metadata store itself is damaged, or the anchor can't be written.
 pub fn reset_anchor(files: &Arc<dyn FileSystem>, path: &Path) -> Result<(), MetaError> {
     if matches!(Anchor::open(&**files, path), Ok(Some(_))) {
         return Ok(());

@@ -61,7 +61,8 @@ impl Totals {
 /// The summary row, which describes all other rows. A store has no summary before its first write.
 #[derive(Clone, Copy)]
 pub(super) struct Summary {
-    /// The random number that identifies this store. It must equal the `owner` of the anchor.
+    /// The random number that identifies this metadata store. It must equal the `owner` in the anchor, the separate
+    /// file that records how many writes the metadata store has made.
     pub owner: u64,
     pub writes: u64,
     totals: Totals,
@@ -88,8 +89,9 @@ impl Summary {
         })
     }
 
-    /// Returns the store's summary after checking that it agrees with the anchor. A store without a summary counts as
-    /// having no writes.
+    /// Returns the metadata store's summary after checking it against the anchor, the separate file that records how
+    /// many writes were made. Fails if the owners differ, or if writes are missing. Without a summary, the metadata
+    /// store counts as having no writes.
     pub fn anchored(found: Option<Self>, anchor: AnchorPoint) -> Result<Self, MetaError> {
         let summary = found.unwrap_or_else(|| Self {
             owner: anchor.owner,
@@ -145,11 +147,12 @@ pub(super) fn copy_all(from: &Database, to: &Database) -> Result<(), MetaError> 
     Ok(write.commit()?)
 }
 
-/// Applies changes in one durable transaction. Returns the number of writes so far.
+/// Applies changes in one durable transaction. Returns how many such transactions the metadata store has committed in
+/// total.
 pub(super) fn apply(db: &Database, changes: Vec<Change>, anchor: AnchorPoint) -> Result<u64, MetaError> {
     let mut write = db.begin_write()?;
-    // Quick repair makes redb commit in two phases. A commit that fails its checksums is then surely damaged, and not
-    // merely interrupted.
+    // Quick repair makes redb commit in two phases, so a crash can't leave a half-written commit. A checksum failure in
+    // the last commit therefore always means damage.
     write.set_quick_repair(true);
     let mut summaries = write.open_table(definition(SUMMARY))?;
     let found = summaries

@@ -100,7 +100,7 @@ where
 {
     let (send, done) = tokio::sync::oneshot::channel();
     let run = Job::new(move || {
-        // The caller may be gone.
+        // Sending fails if the caller no longer waits for the result, which is harmless.
         let _ = send.send(job());
     });
     tokio::spawn(async move {

@@ -10,16 +10,17 @@ pub(super) struct DiskGroup {
     /// The group's log in memory.
     pub log: SharedLog,
     pub state: GroupLogState,
-    /// The segments that hold entries of the group: for each sequence number, the index after the group's last entry in
-    /// that segment. The map may name too many segments, but never too few.
+    /// The WAL segments that hold entries of the Raft group. Maps a segment's sequence number to the index after the
+    /// group's last entry in that segment. It may include segments that no longer hold such entries, but never omits
+    /// one that does.
     pub segments: BTreeMap<u64, u64>,
-    /// The newest segment to which the group has appended since the start. Entries that were copied forward don't
-    /// count, because they don't make a group busy.
+    /// The sequence number of the newest segment to which the Raft group has appended since the node started. Used to
+    /// find idle groups, so copies of old entries don't count as appends.
     pub last_append: u64,
 }
 
 impl DiskGroup {
-    /// Records that the segment of an entry is needed.
+    /// Notes that the segment that contains this entry must be kept for the Raft group.
     pub fn add_entry(&mut self, record: &EntryRecord) {
         let end = self.segments.entry(record.seq).or_default();
         *end = (*end).max(record.id.index + 1);

@@ -33,7 +33,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use sums::Sums;
 
-/// Number of files that stay open after their last reader.
+/// How many WAL segment files with extents are kept open for later reads.
 const OPEN_FILES: usize = 128;
 
 const LIST_SUFFIX: &str = ".list";
@@ -58,7 +58,7 @@ pub struct Extents {
     min_bytes: usize,
     /// This lock is never held during file access.
     state: Mutex<ExtentState>,
-    /// Wakes the sweeper.
+    /// Wakes the sweeper, the thread that frees the space of extents that are no longer needed.
     changed: WakeSignal,
 }
 
@@ -66,20 +66,23 @@ pub struct Extents {
 struct ExtentState {
     /// The segments that Raft uses, and the segments that are kept for their extents, by sequence number.
     files: BTreeMap<u64, ExtentFile>,
-    /// Claims that are not durable yet, by the sequence number of their segment.
+    /// Newly claimed extents that are not yet durable in their segment's list file, by the segment's sequence number.
     unlisted: BTreeMap<u64, Vec<Claim>>,
-    /// The file names of the segments that Raft has released, but that are still in the log's directory, by sequence
-    /// number.
+    /// The file names of the segments that Raft no longer needs, and that wait to be moved to the extents directory, by
+    /// sequence number.
     released: BTreeMap<u64, String>,
-    /// Partitions that need fewer extents than at the last sweep.
+    /// The partitions that have stopped needing some of their extents since space was last freed.
     trimmed: BTreeSet<PartitionId>,
-    /// Whether the file `sums` must be written, even without new claims.
+    /// Whether the next sync must rewrite the file `sums`, which holds the checksums of the extent lists, even if no
+    /// extent was added.
     sums_changed: bool,
-    /// New lists for released segments, which the sweeper has yet to write.
+    /// Replacements for damaged extent lists, by segment. Raft no longer uses these segments, so the sweeper thread
+    /// writes the new lists.
     rebuilt: BTreeMap<u64, Vec<Claim>>,
-    /// The lengths of the released files that are mostly holes, by sequence number.
+    /// The length in bytes of each segment file in which needed extents fill only a small part, by sequence number.
     sparse: BTreeMap<u64, u64>,
-    /// The sequence number in `sparse` at which the next call of [`Extents::pinned`] continues.
+    /// Each call of [`Extents::pinned`] examines only some of the files in `sparse`. The next call continues at this
+    /// sequence number.
     next_sparse: u64,
     /// The files that are kept open for later reads, with their sequence numbers, oldest first.
     open: VecDeque<(u64, Arc<dyn File>)>,
@@ -87,11 +90,13 @@ struct ExtentState {
 }
 
 struct ExtentFile {
-    /// The file's name in the log's directory. `None` once the file was moved out of that directory.
+    /// The file's name in the WAL directory. `None` once the file has been moved to the extents directory.
     wal_name: Option<String>,
-    /// The count and checksum of the durable claims in the segment's list. `None` if the list is damaged.
+    /// The row count and checksum of the durable part of the file that lists this segment's extents. `None` if that
+    /// list is damaged.
     sum: Option<ListSum>,
-    /// The open file. All readers share this one handle, so that the sweeper can tell whether the file has readers.
+    /// The open file. All readers share this one handle, so that the thread that punches holes can tell whether the
+    /// file is being read.
     handle: Option<Weak<dyn File>>,
 }
 
@@ -108,7 +113,7 @@ impl ExtentState {
         self.files.get(&seq).is_some_and(is_listed) || self.unlisted.contains_key(&seq)
     }
 
-    /// The sums of the segments in the log's directory that have a list.
+    /// The row count and checksum of each extent list whose segment is still in the WAL directory.
     fn sums(&self) -> Sums {
         let listed = self
             .files
@@ -120,8 +125,8 @@ impl ExtentState {
 }
 
 impl Extents {
-    /// Finds the files with extents at a start. `segments` are the segments in the log's directory, with their sequence
-    /// numbers. Only the lists of these segments are read.
+    /// Finds the files with extents when the node starts. `segments` are the segments in the WAL directory, with their
+    /// sequence numbers. Only the extent lists of these segments are read now.
     pub(super) fn recover<'a>(
         fs: Arc<dyn FileSystem>,
         wal_dir: &Path,
@@ -151,7 +156,8 @@ impl Extents {
         for entry in &entries {
             let seq = entry.name.strip_suffix(LIST_SUFFIX).and_then(|seq| seq.parse().ok());
             if seq.is_some_and(|seq| !state.is_claimed(seq)) {
-                // A crash interrupted the creation or the deletion of this list.
+                // The segment has no extents, so its list file is left over from a crash during the list's creation or
+                // deletion.
                 extents.fs.remove(&extents.dir.join(&entry.name))?;
             }
         }
@@ -163,7 +169,8 @@ impl Extents {
         Ok(extents)
     }
 
-    /// Verifies the lists of the segments in the log's directory.
+    /// Reads and verifies the extent list of each segment in the WAL directory. A segment whose list is damaged is kept
+    /// whole.
     fn read_lists(&self, state: &mut ExtentState) -> io::Result<()> {
         let stored = match sums::read(&*self.fs, &self.dir) {
             Ok(sums) => Ok(sums),
@@ -181,8 +188,8 @@ impl Extents {
             match listed {
                 Ok((sum, mut claims)) => {
                     file.sum = Some(sum);
-                    // The sync of the claims after `sum.rows` may have been interrupted, so these claims are written
-                    // again.
+                    // The rows beyond the `sum.rows` that are known to be durable may not have been synced, so they are
+                    // queued to be written again.
                     let later = claims.split_off(sum.rows as usize);
                     state.unlisted.extend((!later.is_empty()).then_some((*seq, later)));
                 }
@@ -232,8 +239,10 @@ impl Extents {
         !claimed
     }
 
-    /// Keeps an extent for as long as `partition` needs `last_offset`. Returns `false` if the extent is too small, or
-    /// if its segment was released or has a damaged list: the caller must copy the bytes. Does not block.
+    /// Claims an extent: keeps its bytes for as long as `partition` needs `last_offset`. Does not block.
+    ///
+    /// Returns `false` if the extent is too small, if Raft has released its segment, or if the segment's extent list is
+    /// damaged. The caller must then copy the bytes.
     pub fn claim(&self, extent: Extent, partition: PartitionId, last_offset: i64) -> bool {
         if (extent.len as usize) < self.min_bytes {
             return false;
@@ -255,7 +264,8 @@ impl Extents {
         }
     }
 
-    /// Makes all claims so far durable. Calls must not overlap.
+    /// Durably records all extents that were claimed so far in the list files of their segments. Calls must not
+    /// overlap.
     ///
     /// # Errors
     /// If the disk is full, the call may be repeated. Any other error is fatal.
@@ -271,7 +281,8 @@ impl Extents {
             lists.push(list::append(&*self.fs, &self.list_path(*seq), *seq, sum, claims)?);
         }
         let synced = lists.iter().try_for_each(|list| list.sync_data());
-        // A failed sync must not look like a full disk.
+        // Hides the error's kind: callers retry after a "disk full" error, but a failed sync may have lost data and
+        // must not be retried.
         synced
             .and_then(|()| self.fs.sync_dir(&self.dir))
             .map_err(io::Error::other)?;
@@ -306,7 +317,7 @@ impl Extents {
             return Ok(handle);
         }
         let opened = match self.fs.open(&self.data_path(segment)) {
-            // The sweeper has just moved the file out of the log's directory.
+            // The file may have just been moved from the WAL directory to the extents directory, so try there.
             Err(e) if e.kind() == io::ErrorKind::NotFound => self.fs.open(&self.moved_path(segment))?,
             opened => opened?,
         };
@@ -333,13 +344,13 @@ impl Extents {
         name.map_or_else(|| self.moved_path(segment), |name| self.wal_dir.join(name))
     }
 
-    /// Reports that a partition needs fewer extents than before.
+    /// Reports that a partition no longer needs some of its extents, so that their space is freed in the background.
     pub fn trimmed(&self, partition: PartitionId) {
         self.state.lock().trimmed.insert(partition);
         self.changed.notify_one();
     }
 
-    /// The path of a released segment's file once it has left the log's directory.
+    /// The path that a segment's file has after its move from the WAL directory to the extents directory.
     fn moved_path(&self, seq: u64) -> PathBuf {
         self.dir.join(sums::data_name(seq, self.sum(seq)))
     }
@@ -352,10 +363,10 @@ impl Extents {
         self.state.lock().files.get(&seq)?.sum
     }
 
-    /// The durable claims of a segment.
+    /// Reads the extents that are durably recorded in a segment's list file.
     ///
     /// # Errors
-    /// `Damaged` if the segment's list is damaged.
+    /// `Damaged` if the list is damaged.
     fn claims(&self, seq: u64) -> Result<Vec<Claim>, ExtentError> {
         let path = self.list_path(seq);
         let sum = self.sum(seq).ok_or_else(|| ExtentError::Damaged(path.clone()))?;
@@ -368,10 +379,10 @@ impl Extents {
 /// Why a file of extents, or the list of its extents, can't be used.
 #[derive(Debug, thiserror::Error)]
 enum ExtentError {
-    /// Invalid: only a repair helps.
+    /// The file at this path is damaged or missing. Retrying does not help, only a repair does.
     #[error("{0} is damaged or missing")]
     Damaged(PathBuf),
-    /// Rejected: a later attempt may succeed.
+    /// Another I/O error. A later attempt may succeed.
     #[error(transparent)]
     Io(#[from] io::Error),
 }

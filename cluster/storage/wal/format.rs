@@ -11,12 +11,12 @@ use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
 use std::sync::Arc;
 
-/// The alignment of batches, in bytes. No two batches share a disk block, so a torn write can't damage durable data,
-/// and a write never has to read a block first.
+/// Each WAL write batch (the records that are synced together) begins at a multiple of this many bytes. No two batches
+/// share a disk block, so a torn write can't damage durable data, and a write never has to read a block first.
 pub(super) const PAGE: u64 = fs::PAGE as u64;
 const SEGMENT_MAGIC: &[u8; 8] = b"TSDB-WAL";
 pub(super) const RECORD_HEADER_LEN: usize = 40;
-/// Length of an entry's body before the lengths of its parts.
+/// The size in bytes of the fixed fields that begin an encoded entry. The lengths of the payload's parts follow them.
 const ENTRY_FIXED: usize = 28;
 pub(super) const STATE_LEN: usize = 96;
 
@@ -43,7 +43,7 @@ pub(super) struct Salt {
 }
 
 impl Salt {
-    /// The salt of the log whose anchor has this owner.
+    /// Derives the salt from `owner`, the log's random id that is stored in its anchor file.
     pub fn of(owner: u64) -> Self {
         Self {
             mark: owner as u32,
@@ -91,7 +91,7 @@ fn u64_at(b: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(b[at..at + 8].try_into().expect("eight bytes"))
 }
 
-/// Offset of the record after one that ends at `end`.
+/// The byte position at which the next WAL record begins if the previous one ends at `end`.
 pub(super) fn align(end: u64) -> u64 {
     end.next_multiple_of(8)
 }
@@ -129,7 +129,8 @@ impl SegmentHeader {
 }
 
 impl RecordHeader {
-    /// Encodes the header, and stores its checksum in `self.crc`. The next record repeats that checksum in its `chain`.
+    /// Encodes the header, and stores its checksum in `self.crc`. The next record's header repeats that checksum in its
+    /// `chain` field, which links the records in order.
     pub fn encode(&mut self, salt: Salt) -> [u8; RECORD_HEADER_LEN] {
         let mut b = [0; RECORD_HEADER_LEN];
         b[..4].copy_from_slice(&salt.mark.to_le_bytes());

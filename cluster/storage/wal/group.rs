@@ -81,8 +81,8 @@ impl GroupLog {
         self.shared.wake.notify_one();
     }
 
-    /// Notes the last committed entry, unless a later entry is noted already. The value reaches the disk only with the
-    /// next write of the group's state, so a restart may bring back an earlier value.
+    /// Notes the last committed entry. The commit index never moves backwards. It reaches the disk only with the next
+    /// write of the Raft group's state, so a restart may bring back an older value.
     pub fn save_committed(&self, committed: Option<LogId>) {
         let mut log = self.log.lock();
         if log.state.committed.map(|known| known.index) < committed.map(|new| new.index) {
@@ -143,21 +143,22 @@ impl GroupLog {
         (record.id.index == index).then_some(record.id.term)
     }
 
-    /// Whether a command has a part that can be claimed as an extent.
+    /// Whether a command contains a record batch that is large enough to become an extent.
     pub fn has_large_parts(&self, command: &Payload) -> bool {
         let min = self.shared.config.extent_bytes;
         command.parts.iter().any(|part| part.len() >= min)
     }
 
-    /// Where the parts of `command`, the entry at `index`, are stored. Waits until the entry is durable. `None` if the
-    /// log does not have it.
+    /// Where in the WAL the payload parts (record batches) of `command` are stored. `command` must be the entry at
+    /// `index`. Waits until that entry is durable. `None` if the log does not have the entry.
     pub async fn locate(&self, index: u64, command: &Payload) -> Option<StoredParts> {
         loop {
             let synced = self.shared.synced.notified();
             let record = self.log.lock().records_from(index).next().copied();
             let record = record.filter(|record| record.id.index == index)?;
             if record.is_written() {
-                // The parts lie at the end of the record's body.
+                // The payload's parts come last in the WAL record's body, so subtracting their size gives the position
+                // of the first part.
                 let before = record.len.checked_sub((command.size() - command.head.len()) as u32)?;
                 return Some(StoredParts {
                     segment: record.seq,
@@ -168,8 +169,8 @@ impl GroupLog {
         }
     }
 
-    /// The index of the oldest entry to keep, if the kept entries may have at most `bytes` bytes, and must all lie in
-    /// the last `span` bytes of the node's log. `span` is rounded up to whole segments.
+    /// The index of the oldest entry that a purge should keep, given two limits. The kept entries total at most `bytes`
+    /// bytes, and all lie within the newest `span` bytes of the node's WAL. `span` is rounded up to whole segments.
     pub fn first_index_to_keep(&self, bytes: u64, span: u64) -> u64 {
         let segments = span.div_ceil(self.shared.config.segment_bytes);
         let oldest = self.shared.segments.newest().saturating_sub(segments);

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// Shared by the handles of a group and the writer.
+/// A Raft group's in-memory log, shared by the group's `GroupLog` handles and the writer thread.
 pub(super) type SharedLog = Arc<Mutex<MemoryLog>>;
 
 /// Where the record of an entry is on disk. The id identifies the entry, because Raft never gives two entries the same
@@ -18,7 +18,7 @@ pub(super) struct EntryRecord {
     pub id: LogId,
     /// The sequence number of the record's segment. 0 until the record is written.
     pub seq: u64,
-    /// The record's offset in the segment.
+    /// The WAL record's byte position in its segment.
     pub offset: u32,
     /// The length of the record's body, in bytes.
     pub len: u32,
@@ -35,7 +35,7 @@ pub(super) struct MemoryLog {
     pub state: GroupLogState,
     /// The location of each entry, from index `state.first` on.
     records: VecDeque<EntryRecord>,
-    /// The most recent entries, without a gap up to the end of `records`.
+    /// The bodies of the most recent entries: a contiguous run that ends with the log's last entry.
     cache: VecDeque<Body>,
     cached_bytes: usize,
     /// Entries before this index have been applied.

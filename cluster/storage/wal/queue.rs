@@ -27,7 +27,7 @@ pub(super) enum LogOperation {
     Append(Vec<EncodedEntry>),
     /// Entries are dropped from this index on.
     Truncate(u64),
-    /// A vote or a purge: only the state changes.
+    /// Writes only the Raft group's state, for example after a vote or a purge.
     SaveState,
     DeleteGroup,
 }

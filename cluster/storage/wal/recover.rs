@@ -21,8 +21,8 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-/// How many bytes after the log's end are searched for later batches. No write is longer than this, except for the
-/// write of a single huge record.
+/// How many bytes after the apparent end of the log are searched for valid records, which would reveal damage in the
+/// middle of the log. No write is longer than this, except for the write of a single huge record.
 const LOOK_AHEAD: usize = 24 << 20;
 
 pub(super) struct Recovered {
@@ -51,8 +51,8 @@ pub(super) fn recover(files: Arc<dyn FileSystem>, dir: &Path, config: &WalConfig
     let (used, spare) = find_segments(&*files, dir)?;
     let anchor = open_anchor(&*files, dir, &used)?;
     let anchored = anchor.point();
-    // Released segments may still have their headers. All segments before a gap in the sequence numbers were surely
-    // released.
+    // Segments that were released may still have valid headers. The segments in use are numbered consecutively, so
+    // replay skips all segments before the last gap in the sequence numbers.
     let newest = used.keys().next_back().copied().unwrap_or(1);
     let mut begin = newest;
     while used.contains_key(&begin.wrapping_sub(1)) {
@@ -60,8 +60,9 @@ pub(super) fn recover(files: Arc<dyn FileSystem>, dir: &Path, config: &WalConfig
     }
     let mut replays: BTreeMap<RangeId, Replay> = BTreeMap::new();
     let mut tail: Option<WalTail> = None;
-    // Describes a bad record before the newest segment, if there is one. Either the record is damaged, or its segment
-    // was released and was being reused when the power failed. In the latter case no entry is missing.
+    // Describes an invalid record in a segment other than the newest, if one is found. That can be damage. It is
+    // harmless if the segment was already released, and was being overwritten for reuse when the power failed. So it is
+    // reported only if something turns out to be missing.
     let mut bad: Option<String> = None;
     for (seq, (header, segment)) in used.range(begin..) {
         if let Some(before) = &tail
@@ -74,8 +75,8 @@ pub(super) fn recover(files: Arc<dyn FileSystem>, dir: &Path, config: &WalConfig
         let durable = if *seq == anchored.sequence { anchored.offset } else { 0 };
         tail = Some(read_segment(*header, segment, *seq == newest, durable, &mut replays)?);
     }
-    // Replay must begin no later than the anchor's segment. The first write of a later segment may be torn, so that it
-    // lacks ranges that only earlier segments have.
+    // The anchor names the last segment that is known to be durable, and replay must include that segment. Each segment
+    // begins with the states of all ranges, but in a newer segment that write may be torn, so ranges could be missed.
     if begin > anchored.sequence.max(1) {
         let why = bad.unwrap_or_else(|| format!("it is missing, or {} is outdated", Anchor::path(dir).display()));
         return Err(OpenError::Corrupt(format!("segment {}: {why}", anchored.sequence)));
@@ -92,8 +93,8 @@ pub(super) fn recover(files: Arc<dyn FileSystem>, dir: &Path, config: &WalConfig
     // once.
     let used = used.into_iter().map(|(seq, (_, segment))| (seq, segment)).collect();
     let segments = Segments::new(files.clone(), dir, config, used, begin, spare)?;
-    // A killed process may have left file names and data that are not durable yet. A name matters even if no file has
-    // data yet, because the first segment may reuse that file.
+    // A killed process may have left directory entries and data that are not durable yet. The directory is synced even
+    // if the log is empty, because the first segment may reuse an existing empty file.
     files.sync_dir(dir)?;
     if let Some(tail) = &tail {
         tail.segment.file.sync_data()?;
@@ -110,8 +111,9 @@ pub(super) fn recover(files: Arc<dyn FileSystem>, dir: &Path, config: &WalConfig
     })
 }
 
-/// Opens the anchor, and checks that the segments belong to its log and reach its sequence number. A log without any
-/// segment gets a new anchor if it has none.
+/// Opens the anchor, the file that records how far the log was written. Checks that the segments belong to the same
+/// log, and that the newest segment is not older than the one that the anchor names. Creates the anchor if neither it
+/// nor any segment exists.
 fn open_anchor(files: &dyn FileSystem, dir: &Path, used: &UsedSegments) -> Result<Anchor, OpenError> {
     let name = Anchor::path(dir);
     let anchor = match Anchor::open(files, dir)? {
@@ -131,8 +133,8 @@ fn open_anchor(files: &dyn FileSystem, dir: &Path, used: &UsedSegments) -> Resul
     Ok(anchor)
 }
 
-/// Rewrites the anchor so that the log in `dir` ends wherever its newest segment ends. **Acknowledged writes after that
-/// end are given up.**
+/// Rewrites the anchor, the file that records how far the log was written, so that recovery accepts the log in `dir`
+/// although its end is missing. **The acknowledged writes in the missing part are given up.**
 ///
 /// # Errors
 /// The newest segment is lost as a whole, or the anchor can't be written.
@@ -143,7 +145,8 @@ pub fn reset_anchor(files: &dyn FileSystem, dir: &Path) -> Result<(), OpenError>
     if let Ok(Some(anchor)) = Anchor::open(files, dir)
         && anchor.point().sequence > header.seq
     {
-        // The lost segment's number would be used again, although partition logs may still refer to it.
+        // Refuse if the newest segment is lost entirely: its sequence number would be used again, although partition
+        // logs may still refer to extents in it.
         let lost = anchor.point().sequence;
         return Err(OpenError::Corrupt(format!("segment {lost} is lost completely")));
     }
@@ -207,10 +210,11 @@ fn find_segments(files: &dyn FileSystem, dir: &Path) -> Result<(UsedSegments, Ve
             )));
         }
     }
-    // A file without a valid header is unused if its first write was torn. If it has later, durable records, it is
-    // damaged.
+    // A file without a valid header normally had its first write torn, and counts as unused. But if its records show
+    // that it is the newest segment and was synced before, then its header is damaged.
     let newest = used.values().next_back().map(|(header, _)| header);
-    // If no header is left that has the log's salt, records of any salt count.
+    // The salt is the random value that marks this log's records. If no segment has a valid header, it is unknown, and
+    // records with any salt are accepted.
     let salt = newest.map(|header| header.salt);
     let newest = newest.map_or(0, |header| header.seq);
     for segment in headless {
@@ -225,8 +229,8 @@ fn find_segments(files: &dyn FileSystem, dir: &Path) -> Result<(UsedSegments, Ve
     Ok((used, spare))
 }
 
-/// Replays the records of a segment. `durable` is the offset up to which the segment is known to have been synced.
-/// Returns the end of the log so far.
+/// Replays the records of a segment. `durable` is the byte position up to which the segment is known to have been
+/// synced. Returns the end of the log so far.
 fn read_segment(
     header: SegmentHeader,
     segment: &Arc<WalSegment>,
@@ -253,14 +257,15 @@ fn read_segment(
         end = at + RECORD_HEADER_LEN + head.len as usize;
     }
     let at = format::align(end as u64) as usize;
-    // A later record proves that the log was durable beyond `end`.
+    // Each record's header says how far the segment was synced when the record was written. A value beyond `end` proves
+    // that the invalid bytes at `end` were once durable, so they are damage and not a torn write.
     let is_proof = |head: &RecordHeader| head.seq == seq && head.synced as usize > end;
     if end < durable as usize || is_newest && has_record(&bytes, at..at + LOOK_AHEAD, Some(salt), is_proof) {
         return Err(OpenError::Corrupt(format!("{} at {at}: a bad record", segment.name)));
     }
     if is_newest {
-        // If the sync of the last batch failed, its pages can be read but may not be on disk, and no later sync writes
-        // them. They are therefore written again.
+        // If the last fdatasync before the restart failed, its pages may be readable from the page cache without being
+        // on disk, and no later sync would write them. So the last WAL write batch is written again.
         let batch = synced.next_multiple_of(PAGE as usize);
         segment.file.write_all_at(&bytes[batch..end], batch as u64)?;
     }
@@ -274,10 +279,10 @@ fn read_segment(
     })
 }
 
-/// Finds the record that follows the offset `end`, and returns its offset, header and body. The record must have the
-/// sequence number, chain and salt of `expected`.
+/// Finds the WAL record that follows the byte position `end`, and returns its position, header and body. The record
+/// must match `expected` in its segment number, its `chain` (the previous record's checksum) and its salt.
 pub(super) fn next_record(bytes: &[u8], end: usize, expected: SegmentHeader) -> Option<(usize, RecordHeader, &[u8])> {
-    // A batch may end anywhere; the next one begins at a page boundary.
+    // The next record follows directly, unless it begins a new WAL write batch. Then it is at the next page boundary.
     let offsets = [format::align(end as u64) as usize, end.next_multiple_of(PAGE as usize)];
     offsets.into_iter().find_map(|at| {
         let head = RecordHeader::decode(bytes.get(at..)?, expected.salt)
@@ -292,7 +297,8 @@ fn body(bytes: &[u8], at: usize, head: RecordHeader) -> Option<&[u8]> {
     (format::crc([body]) == head.body_crc).then_some(body)
 }
 
-/// Whether a valid record in `range` meets a condition. Without a salt, records of any salt are valid.
+/// Whether a valid WAL record within the byte `range` meets `condition`. If `salt` is `None`, a record's header is not
+/// checked, only the checksum of its body.
 fn has_record(
     bytes: &[u8],
     range: Range<usize>,
@@ -315,7 +321,7 @@ fn has_record(
 }
 
 impl Replay {
-    /// Applies the record at offset `at`. `None` if its body is invalid.
+    /// Applies the WAL record at the byte position `at` to the replayed log. `None` if the record's body is invalid.
     fn apply(&mut self, head: &RecordHeader, at: usize, body: &[u8]) -> Option<()> {
         match head.kind {
             RecordKind::Entry | RecordKind::Moved => {

@@ -23,7 +23,8 @@ impl SpaceReservation {
 
     /// Reserves further bytes, even if the disk does not have them.
     pub fn grow(&mut self, bytes: u64) {
-        // Most commands reserve nothing, and all ranges share the total.
+        // Skips the atomic update for zero bytes, which is the usual case, because all ranges contend for the shared
+        // total.
         if bytes > 0 {
             self.bytes += bytes;
             self.total.fetch_add(bytes, Ordering::Relaxed);

@@ -24,21 +24,23 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A command with records below this size switches the in-flight limit on. The last batches of a bulk producer are
-/// rarely that small.
+/// A command with records that is smaller than this turns on the limit on large commands in flight, which protects the
+/// latency of small writes. The threshold is low so that the last, partly filled batches of a bulk producer rarely
+/// trigger it.
 const SMALL_BYTES: usize = 12 << 10;
-/// The in-flight limit applies for this long after the last command with small records.
+/// The limit on large commands in flight stays on for this long after the last small command with records.
 const APPLIES_FOR: Duration = Duration::from_secs(1);
-/// The lowest in-flight limit. It admits one request of 1 MiB.
+/// The lowest value of the limit on the bytes of large commands in flight. It admits one request of 1 MiB.
 const MIN_IN_FLIGHT_BYTES: usize = 1_100_000;
-/// A write is worth a sync of its own if it takes this many times as long as the quickest write.
+/// A write counts as worth its own fdatasync if it takes at least this many times as long as the quickest recent write
+/// and sync. The fixed cost of a sync is then a small share of its time.
 const SYNC_RATIO: f64 = 8.0;
-/// The shortest duration of one period of a [`RecentMinimum`].
+/// A [`RecentMinimum`] forgets old samples one period at a time. A period lasts at least this long.
 const MIN_PERIOD: Duration = Duration::from_secs(1);
-/// The least number of samples in one period of a [`RecentMinimum`].
+/// A [`RecentMinimum`] forgets old samples one period at a time. A period ends only once it has this many samples.
 const MIN_SAMPLES: u32 = 16;
-/// A permit lasts at most as long as this many large writes, so that slow or stalled followers can't hold permits for
-/// ever.
+/// A large command's permit to be in flight expires after this many times the average duration of a large write, so
+/// that slow or stalled followers can't block other large commands for ever.
 const PERMIT_WRITES: u32 = 8;
 
 /// Decides when large commands are proposed, and when and in which order one node's log writes its jobs.
@@ -88,8 +90,8 @@ impl WriteScheduler {
         self.in_flight.enter(bytes, limit, lasts).await
     }
 
-    /// Sorts queued jobs into the order in which they are written. Returns the number of jobs at the front that get a
-    /// separate write.
+    /// Sorts queued jobs into the order in which they are written. Returns the number of small appends that were moved
+    /// to the front, to be written and synced before the other jobs.
     pub(super) fn order(&self, jobs: &mut Vec<Job>) -> usize {
         let mut measured = self.measured.lock();
         if jobs.iter().any(has_small_records) {
@@ -135,14 +137,16 @@ impl WriteScheduler {
 }
 
 impl Measured {
-    /// The size from which a write is worth a sync of its own: see [`SYNC_RATIO`]. Slow syncs raise this size. A disk
-    /// that is only busy does not, because its throughput falls, too.
+    /// The size in bytes from which a write is worth its own fdatasync: what the disk writes in [`SYNC_RATIO`] times
+    /// the duration of its quickest write and sync. The size is larger on a disk with slow syncs. It does not grow when
+    /// the disk is merely busy, because the throughput then falls, too.
     fn bytes_worth_a_sync(&self) -> usize {
         let least = threads::spin_time(self.least_write.value.unwrap_or_default());
         (SYNC_RATIO * least.div_duration_f64(self.large_write) * self.large_write_bytes as f64) as usize
     }
 
-    /// The in-flight limit in bytes and the longest duration of a permit. `None` while the limit does not apply.
+    /// The limit on the bytes of large commands in flight, and how long one command may count against that limit.
+    /// `None` if no small records were written recently, so that no limit applies.
     fn in_flight_limit(&self) -> Option<(usize, Duration)> {
         self.last_small.filter(|at| at.elapsed() < APPLIES_FOR)?;
         Some((
@@ -165,8 +169,8 @@ fn is_small(command: &Payload) -> bool {
     command.has_records() && command.size() < SMALL_BYTES
 }
 
-/// The shortest duration that was measured in the current and the previous period. The minimum is used because load
-/// lengthens all other samples.
+/// The shortest of the recently measured durations. Samples are grouped into periods, and only the current and the
+/// previous period count. The minimum estimates the duration without load, because load can only lengthen a sample.
 struct RecentMinimum {
     value: Option<Duration>,
     period_begun: Instant,
@@ -194,8 +198,8 @@ impl RecentMinimum {
         }
     }
 
-    /// Lowers the minimum to `duration` if that is shorter, without counting a sample. For durations that are only an
-    /// upper bound, and must not end a period.
+    /// Lowers the minimum to `duration` if that is shorter, but does not count it as a sample. For the durations of
+    /// large writes, which overestimate the fixed cost of a write, and so must not make older samples expire.
     fn lower(&mut self, duration: Duration) {
         self.of_period = self.of_period.min(duration);
         self.value = Some(self.value.unwrap_or(duration).min(duration));

@@ -18,7 +18,7 @@ use tokio::sync::{Notify, watch};
 const SUFFIX: &str = ".wal";
 /// Interval between checks of the free space while the disk is full.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// Segments kept for reuse while the disk is full: the next one only.
+/// While the disk is full, only this many unused segment files are kept for reuse: enough for the log's next segment.
 const SPARES_OF_A_FULL_DISK: usize = 1;
 /// Zero-filling writes and syncs this many bytes at a time.
 const FILL_STEP: usize = 1 << 20;
@@ -42,7 +42,7 @@ pub struct Space {
 pub(super) struct WalSegment {
     pub file: Arc<dyn File>,
     pub name: String,
-    /// The offset at which the segment's last durable record ends, and that record's checksum.
+    /// The byte position at which the segment's last durable record ends, and that record's checksum.
     durable: Mutex<(u32, u32)>,
 }
 
@@ -76,7 +76,7 @@ pub(super) struct Segments {
     /// The files that are kept for reuse. A reader may still hold some of them.
     spare: Mutex<Vec<Arc<WalSegment>>>,
     next_name: AtomicU64,
-    /// Whether the `preparer` thread is running.
+    /// Whether the background thread that creates a spare segment file is running.
     preparing: AtomicBool,
     preparer: Mutex<Option<Thread>>,
     full: AtomicBool,
@@ -178,7 +178,8 @@ impl Segments {
         Ok(segment)
     }
 
-    /// The durable end of the log: its segment in the upper 32 bits, and its offset in the lower ones.
+    /// The durable end of the log: the segment's sequence number in the upper 32 bits, and the byte position in that
+    /// segment in the lower 32 bits.
     pub fn durable_end(&self) -> u64 {
         let live = self.live.read();
         let mut ends = live.iter().map(|(seq, segment)| (seq, segment.durable().0));
@@ -194,7 +195,8 @@ impl Segments {
         }
     }
 
-    /// Writes a segment's file again if it was removed. The open file may have the last copy of its extents.
+    /// If a segment's file was deleted while in use, recreates it from the handle that is still open. That handle may
+    /// reach the last copy of the segment's extents.
     fn restore_name(&self, seq: u64) -> io::Result<()> {
         let segment = self.get(seq)?;
         let path = self.dir.join(&segment.name);
@@ -204,7 +206,8 @@ impl Segments {
         fs::replace(&*self.files, &path, &segment.read_all()?)
     }
 
-    /// Releases the segments before `seq`. Stops at a removed file that can't be written again.
+    /// Releases the segments with a sequence number below `seq`. If a segment's file was deleted while in use and can't
+    /// be recreated, that segment and all later ones stay in use.
     pub fn release_before(&self, seq: u64) {
         let damaged = self.damaged.borrow().clone();
         let nameless = damaged
@@ -216,7 +219,8 @@ impl Segments {
             let limit = if self.full.load(Ordering::Acquire) {
                 SPARES_OF_A_FULL_DISK
             } else {
-                // The log will soon need as many segments again, and creating a file costs more than keeping one.
+                // Keep as many spare files as there are segments in use: the log will soon need that many again, and
+                // creating a file costs more than keeping one.
                 self.config.spare_segments.max(live.len())
             };
             let kept = live.split_off(&seq);
@@ -277,9 +281,10 @@ impl Segments {
 
     fn refresh_free_space(&self) {
         *self.last_check.lock() = Instant::now();
-        // Reservations are read before the free space, so that a write that ends in between is counted at least once.
+        // Reservations are read before the free space. A write that finishes and drops its reservation between the two
+        // reads is then counted twice, rather than not at all.
         let reserved = self.reserved.load(Ordering::Relaxed);
-        // The other directories may not exist yet.
+        // Errors for the node's other directories (`other_dirs`) are ignored, because these may not exist yet.
         let others = self.config.other_dirs.iter();
         let others = others.filter_map(|dir| self.files.volume_space(dir).ok());
         let fullest = |own| others.fold(own, |a, b| std::cmp::min_by_key(a, b, |space| space.free));

@@ -61,7 +61,8 @@ impl Wal {
         self.shared.segments.durable_end()
     }
 
-    /// Writes the anchor again if it is damaged, missing or outdated. Does nothing during a write. Blocks.
+    /// Rewrites the anchor, the file that records how far the log was written, if it is damaged, missing or outdated.
+    /// Does nothing while the writer thread is writing. Blocks.
     pub fn restore_anchor(&self) -> io::Result<()> {
         let segments = &self.shared.segments;
         match self.shared.writer.try_lock().as_deref_mut() {
@@ -87,7 +88,8 @@ fn verify(segments: &Segments, seq: u64, segment: &WalSegment) -> io::Result<usi
         .first_chunk::<{ PAGE as usize }>()
         .and_then(|page| SegmentHeader::decode(page));
     let mut header = header.filter(|header| header.seq == seq).ok_or_else(|| damaged(0))?;
-    // `bytes` begin at `start` in the file, always at a page boundary. The verified records end at `end` in `bytes`.
+    // `bytes` is a sliding buffer over the file. `start` is the file position of its first byte, always at a page
+    // boundary. `end` is the index in `bytes` up to which records are verified.
     let mut start = 0;
     let mut end = PAGE as usize;
     loop {
@@ -101,8 +103,8 @@ fn verify(segments: &Segments, seq: u64, segment: &WalSegment) -> io::Result<usi
         }
         let verified = end - end % PAGE as usize;
         bytes.drain(..verified);
-        start = start + verified;
-        end = end - verified;
+        start += verified;
+        end -= verified;
         let kept = bytes.len();
         bytes.resize(kept + (durable - read).min(READ_BYTES.max(kept)), 0);
         file.read_exact_at(&mut bytes[kept..], read as u64)?;

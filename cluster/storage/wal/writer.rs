@@ -26,9 +26,10 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A batch is written and synced once it has this many bytes, so that its jobs don't wait for all queued bytes.
+/// The writer syncs once it has collected this many bytes, even if more jobs are queued, so that the first jobs don't
+/// wait for the whole queue.
 const MAX_WRITE: u64 = 8 << 20;
-/// The size of the buffer that gathers records, and so the most gathered bytes per system call.
+/// The size of the buffer in which WAL records are collected. When it is full, it is written with one system call.
 const GATHER_BYTES: usize = 4 << 20;
 /// The pause before a write is tried again on a full disk.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -37,10 +38,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) struct WalTail {
     pub seq: u64,
     pub segment: Arc<WalSegment>,
-    /// The offset at which the last durable record in this segment ends. 0 if not even the segment's header is durable.
-    /// The next batch begins at the next page boundary.
+    /// The byte position at which the last durable record in this segment ends. 0 if not even the segment's header is
+    /// durable. The next write begins at the next page boundary.
     pub synced: u32,
-    /// Checksum of the last record.
+    /// The checksum of the last record's header. The next record repeats it, which links the records in order.
     pub chain: u32,
     pub salt: Salt,
 }
@@ -65,25 +66,29 @@ pub(super) struct Writer {
     tail: WalTail,
     pub anchor: Anchor,
     groups: BTreeMap<RangeId, DiskGroup>,
-    /// The last pages of the batch, which are not yet written. Earlier pages of a long batch were written, but not
-    /// synced.
+    /// The buffer with the bytes that were added to the log, but not yet written to the file. It can be written several
+    /// times before one fdatasync.
     pages: Pages,
-    /// Offset of `pages` in the segment.
+    /// The byte position in the segment at which the `pages` buffer will be written.
     pages_at: u64,
-    /// Time spent on writing earlier pages of the batch.
+    /// Time spent in write calls since the last fdatasync.
     write_time: Duration,
-    /// The entries in the batch. Their locations are reported to their groups' logs once the batch is durable.
+    /// The entries that were added since the last fdatasync. After the next one, each Raft group's in-memory log is
+    /// told where its entries are on disk.
     written: Vec<(SharedLog, EntryRecord)>,
-    /// The callbacks of the batch's jobs. They are called once the batch is durable.
+    /// The callbacks of the jobs that were added since the last fdatasync. They are called after the next one.
     done: Vec<OnDurable>,
-    /// Whether segments may be unneeded once the batch is durable.
+    /// Whether a job since the last fdatasync, such as a purge, may have made old segments unneeded. If so, the writer
+    /// tries to release segments after the next sync.
     may_release: bool,
-    /// The bytes of large parts in the current segment. After a restart, all bytes that the segment already has count
-    /// as large.
+    /// The bytes in the current segment that are large enough to become extents. Unless this is 0, the segment is
+    /// written through the page cache instead of with direct I/O. After a restart, all bytes already in the segment are
+    /// counted.
     large_bytes: u64,
     /// When the writer began the current segment.
     segment_begun: Instant,
-    /// The newest segment when [`Self::copy_idle_groups`] last ran.
+    /// The sequence number of the segment that was being written when [`Self::copy_idle_groups`] last ran. It limits
+    /// that function to one run per segment.
     last_copy: u64,
 }
 
@@ -110,7 +115,8 @@ impl Writer {
             groups,
         };
         if writer.tail.synced > 0 {
-            // After a power cut the anchor may be behind the end, which recovery has made durable.
+            // The anchor file records how far the log is durable. After a power cut it may lag behind the end that
+            // recovery has found and synced, so advance it.
             match writer.anchor.advance(writer.tail.seq, writer.tail.synced) {
                 Err(error) if fs::is_full(&error) => {}
                 advanced => advanced?,
@@ -120,7 +126,8 @@ impl Writer {
         // segment.
         writer.put_beginning()?;
         if writer.tail.synced == 0 {
-            // The header is durable before any payload, so that recovery knows the salt.
+            // Syncs a new segment's header before any payload is written. The header has the salt, by which recovery
+            // tells real records from payload bytes that look like records.
             writer.flush()?;
         }
         Ok(writer)
@@ -132,7 +139,8 @@ impl Writer {
         let others = jobs.len() - self.shared.scheduler.order(&mut jobs);
         let mut jobs = jobs.into_iter();
         while let Some(mut job) = jobs.next() {
-            // The timer starts here, because a job with large parts already writes to the disk before the flush.
+            // The timer that detects a slow disk starts here, because adding a large job can already write to the disk,
+            // before the flush.
             self.shared.timer.begin();
             let done = job.done.take();
             let added = self.add(job);
@@ -167,7 +175,7 @@ impl Writer {
         self.flush()
     }
 
-    /// Adds the records of a job.
+    /// Adds the WAL records of a job to the current write batch.
     fn add(&mut self, job: Job) -> io::Result<()> {
         let id = job.group;
         let log = job.log;
@@ -198,8 +206,8 @@ impl Writer {
                 return Ok(());
             }
         }
-        // The state must change only after the job's record is in the batch. Otherwise an earlier flush could release
-        // segments that only this job makes unneeded.
+        // The group's state changes only after the job's record was added. Adding it can trigger a flush, which must
+        // not release segments on account of a job that is not durable yet.
         self.group(id, &log).set_state(state);
         Ok(())
     }
@@ -211,17 +219,18 @@ impl Writer {
         })
     }
 
-    /// Offset at which the batch begins.
+    /// The byte position in the segment at which the current, unsynced write batch begins.
     fn batch_begin(&self) -> u64 {
         u64::from(self.tail.synced).next_multiple_of(PAGE)
     }
 
-    /// Offset at which the batch ends.
+    /// The byte position in the segment at which the current, unsynced write batch ends.
     fn end(&self) -> u64 {
         self.pages_at + self.pages.len() as u64
     }
 
-    /// Writes the gathered pages, followed by bytes of a large part. Together they are whole pages.
+    /// Writes the `pages` buffer to the segment, followed by `large`, a piece of a large payload that is not copied
+    /// into the buffer. Their total length must be a multiple of the page size.
     fn write_pages(&mut self, large: &[u8]) -> io::Result<()> {
         let from = self.pages_at;
         let to = self.end() + large.len() as u64;
@@ -249,7 +258,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Makes the batch durable and completes its jobs.
+    /// Writes and syncs all records that were added since the last sync, and calls their jobs' callbacks.
     fn flush(&mut self) -> io::Result<()> {
         let begin = self.batch_begin();
         let end = self.end();

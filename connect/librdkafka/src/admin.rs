@@ -15,7 +15,8 @@ use rdkafka::error::RDKafkaErrorCode;
 use std::marker::PhantomData;
 use std::time::Duration;
 
-/// librdkafka reports a timeout itself. A wait ends this much later even if it does not.
+/// librdkafka normally reports a request's timeout itself. In case it does not, the wait for the response ends this
+/// many milliseconds after the timeout.
 const TIMEOUT_GRACE_MS: i32 = 1000;
 
 /// Why an admin request has failed as a whole. These requests only read, so each can be repeated.

@@ -24,8 +24,8 @@ pub fn commit_in_background(consumer: &Client<impl ClientContext>, offsets: &Top
     }
 }
 
-/// The offset after the last record or transaction marker that a poll of this partition has passed. Unlike
-/// `Consumer::position`, this does not wait for librdkafka's thread.
+/// The consumer's position in a partition: the offset after the last record or transaction marker that it has polled.
+/// Unlike `Consumer::position`, this does not wait for librdkafka's thread.
 pub fn position(consumer: &Client<impl ClientContext>, topic: &str, partition: i32) -> Option<i64> {
     let mut list = TopicPartitionList::with_capacity(1);
     list.add_partition(topic, partition);
@@ -74,7 +74,7 @@ pub fn set_token(client: &Client<impl ClientContext>, token: &BearerToken<'_>) -
     }
 }
 
-/// Reports that no token could be had. The client passes `reason` to its error callback.
+/// Reports that no OAuth token could be obtained. The client passes `reason` to its error callback.
 pub fn set_token_failure(client: &Client<impl ClientContext>, reason: &str) {
     // SAFETY: librdkafka copies the string, which outlives the call.
     unsafe { rd_kafka_oauthbearer_set_token_failure(client.native_ptr(), c_string(reason).as_ptr()) };

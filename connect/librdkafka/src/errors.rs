@@ -1,4 +1,4 @@
-//! Logs librdkafka's messages, and words its errors.
+//! Logs librdkafka's messages, and turns its error codes into readable text.
 
 use rdkafka::client::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
@@ -35,8 +35,8 @@ impl ClientContext for LoggingContext {
 
 impl ConsumerContext for LoggingContext {}
 
-/// Whether the cluster has refused the credentials. A connection that breaks during the authentication has the same
-/// code, but a local reason.
+/// Whether the cluster has refused the credentials. librdkafka uses the same error code if the connection breaks during
+/// authentication, but `reason` then contains `Local: `.
 pub fn is_authentication_failure(code: RDKafkaErrorCode, reason: &str) -> bool {
     code == RDKafkaErrorCode::Authentication && !reason.contains("Local: ")
 }

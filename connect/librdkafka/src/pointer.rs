@@ -26,7 +26,7 @@ impl<T> Owned<T> {
 
 impl<T> Drop for Owned<T> {
     fn drop(&mut self) {
-        // SAFETY: the caller of `new` has promised this.
+        // SAFETY: the caller of `new` has promised that `destroy` can free the object, and that no other code frees it.
         unsafe { (self.destroy)(self.as_ptr()) }
     }
 }

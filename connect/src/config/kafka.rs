@@ -40,7 +40,8 @@ const FIXED_PROPERTIES: [(&str, &str); 7] = [
     ("enable.auto.offset.store", "false"),
     ("enable.idempotence", "true"),
     ("acks", "all"),
-    // Statistics are the watchdog's heartbeat, and start the check for topics that were created again.
+    // A watchdog detects a hung client by the absence of these statistics reports. They also trigger the check for
+    // topics that were deleted and created again.
     ("statistics.interval.ms", "1000"),
 ];
 
@@ -198,7 +199,8 @@ impl KafkaProperties {
                 config
                     .set("queue.buffering.max.kbytes", "65536")
                     .set("linger.ms", "5")
-                    // As in Java clients and TessariQL, so that all writers put a key into the same partition.
+                    // This partitioner matches the Java client and TessariQL, so that all writers put a key into the
+                    // same partition.
                     .set("partitioner", "murmur2_random")
                     .set("compression.type", "lz4");
                 &CONSUMER_ONLY

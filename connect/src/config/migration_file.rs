@@ -27,7 +27,8 @@ pub struct MigrationSection {
     pub to: String,
     /// The store's certificate authority in PEM form. It turns TLS on.
     pub authority: Option<PathBuf>,
-    /// `<namespace>.<database>`. The default is the database of the store's Kafka clients.
+    /// The database that receives the topics, as `<namespace>.<database>`. The default is the database that the store's
+    /// Kafka clients use by default.
     pub database: Option<String>,
     /// The user to authenticate as, who must be an owner of the store.
     pub user: Option<String>,

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 /// Failures in a row that open the breaker.
 const FAILURE_THRESHOLD: u32 = 5;
-/// If the records may have caused the outage, the first pause is the base pause divided by this number.
+/// If bad records may have opened the breaker, the pause before the first probe (trial delivery) is the usual pause
+/// divided by this number.
 const FIRST_PAUSE_DIVISOR: u32 = 64;
 
 /// A circuit breaker for the handler. While it is open, only one delivery at a time is admitted, as a probe. It reads
@@ -22,7 +23,8 @@ pub struct Breaker {
 pub enum Outage {
     /// The handler is down or overloaded.
     Unavailable,
-    /// The delivered records may be the cause, so the first probes follow each other quickly.
+    /// Either the handler is broken, or the delivered records are bad. The first probes (trial deliveries) follow each
+    /// other quickly, to find a good record soon.
     Unclear,
 }
 
@@ -47,7 +49,8 @@ impl Breaker {
         }
     }
 
-    /// Whether a delivery may start. While the breaker is open, `true` begins the probe.
+    /// Whether a delivery may start now. An open breaker admits one trial delivery (a probe) at a time, and `true`
+    /// marks that probe as in flight.
     pub fn admit(&mut self, now: Instant) -> bool {
         match &mut self.open {
             None => true,

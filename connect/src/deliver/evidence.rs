@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-/// The handler counts as working if the records that it accepts without a failure outnumber those that it accepts after
-/// a failure by more than this factor.
+/// The handler counts as working if its first-try successes exceed this many times its successes after a retry. Only
+/// then do failures count against their records.
 const DIRECT_PER_RECOVERED: u64 = 4;
 
 /// Statistics of the records that the handler has accepted. It reads no clock: the caller passes the time.
@@ -19,9 +19,10 @@ pub struct Evidence {
     direct: u64,
     /// Records that the handler accepted after it had failed on them. Those failures were the handler's fault.
     recovered: u64,
-    /// When the latest accepted delivery began.
+    /// The latest start time among the deliveries that the handler has accepted.
     latest_start: Option<Instant>,
-    /// All failures since the last accepted record share this flag, because an outage is recognised only later.
+    /// A flag that the `FailureMark`s of all failures since the last accepted record share. If those failures turn out
+    /// to be an outage of the handler, setting it keeps them from counting against their records.
     in_outage: Option<Arc<AtomicBool>>,
 }
 

@@ -34,7 +34,8 @@ const MAX_MESSAGE_BYTES: usize = 64 * 1024;
 /// Time that a command has to end after its standard input was closed.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The size of the `permits` semaphore. It exceeds any possible number of concurrent deliveries.
+/// The size of the semaphore that lets one delivery run alone, by taking all permits. It exceeds any possible number of
+/// concurrent deliveries.
 const ALL_PERMITS: u32 = 1 << 24;
 
 /// A command that gets events on its standard input.
@@ -45,7 +46,8 @@ pub struct ExecRun {
     terminal: Option<Terminal>,
     /// The request queue and the task of [`supervise`]. `None` until the first event.
     supervisor: Mutex<Option<(mpsc::Sender<Request>, JoinHandle<()>)>>,
-    /// A delivery takes one permit, or all permits if it must run alone.
+    /// A normal delivery takes one permit. An event that was in flight when the command died is retried with all
+    /// permits, so that it runs alone and shows whether it was the cause.
     permits: Semaphore,
 }
 
@@ -88,7 +90,8 @@ impl ExecRun {
         }
         drop(permit);
         let _alone = self.permits.acquire_many(ALL_PERMITS).await;
-        // The loop runs at most twice: the second iteration starts a new process, which receives only this event.
+        // Retry until there is a verdict. If the command dies again, the next iteration starts a new process for only
+        // this event. That always gives a verdict, so the loop runs at most twice.
         loop {
             if let Ok(verdict) = self.send(event).await {
                 return verdict;
@@ -99,7 +102,7 @@ impl ExecRun {
     pub(super) async fn close(&self) {
         let task = self.supervisor.lock().take().map(|(_, task)| task);
         if let Some(task) = task {
-            // The task may be stuck at a full pipe.
+            // Limit the wait, because the task may be blocked writing to a command that no longer reads its input.
             let _ = tokio::time::timeout(EXIT_TIMEOUT * 2, task).await;
         }
     }
@@ -121,7 +124,7 @@ impl ExecRun {
             line: event.body.clone(),
             response,
         };
-        // A request that can't be sent is dropped, which ends the wait below.
+        // Ignore a send error: it drops the request's reply channel, so the wait for the verdict ends at once.
         let _ = requests.send(request).await;
         verdict
             .await
@@ -154,7 +157,8 @@ async fn supervise(
             continue;
         };
         let waiting = Mutex::new(PendingEvents::default());
-        // Polled last in the `select!`, so that it also watches the events that were just written.
+        // Completes when the delivery of an event in flight is cancelled. `select!` must poll it last, so that it also
+        // watches the events that were just written to the command.
         let cancelled = poll_fn(|context| waiting.lock().poll_cancelled(context));
         let reason = tokio::select! {
             biased;
@@ -162,8 +166,8 @@ async fn supervise(
             reason = read(&mut output, timeout, &waiting) => reason,
             () = cancelled => "had events whose delivery was interrupted",
         };
-        // Kill the command at once if it has cancelled events: the partition's next owner may already deliver later
-        // events with the same keys.
+        // If a delivery was cancelled, kill the command without a grace period. The partition's next owner may already
+        // be delivering later events of the same key, and finishing the old event would break their order.
         let grace = if waiting.lock().has_cancelled() {
             Duration::ZERO
         } else {
@@ -192,7 +196,8 @@ fn start(command: &[String], terminal: Option<&Terminal>) -> std::io::Result<Chi
         .stdout(Stdio::piped())
         .stderr(messages)
         .kill_on_drop(true)
-        // A Ctrl-C at the terminal is for the connector, which lets the command finish its events.
+        // Give the command its own process group, so that Ctrl-C reaches only the connector. The connector then lets
+        // the command finish its events.
         .process_group(0)
         .spawn()?;
     if let (Some(messages), Some(terminal)) = (child.stderr.take(), terminal.cloned()) {
@@ -216,7 +221,8 @@ async fn write(
             input.flush().await
         };
         if written.await.is_err() {
-            // Give the reader time: the command's last responses may still be in the pipe.
+            // The command has closed its input. Wait before reporting that, so that its last responses can still be
+            // read from its output.
             tokio::time::sleep(EXIT_TIMEOUT).await;
             return "closed its standard input";
         }

@@ -24,7 +24,7 @@ pub struct HttpRun {
     client: Client,
     url: Url,
     secrets: Arc<BTreeMap<String, Secret>>,
-    /// The headers of the connector file, with their secrets.
+    /// The request headers that `deliver.headers` configures, with the values of secrets filled in.
     headers: RwLock<HeaderMap>,
     timeout: Duration,
 }

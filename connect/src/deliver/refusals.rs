@@ -11,7 +11,7 @@ use std::time::Instant;
 pub enum Blame {
     /// The handler refused the record before, and has accepted other records since.
     Record,
-    /// The handler accepts nothing.
+    /// The handler is at fault: it has refused too many different records in a row.
     Run,
     /// Not known yet. The outcomes of other deliveries will decide.
     Undecided,
@@ -37,15 +37,19 @@ impl Refusals {
         }
     }
 
-    /// Counts an accepted record. The caller can now blame all undecided refusals on their records.
+    /// Counts an accepted record. This shows that the handler works, so the caller can treat the records that were
+    /// refused before as bad.
     pub fn accept(&mut self) {
         self.accepted += 1;
         self.in_a_row = 0;
         self.fault = None;
     }
 
-    /// Counts a refusal, and decides whose fault it is. The caller stores `mark` with the record, initially as `None`.
-    /// If the result is [`Blame::Run`], all undecided refusals are the handler's fault, too.
+    /// Counts a refusal, and decides whether the record or the handler is at fault. [`Blame::Run`] also applies to all
+    /// earlier refusals that were still undecided.
+    ///
+    /// The caller keeps `mark` with the record, initially as `None`. This method sets it to the number of records
+    /// accepted so far, so that the next refusal can tell whether the handler accepted any in between.
     pub fn refuse(&mut self, mark: &mut Option<u64>, reason: &str, now: Instant) -> Blame {
         match mark.replace(self.accepted) {
             Some(before) if before < self.accepted && self.fault.is_none() => return Blame::Record,

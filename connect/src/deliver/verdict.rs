@@ -71,7 +71,7 @@ impl Verdict {
             200..=299 => Self::Accepted { run },
             409 | 425 => Self::Busy(failure),
             408 | 429 | 502..=504 => Self::Unavailable(failure),
-            // Some services report their rate limit this way.
+            // Some services report rate limiting as 403 with `Retry-After`.
             403 if retry_after.is_some() => Self::Unavailable(failure),
             401 | 403 | 404 | 405 | 407 | 410 | 421 => Self::Misconfigured(failure),
             // These statuses concern the form of the request, which is the same for all records.

@@ -23,7 +23,8 @@ pub(super) struct Committer {
     /// The number of commits that await a response.
     in_flight: usize,
     due: Instant,
-    /// Why a commit failed that can't be retried, because this process no longer owns any partition.
+    /// The error of a commit that failed after this process had given up all its partitions. Such a commit cannot be
+    /// retried.
     lost: Option<String>,
 }
 
@@ -115,7 +116,8 @@ impl Committer {
     }
 }
 
-/// The offset and its metadata, if they differ from the last commit.
+/// The offset and metadata to commit for `partition`. `None` if they equal its last commit, or if the partition no
+/// longer exists.
 fn uncommitted(partition: &Partition) -> Option<(i64, String)> {
     let progress = (partition.ledger.frontier(), partition.ledger.metadata());
     (!partition.absent && partition.committed.as_ref() != Some(&progress)).then_some(progress)

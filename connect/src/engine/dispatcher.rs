@@ -1,5 +1,5 @@
-//! Starts the steps of records, and decides what follows from each: the record is finished, is tried again, or becomes
-//! a dead letter.
+//! Starts the next step of each record: a delivery, or a write to the dead-letter topic. From the outcome, it decides
+//! whether the record is finished, is retried, or becomes a dead letter.
 
 use super::Environment;
 use super::driver::Signal;
@@ -28,8 +28,8 @@ pub(super) struct Dispatcher {
     in_flight: HashMap<QueueId, AbortHandle>,
     breaker: Breaker,
     evidence: Evidence,
-    /// Since when the handler seems misconfigured, and why. A single record can reveal this without opening the
-    /// breaker.
+    /// Since when the handler seems misconfigured (wrong URL or credentials, say), and why. This is tracked apart from
+    /// the circuit breaker, which a single failing record does not open.
     misconfigured: Option<(Instant, String)>,
     refusals: Refusals,
     /// Refused records that wait until it is known whether they or the handler are at fault.
@@ -53,17 +53,17 @@ impl Dispatcher {
         }
     }
 
-    /// The queues of the records that wait for their next step.
+    /// The per-key queues of the records that wait to be delivered or written as dead letters.
     pub fn scheduler(&self) -> &Scheduler<Item> {
         &self.scheduler
     }
 
-    /// The partition of each step in flight, with one item per step.
+    /// Yields, for each delivery or dead-letter write in flight, the partition of its record.
     pub fn in_flight(&self) -> impl ExactSizeIterator<Item = Assignment> {
         self.in_flight.keys().map(|(assignment, _)| *assignment)
     }
 
-    /// Whether steps of these partitions are running.
+    /// Whether any of these partitions has a delivery or dead-letter write in flight.
     pub fn is_busy(&self, assignments: &[Assignment]) -> bool {
         self.in_flight().any(|assignment| assignments.contains(&assignment))
     }
@@ -74,7 +74,8 @@ impl Dispatcher {
         self.breaker.open().or_else(|| self.refusals.fault()).or(misconfigured)
     }
 
-    /// How many more keys than usual each partition reads.
+    /// How many keys beyond `MAX_KEYS` may have unfinished records in each partition. It grows while bad records may be
+    /// keeping the circuit breaker open, so that good records are found.
     pub fn read_ahead(&self) -> usize {
         probes::read_ahead(&self.breaker)
     }
@@ -87,13 +88,13 @@ impl Dispatcher {
         self.scheduler.push(item.queue, item);
     }
 
-    /// Drops the waiting records of a partition. Its steps in flight continue.
+    /// Drops a partition's records that wait for delivery. Its deliveries and dead-letter writes in flight continue.
     pub fn revoke(&mut self, assignment: Assignment) {
         self.scheduler.revoke(assignment);
         self.undecided.retain(|item| item.queue.0 != assignment);
     }
 
-    /// Drops the waiting records of a partition, and aborts its steps in flight.
+    /// Drops a partition's records that wait for delivery, and aborts its deliveries and dead-letter writes in flight.
     pub fn abort(&mut self, assignment: Assignment) {
         self.revoke(assignment);
         for (_, step) in self.in_flight.extract_if(|(of, _), _| *of == assignment) {
@@ -118,14 +119,16 @@ impl Dispatcher {
         }
     }
 
-    /// Time until a record's pause is over, or a probe is due.
+    /// The time until the next retry of a record, or the circuit breaker's next trial delivery, is due. `None` if
+    /// neither is pending.
     pub fn pause(&self) -> Option<Duration> {
         let probe = self.breaker.next_probe().filter(|_| self.scheduler.is_ready());
         let due = [self.scheduler.next_wake(), probe].into_iter().flatten().min()?;
         Some(due.saturating_duration_since(Instant::now()))
     }
 
-    /// Starts the next step of a record. No other record of its queue starts until the step has finished.
+    /// Spawns a task that delivers the record or writes its dead letter. Later records in the same per-key queue wait
+    /// meanwhile.
     fn start(&mut self, mut item: Item) {
         if item.step == ItemStep::Deliver {
             item.attempts = item.attempts.saturating_add(1);
@@ -149,7 +152,7 @@ impl Dispatcher {
         self.in_flight.insert(queue, task.abort_handle());
     }
 
-    /// Handles the outcome of a finished step for a record of `partition`.
+    /// Handles the outcome of a delivery or dead-letter write for a record of `partition`.
     pub fn finished(&mut self, attempt: Attempt, partition: &mut Partition) {
         self.environment.observer.attempt(&attempt);
         let Attempt { mut item, outcome, .. } = attempt;
@@ -265,7 +268,8 @@ impl Dispatcher {
         }
     }
 
-    /// Decides that the undecided refusals are their records' fault.
+    /// Gives up on all refused records that were waiting to see whether the handler itself is broken. Called when the
+    /// handler accepts a record, or when no other record is left to try.
     fn blame_undecided(&mut self) {
         for item in std::mem::take(&mut self.undecided) {
             self.give_up(item, Stage::Deliver);
@@ -299,14 +303,17 @@ impl Dispatcher {
     /// The attempt counts only if the handler has worked for other records since the record's last failure.
     fn retry_or_give_up(&mut self, mut item: Item, failure: &Failure, partition: &mut Partition) {
         let is_outage = self.breaker.open().is_some();
-        // Keep the old mark until another record was accepted: a slow handler may accept none within one retry pause.
+        // `failed_at` starts the period in which the handler must accept other records for a failure to count against
+        // this one. Do not restart that period at every retry: a slow handler may accept nothing within one retry
+        // pause.
         if item.failed_at.is_none() || item.was_overtaken || is_outage {
             item.failed_at = Some(self.evidence.fail(Instant::now()));
         }
         if item.is_suspect && !is_outage {
             let ledger = &mut partition.ledger;
             let offset = item.record.offset;
-            // The first failure counts only now that the second confirms it.
+            // The record's first failure was not counted, because the handler might have been at fault. This failure
+            // shows that the record is at fault, so count both.
             if ledger.attempts(offset) == 0 {
                 ledger.fail(offset);
             }
@@ -317,8 +324,9 @@ impl Dispatcher {
         self.retry(item, failure.retry_after);
     }
 
-    /// Tries the step again after `deliver.retry.base`, doubled for each failure, up to `max`. A fifth of the pause is
-    /// random, so that records that failed together do not return together.
+    /// Schedules a retry of the record. The pause starts at `deliver.retry.base`, and doubles with each failure up to
+    /// `deliver.retry.max`. Up to 20% jitter spreads out the retries. The pause is at least `requested`, the handler's
+    /// `Retry-After`.
     fn retry(&mut self, mut item: Item, requested: Option<Duration>) {
         let retry = &self.environment.retry;
         let doubled = retry.base.saturating_mul(1 << item.retries);

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 
 /// The longest time between two polls of the consumer, and between two checks for work that is due.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Time between two snapshots for the observer.
+/// How often the engine publishes its state for `/state`, the metrics and the terminal.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A notification for the driver.
@@ -31,7 +31,7 @@ const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) enum Signal {
     /// A partition has records to read.
     Readable(Assignment),
-    /// The consumer has events.
+    /// librdkafka has queued events, such as rebalances or commit responses, so the consumer must be polled.
     Events,
     /// The group assigns or revokes partitions.
     Rebalance(Rebalance),
@@ -48,13 +48,13 @@ pub(super) enum Signal {
     EndOffset(Assignment, i64),
     /// The cluster described a topic.
     Topic(String, TopicStatus),
-    /// A step of a record has ended.
+    /// A delivery or dead-letter write has ended.
     Finished(Box<Attempt>),
     /// A request to finish the deliveries in flight, and stop.
     Stop,
 }
 
-/// Runs the parts of the engine in turn.
+/// The engine's event loop. On one thread, it handles rebalances, reads records, starts deliveries and commits offsets.
 pub(super) struct Driver {
     signals: Receiver<Signal>,
     consumer: Arc<ConnectorConsumer>,

@@ -25,7 +25,8 @@ pub(super) type ConnectorConsumer = BaseConsumer<Callbacks>;
 #[derive(Debug)]
 pub(super) struct Callbacks {
     signals: Sender<Signal>,
-    /// Set once the driver is gone. The callback then completes rebalances itself, so that the consumer can close.
+    /// Set once the engine's event loop has ended. The rebalance callback then completes rebalances itself, so that the
+    /// consumer can close.
     closing: AtomicBool,
     pub watchdog: Watchdog,
 }

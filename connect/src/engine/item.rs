@@ -1,4 +1,4 @@
-//! A record on its way through the engine, and the work that is done for it outside of the driver.
+//! A record's state within the engine, and the asynchronous work for it: decoding, delivery, and writing a dead letter.
 
 use crate::dead_letter::{DeadLetters, Stage};
 use crate::decode::Decoder;
@@ -22,28 +22,30 @@ const LARGE_EVENTS_KIB: usize = 64 << 10;
 #[derive(Debug)]
 pub struct Item {
     pub record: Record,
-    /// The record's queue in the scheduler. No other record of the queue starts while a step of this record runs.
+    /// The per-key queue that the record belongs to. Each queue processes one record at a time, which keeps its records
+    /// in order.
     pub queue: QueueId,
-    /// The record's next step.
+    /// What to do next with the record: deliver it, or write it as a dead letter.
     pub step: ItemStep,
     /// Why the record has not been accepted so far.
     pub failures: Option<Failures>,
     /// The record's key as it appears in the event. `None` until decoded, or if the record has no key.
     pub key: Option<Box<RawValue>>,
-    /// The number of delivery attempts started. It includes only those attempts of former partition owners that counted
-    /// against the record.
+    /// The number of delivery attempts started for this record. After a rebalance or restart, it resumes from the
+    /// number of failures that were blamed on the record.
     pub attempts: u32,
     /// How often the record's retry pause has doubled.
     pub retries: u8,
-    /// When the record's last step began, or when the record was read.
+    /// When the record's latest delivery or dead-letter write began. Before the first one, when the record was read.
     pub started: Instant,
-    /// Marks a failure that the record may have caused. A new failure replaces the mark only after the handler has
-    /// accepted another record, or during an outage.
+    /// The time of a failure that this record may have caused, with the handler's success counts at that time. Later
+    /// failures replace it only if the handler has accepted another record since, or during an outage.
     pub failed_at: Option<FailureMark>,
-    /// Whether the handler accepted another record between `failed_at` and the start of this step.
+    /// Whether the handler accepted another record between this record's failure (`failed_at`) and the start of its
+    /// current attempt.
     pub was_overtaken: bool,
-    /// Whether the handler worked for other records between `failed_at` and the start of this step. If so, another
-    /// failure counts against this record.
+    /// Whether the handler worked for other records between this record's failure (`failed_at`) and the start of its
+    /// current attempt. If so, another failure counts towards `retry.attempts`.
     pub is_suspect: bool,
     /// How many records the handler had accepted when it last refused this one.
     pub refused_at: Option<u64>,
@@ -54,7 +56,8 @@ pub struct Item {
 }
 
 impl Item {
-    /// A record that was just read, and that former owners have tried `attempts` times.
+    /// Wraps a record that was just read. `attempts` is the number of its failed deliveries under the partition's
+    /// former owners.
     pub(super) fn new(record: Record, queue: QueueId, attempts: u32) -> Self {
         Self {
             record,
@@ -75,7 +78,7 @@ impl Item {
     }
 }
 
-/// A finished step of a record, with its outcome.
+/// A completed delivery attempt or dead-letter write, with its record and outcome.
 #[derive(Debug)]
 pub struct Attempt {
     pub item: Item,
@@ -92,7 +95,7 @@ pub enum ItemStep {
     DeadLetter(Stage),
 }
 
-/// The outcome of one step.
+/// The outcome of one attempt to deliver a record, or to write its dead letter.
 #[derive(Debug)]
 pub enum StepOutcome {
     /// A delivery to the handler was attempted, with this verdict.

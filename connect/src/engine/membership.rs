@@ -27,15 +27,15 @@ pub(super) struct Membership {
     /// Rebalances that wait to be handled, oldest first.
     rebalances: VecDeque<Rebalance>,
     leaving: Option<Leaving>,
-    /// When offsets may be queried again.
+    /// The earliest time to retry a failed query for start offsets or committed offsets.
     query_due: Instant,
 }
 
 /// Partitions that are given up as soon as their deliveries have ended.
 struct Leaving {
     assignments: Vec<Assignment>,
-    /// The revocation to complete, which may be empty. `None` if the connector is stopping: the consumer then leaves
-    /// the group by itself.
+    /// The partitions that the rebalance revokes, possibly none. They are unassigned in librdkafka once their
+    /// deliveries have ended. `None` if the connector is stopping: the consumer then leaves the group by itself.
     revoked: Option<TopicPartitionList>,
     /// All deliveries have ended.
     drained: bool,
@@ -122,7 +122,8 @@ impl Membership {
         {
             self.environment.observer.metrics.rebalances.inc();
             match rebalance {
-                // librdkafka waits for a response before it closes.
+                // While stopping, accept no partitions. The assignment must still be completed, because librdkafka does
+                // not close while a rebalance is pending.
                 Rebalance::Assign(_) if self.stopping => self.accept(&TopicPartitionList::new())?,
                 Rebalance::Assign(assigned) => self.begin(assigned, pipeline)?,
                 Rebalance::Revoke(revoked) => self.drain(owned(&revoked, pipeline), Some(revoked), pipeline),
@@ -135,7 +136,8 @@ impl Membership {
         Ok(())
     }
 
-    /// Subscribes, once it is known where partitions without a commit begin.
+    /// Resolves `source.from` to start offsets for partitions without a committed offset, and then subscribes to the
+    /// topics.
     fn subscribe(&mut self, partitions: &mut Partitions) -> Result<(), EngineError> {
         let source = &self.environment.source;
         match Starts::query(&self.consumer, &source.topics, source.from).map_err(EngineError::from) {
@@ -168,7 +170,8 @@ impl Membership {
             let start = pipeline.partitions.begin(&commit, &mut pipeline.dispatcher)?;
             assigned.set_partition_offset(commit.topic(), commit.partition(), Offset::Offset(start))?;
         }
-        // Until the first commit, a restart would apply `source.from` again.
+        // Commit the start offsets at once. Otherwise a restart would evaluate `source.from` again, and could skip
+        // records.
         pipeline.committer.commit_soon();
         self.accept(&assigned)
     }
@@ -195,7 +198,7 @@ impl Membership {
     /// Stops reading these partitions, and gives them up once their deliveries have ended.
     fn drain(&mut self, assignments: Vec<Assignment>, revoked: Option<TopicPartitionList>, pipeline: &mut Pipeline) {
         for assignment in &assignments {
-            // Records that wait are delivered by the next owner.
+            // Drop the records whose delivery has not started. The partition's next owner delivers them.
             pipeline.dispatcher.revoke(*assignment);
             if let Some(partition) = pipeline.partitions.get_mut(*assignment) {
                 partition.leaving = true;
@@ -255,7 +258,7 @@ impl Membership {
     }
 }
 
-/// The assignments of those partitions of the list that this process owns.
+/// The local ids (`Assignment`) of the partitions in `list` that this process owns.
 fn owned(list: &TopicPartitionList, pipeline: &Pipeline) -> Vec<Assignment> {
     let listed = (pipeline.partitions.iter()).filter(|(_, p)| list.find_partition(&p.topic, p.number).is_some());
     listed.map(|(assignment, _)| assignment).collect()

@@ -21,7 +21,8 @@ use tokio::sync::oneshot;
 /// Shortest time between two polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(1500);
 
-/// A partition with fetched records that the engine has not read.
+/// A partition whose fetched records are still queued in librdkafka. Its fetching may have paused, so its end offset
+/// must be queried separately.
 pub(super) struct Backlog {
     pub assignment: Assignment,
     pub topic: Arc<str>,

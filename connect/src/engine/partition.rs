@@ -14,7 +14,7 @@ use std::time::Instant;
 pub(super) struct ReadLimit {
     /// The partition's share of `source.buffer`, in bytes.
     pub share: usize,
-    /// How many keys the partition may read beyond `MAX_KEYS`.
+    /// How many keys beyond `MAX_KEYS` may have unfinished records in the partition.
     pub read_ahead: usize,
 }
 
@@ -27,12 +27,13 @@ pub(super) struct Partition {
     pub queue: PartitionQueue<Callbacks>,
     /// Memory of the records that were read and are not finished, in bytes.
     pub bytes: usize,
-    /// Keys whose first record has failed at the handler. They do not count towards [`MAX_KEYS`], so they do not block
-    /// other keys.
+    /// The keys whose oldest unfinished record has failed at the handler. They do not count towards [`MAX_KEYS`], so
+    /// they cannot stop the partition from reading other keys.
     pub failed_keys: HashSet<QueueId>,
-    /// Set if a record has failed, and only records of failed keys were read since. Attempts count only while the
-    /// handler accepts other records, so the partition reads beyond its share to find a record with another key.
-    /// Otherwise a full buffer would never empty.
+    /// Whether the partition may exceed its share of `source.buffer` to find a record of a key that has not failed.
+    ///
+    /// A failing record becomes a dead letter only if the handler accepts other records meanwhile. So a buffer that
+    /// holds only failing keys would never empty.
     pub needs_other_key: bool,
     /// The last stable offset, which ends what `read_committed` may read. `None` until the cluster has reported it.
     pub end: Option<i64>,

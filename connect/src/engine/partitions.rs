@@ -31,7 +31,7 @@ pub(super) struct Partitions {
     consumer: Arc<ConnectorConsumer>,
     owned: HashMap<Assignment, Partition>,
     next_assignment: u64,
-    /// Partitions whose queue is not known to be empty.
+    /// The partitions for which librdkafka may have fetched records that the engine has not read yet.
     readable: BTreeSet<Assignment>,
     topics: HashMap<String, TopicStatus>,
     starts: Starts,
@@ -138,7 +138,8 @@ impl Partitions {
         Ok(start)
     }
 
-    /// Adds a partition under a new assignment, and begins to read it.
+    /// Adds a partition under a new `Assignment` id, which distinguishes this period of ownership from earlier ones,
+    /// and begins to read it.
     fn own(&mut self, mut partition: Partition, dispatcher: &mut Dispatcher) {
         let assignment = Assignment(self.next_assignment);
         let signals = self.environment.signals.clone();
@@ -176,8 +177,8 @@ impl Partitions {
             .try_for_each(|assignment| self.read_one(assignment, &mut reserve, dispatcher))
     }
 
-    /// Reads records from one partition into the dispatcher. `reserve` is the remaining memory, in bytes, for
-    /// partitions that read beyond their share to find another key.
+    /// Reads records from one partition into the dispatcher. A partition that holds only failing keys may exceed its
+    /// share of `source.buffer` to find a working key. `reserve` is the memory left for that, in bytes.
     fn read_one(
         &mut self,
         assignment: Assignment,
@@ -216,8 +217,9 @@ impl Partitions {
                     continue;
                 }
                 None => {
-                    // Use the fetch position only if these polls have changed it. After a seek, librdkafka reports the
-                    // old position for a while.
+                    // The queue is empty, so advance to the consumer's position, past any transaction markers. Trust
+                    // that position only if it changed during this call: after a seek, librdkafka reports the old one
+                    // for a while.
                     if let Some(position) =
                         librdkafka::position(self.consumer.client(), &partition.topic, partition.number)
                         && Some(position) != first_position
@@ -249,13 +251,14 @@ impl Partitions {
                 observer.metrics.skipped.inc();
             }
         }
-        // More records may be waiting. Signal that, because no delivery will wake the driver if all records so far were
-        // skipped.
+        // The limit of records per call is reached, and more may be waiting. Wake the event loop explicitly: if all
+        // records read were already finished, no delivery will end and wake it.
         let _ = self.environment.signals.send(Signal::Readable(assignment));
         Ok(())
     }
 
-    /// Binds the ledgers of a topic to its id. Progress in a deleted topic of the same name is discarded.
+    /// Records the topic's current id in the progress of its partitions. A partition whose progress belongs to a
+    /// deleted topic of the same name restarts at offset 0.
     pub fn take_topic(
         &mut self,
         name: String,
@@ -268,7 +271,8 @@ impl Partitions {
         let mut void = Vec::new();
         for (assignment, partition) in self.owned.iter_mut().filter(|(_, p)| *p.topic == *name) {
             partition.absent = status.recreated && partition.number as usize >= status.partitions;
-            // The next owner of a leaving partition finds the former topic's tag in the commit.
+            // Restart the partitions whose progress belongs to a deleted topic of this name. Skip those that are being
+            // given up: their next owner sees the old topic id in the commit metadata, and restarts them itself.
             if !partition.ledger.bind(status.tag) && !partition.leaving {
                 void.push((*assignment, partition.number));
             }
@@ -283,7 +287,8 @@ impl Partitions {
                 self.read_again(assignment, 0, dispatcher)?;
             }
         }
-        // The new ledgers must name the topic from their first commit on.
+        // The partitions that just restarted have lost their topic id. Set it now, so that even their first commit
+        // records it.
         for partition in self.owned.values_mut().filter(|p| *p.topic == *name) {
             partition.ledger.bind(status.tag);
         }
@@ -321,7 +326,7 @@ impl Partitions {
     pub fn on_statistics(&mut self, statistics: &Statistics) -> Vec<Backlog> {
         let mut backlogs = Vec::new();
         for (assignment, partition) in &mut self.owned {
-            // A wake-up that was lost would otherwise leave the partition unread for ever.
+            // Recheck every partition regularly, so that a lost wake-up cannot leave one unread forever.
             self.readable.insert(*assignment);
             let topic = statistics.topics.get(&*partition.topic);
             let Some(seen) = topic.and_then(|t| t.partitions.get(&partition.number)) else {
@@ -329,7 +334,7 @@ impl Partitions {
             };
             let end = Some(seen.ls_offset).filter(|end| *end >= 0);
             if seen.fetchq_cnt > 0 {
-                // The client knows the end only as of its last fetch, which may be long ago.
+                // Never lower the end offset here: librdkafka's value dates from its last fetch, which may be long ago.
                 partition.end = partition.end.max(end);
                 backlogs.push(Backlog {
                     assignment: *assignment,

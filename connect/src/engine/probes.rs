@@ -7,8 +7,8 @@ use crate::deliver::{Breaker, Outage};
 use crate::ledger::MAX_KEYS;
 use crate::scheduler::Scheduler;
 
-/// Takes the next record to deliver. Probes rotate between the newest untried record, a random untried record, and the
-/// scheduler's usual choice.
+/// Takes the next record to deliver. While the circuit breaker is open, its trial deliveries rotate between the newest
+/// untried record, a random untried record, and the next record in normal order.
 pub(super) fn take(scheduler: &mut Scheduler<Item>, breaker: &Breaker) -> Option<Item> {
     let is_untried = |item: &Item| item.failures.is_none();
     let chosen = match breaker.failed_probes().map(|(count, _)| count % 3) {
@@ -19,7 +19,8 @@ pub(super) fn take(scheduler: &mut Scheduler<Item>, breaker: &Breaker) -> Option
     chosen.or_else(|| scheduler.take())
 }
 
-/// How many more keys than usual each partition reads, so that probes can reach past a long sequence of bad records.
+/// How many keys beyond `MAX_KEYS` may have unfinished records in each partition. This lets the open breaker's trial
+/// deliveries reach past a long sequence of bad records.
 pub(super) fn read_ahead(breaker: &Breaker) -> usize {
     match breaker.failed_probes() {
         Some((count, Outage::Unclear)) => count * MAX_KEYS,

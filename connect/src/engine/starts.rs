@@ -11,7 +11,7 @@ use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Offset, TopicPartitionList};
 use std::collections::HashMap;
 
-/// First offsets by topic and partition.
+/// The offsets at which partitions without a committed offset start, by topic name and partition number.
 #[derive(Debug, Default)]
 pub(super) struct Starts(HashMap<(String, i32), i64>);
 
@@ -31,7 +31,8 @@ impl Starts {
             for number in 0..partitions_if_unread(consumer, topic)? {
                 open.add_partition_offset(topic, number, wanted)?;
             }
-            // Keep the watchdog quiet: the consumer is not polled during this loop, which takes long with many topics.
+            // Tell the watchdog that the client is not hung. Its usual heartbeats come from polling the consumer, which
+            // this loop does not do, and the loop is slow with many topics.
             consumer.context().watchdog.heartbeat();
         }
         // For a time after the last record, the cluster returns "end" instead of an offset. A second query resolves

@@ -26,7 +26,7 @@ pub(crate) struct KafkaGroup {
     /// The topics that are assigned to members. Kafka may report none during a rebalance.
     pub assigned: BTreeSet<String>,
     pub is_rebalancing: bool,
-    /// Sorted by topic and partition.
+    /// The group's committed offsets, sorted by topic and partition.
     pub committed_offsets: Vec<SourceOffset>,
     /// The topics in which an open transaction changes a committed offset. `committed_offsets` omits the affected
     /// offsets.

@@ -30,13 +30,13 @@ pub enum MetadataError {
     /// Another program wrote the metadata.
     #[error("another program wrote it")]
     Foreign,
-    /// The metadata is damaged, or belongs to another offset or order.
+    /// The metadata is damaged, or was written for a different committed offset or `source.order`.
     #[error("it is damaged, or belongs to another offset or source.order")]
     Damaged,
 }
 
-/// The progress beyond a committed offset. Every record below `end` is finished, except those at or after the head of
-/// their key.
+/// The progress beyond a committed offset. All records below `end` are finished, except that each key in `heads` is
+/// unfinished from the listed offset on.
 pub(super) struct Progress {
     pub end: i64,
     pub heads: BTreeSet<Head>,
@@ -50,8 +50,9 @@ pub(super) struct Head {
     pub attempts: u32,
 }
 
-/// Encodes `position` as commit metadata. If a head does not fit, the encoded position ends at that head, and later
-/// records are delivered again after a restart.
+/// Encodes `progress` as metadata for the committed offset `frontier`. If not all unfinished keys fit, the metadata
+/// covers only the offsets before the first omitted key's record. Records from there on are delivered again after a
+/// restart.
 pub(super) fn encode(frontier: i64, order: Order, progress: &Progress) -> String {
     let mut heads = Vec::new();
     let mut from = frontier;

@@ -1,5 +1,4 @@
-//! Selects the ACLs to migrate with a wave, a set of topics that is cut over together. The store validates the ACLs,
-//! and turns them into grants.
+//! Selects the ACLs to migrate together with a set of topics. The store validates the ACLs, and turns them into grants.
 
 use super::report::listed;
 use super::survey::Survey;
@@ -30,7 +29,8 @@ impl Migrator {
                 TOPIC if survey.listed.iter().any(|name| covers(acl, name)) => {
                     survey.pending().any(|topic| covers(acl, &topic.kafka.name))
                 }
-                // An application may create this topic later.
+                // The ACL matches no existing topic. Migrate it if `move.topics` selects its name, because an
+                // application may create the topic later.
                 TOPIC => selection.contains(&acl.resource_name),
                 GROUP if source.groups.keys().any(|id| covers(acl, id)) => true,
                 _ => is_whole_cluster,

@@ -131,7 +131,7 @@ impl Migrator {
             .ok()?
             .remove(&broker)?
         {
-            // GSSAPI alone is the default, also of a broker without SASL.
+            // Ignore a value of only `GSSAPI`: it is Kafka's default, which even a broker without SASL reports.
             if name.ends_with("sasl.enabled.mechanisms") && value != "GSSAPI" {
                 found.extend(value.split_terminator(',').map(|mechanism| mechanism.trim().to_owned()));
             } else if name.ends_with("ssl.client.auth") && value != "none" {

@@ -238,8 +238,9 @@ impl Pass {
         let (true, Some(mut keys)) = (self.has_unpaired, self.keys.take()) else {
             return Ok(None);
         };
-        // Ignore keys that were rewritten in the store after the cut-over. Each later offset without a record may have
-        // been a tombstone, and so may explain one missing key.
+        // Ignore keys that were rewritten in the store after the cut-over. Also count the store's offsets since the
+        // cut-over that no longer hold a record. Each may have been a tombstone, since compacted away, that explains
+        // one missing key.
         let end = cursor.bounds.end;
         let mut removed = end - cursor.span.to;
         while let Some(later) = cursor.next_below(end)? {
@@ -258,8 +259,8 @@ impl Pass {
 }
 
 impl Migrator {
-    /// Compares each partition over the offsets that both sides should have: from the later of the two start offsets to
-    /// the end that was declared to the store.
+    /// Compares a topic in Kafka with its copy in the store. Each partition is compared from the later of the two start
+    /// offsets, up to Kafka's end offset as the migrator last reported it to the store.
     pub(super) fn compare(&self, reader: &SpanReader, topic: &SurveyedTopic) -> Result<Comparison, StepError> {
         let mut result = Comparison::default();
         let Some(copy) = &topic.copy else {

@@ -21,7 +21,8 @@ use std::time::{Duration, Instant};
 const PARTITIONS_AT_ONCE: usize = 16;
 /// A read fails if this much time passes without a record, and with fewer than [`STALL_BYTES`] of other data.
 const STALL_TIME: Duration = Duration::from_secs(30);
-/// Receiving this many bytes restarts the stall timer, even if they contain no committed record.
+/// A read counts as making progress, and does not time out, whenever it receives this many bytes, even if all their
+/// records are aborted.
 const STALL_BYTES: u64 = 4 << 20;
 /// The memory that librdkafka needs for each record, in addition to the record's bytes.
 const RECORD_OVERHEAD_BYTES: usize = 400;

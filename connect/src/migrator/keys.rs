@@ -24,7 +24,7 @@ pub(super) struct KeyTable {
 }
 
 impl KeyTable {
-    /// A table for the hashes from `first` on.
+    /// A table that tracks at most `max_keys` keys, among those whose hash is at least `first`.
     pub fn new(first: u64, max_keys: usize) -> Self {
         Self {
             hashes: first..=u64::MAX,

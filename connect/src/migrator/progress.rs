@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 /// The rate is checked and the display updated only once per this many bytes.
 const STEP_BYTES: u64 = 8 << 10;
-/// After a stall, a pass may exceed its rate to make up for this much time.
+/// After a stall, reading may exceed the rate limit to make up for at most this much lost time.
 const MAX_BURST: Duration = Duration::from_millis(250);
 
 /// Reports progress as a bar on a terminal, and otherwise as a periodic log line.

@@ -12,14 +12,14 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 const SMALL_FETCH_BYTES: &str = "4096";
-/// The default of `fetch.max.bytes`.
+/// The fetch size for topics that do not need small fetches to bound memory, unless `[kafka]` sets `fetch.max.bytes`.
 const LARGE_FETCH_BYTES: &str = "262144";
 /// How many records the client with large fetches reads ahead.
 const QUEUED_RECORDS: usize = 2000;
 /// A topic is read with small fetches if one small fetch decompresses to this many bytes. Small fetches are then fast
 /// enough, and a large fetch could take 100 MB.
 const EXPANDED_BYTES: usize = 1536 << 10;
-/// Spans with at most this many offsets are not sampled.
+/// A span with at most this many offsets is too short to be used for measuring its topic's compression ratio.
 const SHORT_SPAN: i64 = 4;
 
 /// The offsets `from..to` of a partition.

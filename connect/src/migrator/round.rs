@@ -27,7 +27,8 @@ impl SurveyedTopic {
             return false;
         };
         let age_ms = now_ms() - copy.round_ms;
-        // Also check the earlier `delete.retention.ms`: raising the setting does not bring back removed tombstones.
+        // Also check the `delete.retention.ms` that the store saved with the copy. Kafka's setting may have been raised
+        // since, which does not bring back removed tombstones.
         let exceeds_earlier = copy.tombstone_ms.is_some_and(|ms| age_ms >= ms.cast_signed());
         exceeds_earlier || (self.is_compacted() && age_ms >= self.number("delete.retention.ms").unwrap_or(0))
     }
@@ -167,8 +168,8 @@ impl Migrator {
                 .any(|(declared, now)| declared.end > now.end)
             {
                 TRUNCATED
-            // Restart a topic only once per command: every round might be too slow, and `finish` compares the keys
-            // anyway.
+            // If tombstones may have been missed, restart the topic's copy, but only once per command. Every round
+            // might take longer than `delete.retention.ms`, and `move finish` compares the keys anyway.
             } else if topic.may_lack_tombstones() && !self.renewed.contains(&kafka.name) {
                 "its last round is older than delete.retention.ms, so a tombstone may be missing"
             } else {
@@ -182,7 +183,8 @@ impl Migrator {
             renewals.insert(kafka.name.clone(), reason);
         }
 
-        // Check for truncation: between the copy's last record and the copy's end, Kafka must have exactly that record.
+        // Check that Kafka has not truncated what was copied. From the offset of the last copied record to the copy's
+        // end offset, Kafka must have that same record and no other.
         let reads = futures::stream::iter(copied).map(|(id, span)| self.last_record(id, span));
         let (spans, mut expected): (Vec<_>, Vec<_>) =
             Handle::current().block_on(reads.buffered(READS_AT_ONCE).try_collect())?;

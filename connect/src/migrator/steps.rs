@@ -79,8 +79,8 @@ impl Migrator {
             self.check_keys(&mut survey)?;
             let (_, mut source) = self.resurvey(&first, &groups)?;
             self.report.check()?;
-            // Only the copies that were just checked may become visible, and not copies that another migrator has
-            // started since.
+            // Name the copies that were just checked by their ids, so that the cut-over cannot make visible a copy that
+            // another migrator has started since.
             for topic in &mut source.topics {
                 topic.known = survey.topics.get(&topic.name).and_then(|checked| checked.kafka.known);
             }
@@ -133,8 +133,8 @@ impl Migrator {
         Ok((survey, source))
     }
 
-    /// Compares the keys of the topics whose round was too slow to be sure of every tombstone. Topics that differ are
-    /// emptied in the store, to be copied again.
+    /// Compares each key's last value in Kafka and in the store, for topics whose copying took so long that Kafka may
+    /// have removed a tombstone before it was copied. Topics that differ are emptied in the store, to be copied again.
     fn check_keys(&mut self, survey: &mut Survey) -> Result<(), StepError> {
         if !survey.pending().any(SurveyedTopic::may_lack_tombstones) {
             return Ok(());
@@ -156,14 +156,16 @@ impl Migrator {
         )))
     }
 
-    /// The first survey of a command. `None` if all selected topics are already migrated.
+    /// Reads and checks the state of the selected topics in Kafka and in the store, at the start of a command. `None`
+    /// if all of them are already migrated.
     pub(super) fn begin(&mut self) -> Result<Option<Survey>, StepError> {
         let survey = self.survey()?;
         self.check_selection(&survey)?;
         let has_work = survey.pending().next().is_some();
         for (name, topic) in survey.topics.iter().filter(|(_, topic)| topic.is_finished()) {
             match late_change(topic) {
-                // Only warn, so that a topic of an earlier cut-over does not block the pending topics.
+                // This topic has changed in Kafka after its cut-over. Only warn, so that it does not block the topics
+                // that are still to be migrated.
                 Some(line) if has_work => self.report.differs(line),
                 Some(line) => self.report.blocks(line),
                 None => self
@@ -204,7 +206,7 @@ impl Migrator {
     }
 }
 
-/// The committed offsets in the pending topics, by group.
+/// Each group's committed offsets in the topics that have not been cut over yet.
 fn committed_offsets(survey: &Survey, groups: &[KafkaGroup]) -> BTreeMap<String, Vec<SourceOffset>> {
     let mut found: BTreeMap<String, Vec<SourceOffset>> = BTreeMap::new();
     for group in groups {

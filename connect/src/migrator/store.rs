@@ -25,8 +25,8 @@ const RETRY_TIME: Duration = Duration::from_secs(40);
 /// How long a request is retried if the address has never responded, and so is probably wrong.
 const FIRST_RETRY_TIME: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
-/// The minimum time between two requests for a session token. Behind a load balancer, other members soon refuse each
-/// token.
+/// The minimum time between two requests for a session token. A token is valid only at the member that issued it, so
+/// behind a load balancer the client would otherwise request new ones constantly.
 const SESSION_INTERVAL: Duration = Duration::from_secs(30);
 const LARGE_RESPONSE_BYTES: u64 = 2 << 20;
 /// The number of idle connections to keep open.
@@ -39,7 +39,7 @@ pub(super) struct StoreClient {
     url: Url,
     credentials: Option<(String, String)>,
     session: Arc<Mutex<Session>>,
-    /// Only one large response is received at a time.
+    /// A semaphore with one permit, which bounds memory by receiving only one large response at a time.
     large_response: Arc<Semaphore>,
     has_responded: Arc<AtomicBool>,
 }
@@ -122,7 +122,8 @@ impl StoreClient {
             match self.exchange(request().bearer_auth(token), chunks.to_vec()).await {
                 Ok(response) if response.0 != StatusCode::UNAUTHORIZED => return Ok(response),
                 Err(error) if error.is_timeout() => return Err(error),
-                // A restarted member refuses the token, and may close the connection before it has read the body.
+                // Drop the token, and fall back to the password. A restarted member refuses old tokens, either with 401
+                // or by closing the connection before it has read the body.
                 _ => self.session.lock().token = None,
             }
         }

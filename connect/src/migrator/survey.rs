@@ -34,8 +34,9 @@ pub(super) struct SurveyedTopic {
     pub kafka: SourceTopic,
     /// The end offset of each partition in Kafka, including the records of open transactions.
     pub high_watermarks: Vec<i64>,
-    /// The topic's copy in the store. It is read before `kafka`, so its declared end offsets exceed Kafka's only if
-    /// Kafka has lost records, even if another migrator runs.
+    /// The topic's copy in the store, with Kafka's end offsets as a migrator last reported them. It is read before
+    /// Kafka is queried, so those offsets exceed Kafka's current ones only if Kafka has lost records, even if another
+    /// migrator runs.
     pub copy: Option<MigratedTopic>,
 }
 

@@ -40,8 +40,8 @@ impl Migrator {
                 }
             }
         }
-        // Treat the finished topics as pending by removing their copies, so that they select the same groups and ACLs
-        // as in `finish`.
+        // Keep only the topics that were cut over, and make them look not yet migrated by clearing `copy`.
+        // `whole_source` then selects the same groups and ACLs for them as in `move finish`.
         survey
             .topics
             .retain(|_, topic| topic.copy.take().is_some_and(|copy| copy.is_finished));
@@ -55,8 +55,8 @@ impl Migrator {
     fn verify_topic(&self, reader: &SpanReader, topic: &SurveyedTopic) -> Result<(), StepError> {
         let name = &topic.kafka.name;
         let mut found = self.compare(reader, topic)?;
-        // Compare once more: compaction may have removed a tombstone after the comparison had read the key's earlier
-        // value.
+        // Repeat the comparison to rule out a false difference: compaction may have removed a key's tombstone after the
+        // first comparison had read the key's old value.
         if topic.is_compacted() && !found.differences.is_empty() {
             found = self.compare(reader, topic)?;
         }

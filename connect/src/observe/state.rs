@@ -32,7 +32,7 @@ pub struct Snapshot {
 /// An outage of the handler: how long it has accepted no records, and why.
 #[derive(Debug, Clone, Serialize)]
 pub struct RunState {
-    /// Seconds since deliveries stopped.
+    /// Seconds since the handler stopped accepting records.
     pub seconds: u64,
     /// The reason for the handler's last failure.
     pub reason: String,
@@ -47,7 +47,7 @@ pub struct PartitionState {
     pub committed: i64,
     /// The offset after the last record that may be read. Absent until the cluster has reported it.
     pub end: Option<i64>,
-    /// Offsets from `committed` to `end`.
+    /// The consumer lag: the number of offsets from the first unfinished record to the end of the partition.
     pub lag: Option<i64>,
     /// When the oldest unfinished record was written, in milliseconds since 1970.
     pub oldest: Option<i64>,

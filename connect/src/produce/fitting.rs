@@ -41,13 +41,13 @@ impl FittingPublisher {
         self.complete(topic, record, submitted).await
     }
 
-    /// The first half of [`Self::store`]: queues the record.
+    /// Queues the record without waiting for its outcome. Pass the result to `complete` to finish the write.
     pub async fn submit(&self, topic: &str, record: &OutgoingRecord) -> Result<Receipt, PublishError> {
         self.usual.submit_when_possible(topic, record).await
     }
 
-    /// The second half of [`Self::store`]: waits for the outcome, and tries other codecs if the record is too large.
-    /// Such a retry can be overtaken by records that were submitted in the meantime.
+    /// Waits for the outcome of a record that `submit` queued, and tries other codecs if the record is too large.
+    /// Records that were submitted in the meantime can overtake such a retry.
     pub async fn complete(
         &self,
         topic: &str,

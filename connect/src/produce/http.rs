@@ -156,8 +156,8 @@ impl PublishEndpoint {
         let input = body.into_data_stream().map_err(io::Error::other);
         let responses = lines::publish(self.publisher.clone(), self.encoder.clone(), topic.clone(), input);
         let mut responses = Box::pin(responses.peekable());
-        // Wait for the first record's outcome before sending the HTTP headers, so that a client that expects "100
-        // Continue" gets that first.
+        // Wait for the first record's outcome before sending the response headers. A client that sent `Expect:
+        // 100-continue` then gets its "100 Continue" before the final status.
         if responses.as_mut().peek().await.is_none() {
             let empty = PublishError::Syntax("the stream has no record".into());
             return respond(&PublishResponse::new(&topic, None, Err(empty)));
@@ -211,8 +211,8 @@ fn form(headers: &HeaderMap) -> Option<Form> {
     }
 }
 
-/// Whether the `Host` header is `localhost` or an IP address. Without a token, this keeps out a web page whose domain
-/// resolves to this machine (DNS rebinding).
+/// Whether the `Host` header is `localhost` or an IP address. On an endpoint without a bearer token, this check keeps
+/// out a web page whose domain resolves to this machine (DNS rebinding).
 fn is_local(headers: &HeaderMap) -> bool {
     let host = headers
         .get(HOST)

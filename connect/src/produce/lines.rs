@@ -10,7 +10,7 @@ use tokio_util::codec::{Decoder, LinesCodec, LinesCodecError};
 
 /// Longest line, in bytes. Also the largest body of a single record.
 pub(super) const MAX_LINE_BYTES: usize = 8 * 1024 * 1024;
-/// The maximum records of one stream that await the cluster's response.
+/// The maximum number of records from one input stream that may await the cluster's response at a time.
 const MAX_IN_FLIGHT: usize = 10_000;
 
 /// Publishes each line of `input` in order, and yields the responses in the same order.

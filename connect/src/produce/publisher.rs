@@ -20,7 +20,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// Pause before a record is offered again to a queue that was full.
+/// How long to pause before submitting a record again after the producer's queue was full.
 const QUEUE_PAUSE: Duration = Duration::from_millis(10);
 
 /// Where a record was stored.
@@ -45,7 +45,7 @@ pub struct Publisher {
 /// How a producer forms batches. A topic's size limit applies to a whole batch, after compression.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Batching {
-    /// As the connector file says.
+    /// Use the batch settings from the connector's configuration file.
     Configured,
     /// A batch of several records has at most this many bytes.
     UpTo(usize),
@@ -68,7 +68,7 @@ impl Future for Receipt {
     }
 }
 
-/// A receipt whose outcome is known.
+/// Creates a `Receipt` that resolves to `outcome` immediately.
 #[cfg(test)]
 pub(super) fn receipt(outcome: Outcome) -> Receipt {
     let (sender, receiver) = oneshot::channel();
@@ -81,7 +81,7 @@ fn lost() -> PublishError {
 }
 
 impl Publisher {
-    /// A publisher to the cluster of the connector file. Connects in the background.
+    /// Creates a publisher for the Kafka cluster that `kafka` describes. Connects in the background.
     pub fn new(kafka: &KafkaProperties) -> Result<Self, ConfigError> {
         Self::with_batching(kafka, Batching::Configured)
     }
@@ -181,7 +181,8 @@ fn connect(kafka: &KafkaProperties, batching: Batching) -> Result<Arc<Client>, K
             config.set("batch.size", bytes.to_string());
         }
         Batching::Alone(codec) => {
-            // Remove the aliases of these properties, which the connector file may have set.
+            // librdkafka has two names for some properties. Remove the alternative names, which the user's
+            // configuration may have set, so that they cannot override the values set here.
             config.remove("compression.codec").set("compression.type", codec);
             config
                 .remove("max.in.flight.requests.per.connection")
@@ -220,7 +221,8 @@ impl ClientContext for Callbacks {
     }
 
     fn error(&self, error: KafkaError, reason: &str) {
-        // "All brokers are down" follows other errors, and would hide them.
+        // Do not remember "all brokers are down": librdkafka reports it after a more specific connection error, which
+        // it would overwrite.
         if let Some(code) = error
             .rdkafka_error_code()
             .filter(|code| *code != RDKafkaErrorCode::AllBrokersDown)

@@ -11,11 +11,11 @@ use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
-/// Time that a key is remembered.
+/// How long the `Idempotency-Key` of a request is remembered.
 const KEY_LIFETIME: Duration = Duration::from_secs(600);
-/// The maximum number of remembered keys. The oldest are forgotten first.
+/// The maximum number of remembered idempotency keys. The oldest are forgotten first.
 const MAX_KEYS: usize = 100_000;
-/// Longest key, in bytes.
+/// The maximum length of an `Idempotency-Key` header's value, in bytes.
 const MAX_KEY_BYTES: usize = 255;
 
 /// The outcomes of recent requests that had an idempotency key. They are not shared with other processes.
@@ -101,7 +101,8 @@ impl RecentRequests {
             && (since.elapsed() > KEY_LIFETIME || self.by_age.len() >= MAX_KEYS)
             && let Some((since, key)) = self.by_age.pop_front()
         {
-            // The key may now belong to a newer request, which retried a failed one. Keep that entry.
+            // If this old request failed, a retry may have stored a newer entry under the same idempotency key. Compare
+            // the times, so that the newer entry stays.
             if self.requests.get(&key).is_some_and(|request| request.since == since) {
                 self.requests.remove(&key);
             }

@@ -1,11 +1,11 @@
-//! The copy of one record, on its way back to its topic.
+//! Writes one dead letter back to its source topic.
 
 use crate::dead_letter::{TIMESTAMP_HEADER, header};
 use crate::produce::{FittingPublisher, OutgoingRecord, PublishError, Receipt};
 use crate::record::Record;
 use tokio::runtime::Handle;
 
-/// A copy whose outcome is not known yet. Its methods block.
+/// A dead letter's write back to its source topic, whose outcome is not known yet. The methods block the thread.
 pub(super) struct PendingCopy<'a> {
     pub topic: String,
     publisher: &'a FittingPublisher,
@@ -16,8 +16,8 @@ pub(super) struct PendingCopy<'a> {
 }
 
 impl<'a> PendingCopy<'a> {
-    /// Queues a copy with the current time as its timestamp. With the original timestamp, retention could delete the
-    /// copy before it is read.
+    /// Submits `record` to `publisher`, with the current time as its timestamp. With the original timestamp, retention
+    /// could delete the new record before it is read.
     pub fn submit(publisher: &'a FittingPublisher, topic: String, partition: Option<i32>, mut record: Record) -> Self {
         let own_headers = record.headers.len();
         // Keep the original timestamp in a header, unless an earlier redrive has already added that header.

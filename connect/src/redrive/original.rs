@@ -1,4 +1,4 @@
-//! Reads the record that a dead letter only refers to.
+//! Reads the original record from its source topic, for a dead letter that holds only a reference to that record.
 
 use super::reader;
 use crate::config::ConnectorConfig;

@@ -81,8 +81,8 @@ impl DeadLetterReader {
         let Some(end) = self.open.get(&partition).copied() else {
             return Ok(None);
         };
-        // The last offsets before `end` may hold no record. A later record, or the end of the partition, then shows
-        // that all were read.
+        // This partition is read once the consumer has reached `end`, its end offset when reading began. The offsets
+        // just before `end` may hold no record, so a later record or an end-of-partition event counts, too.
         if next >= end {
             self.open.remove(&partition);
         }
@@ -104,7 +104,7 @@ impl DeadLetterReader {
     }
 }
 
-/// A consumer that reports the ends of partitions.
+/// Creates a Kafka consumer that emits an event when it reaches the end of a partition.
 pub(super) fn consumer(config: &ConnectorConfig) -> Result<Arc<BaseConsumer<LoggingContext>>, EngineError> {
     let mut client = config.kafka.client(Purpose::Consume);
     client

@@ -13,8 +13,8 @@ impl Permissions<'_> {
     pub fn may_group(&self, action: Action, group_scope: Scope, group: &str, names: &TopicNames) -> bool {
         let Some(user) = self.user else { return true };
         let view = self.view;
-        // An id in a grant means the group in the grantee's own group scope, so that Kafka's `*` does not reach the
-        // groups of other teams.
+        // A grant with a bare group id applies only in the group scope where the grantee's own bare ids resolve. So a
+        // grant on Kafka's wildcard `*` does not cover the groups of other teams.
         let is_own = |scope| names.group_scope_for(view, scope) == group_scope;
         let in_full = || full_name(view, group_scope, group);
         let is_granted = |operation| {

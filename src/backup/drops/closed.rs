@@ -1,5 +1,5 @@
-//! The closed topics of a restore point. They are stored apart from its declarations, because their names may be in use
-//! again.
+//! The *closed* topics of a restore point: dropped topics whose last records are being saved. They are stored apart
+//! from the restore point's declarations, because new topics may have the same names.
 
 use crate::declarations;
 use crate::error::{BackupError, Result};
@@ -40,7 +40,8 @@ impl RestorePoint {
         dropped
     }
 
-    /// Applies the `released` and `closed` fields of the next manifest. Call this before applying its other fields.
+    /// Applies the next manifest's changes to dropped topics: removes the topics in `released`, and adds or updates
+    /// those in `closed`. Call this before applying the manifest's other fields.
     pub fn apply_closed(&mut self, manifest: &Manifest) {
         let released: BTreeSet<_> = manifest.released.iter().copied().map(TopicId).collect();
         for closed in released.iter().filter_map(|id| self.closed.remove(id)) {
@@ -63,15 +64,16 @@ impl RestorePoint {
         );
     }
 
-    /// For a restore: makes a closed topic the only declared topic of this restore point. Does nothing if the topic is
-    /// not closed.
+    /// Prepares the restore of a dropped topic: makes it the only declared topic of this restore point, with its final
+    /// committed offsets. Does nothing unless `id` is one of the dropped topics in `self.closed`.
     pub fn reopen(&mut self, id: TopicId) -> Result<()> {
         let Some(closed) = self.closed.remove(&id) else {
             return Ok(());
         };
         let own = declarations::decode(&closed.declarations)?.saved_rows();
         let rows = self.declarations.saved_rows();
-        // A later row replaces an earlier one of the same name.
+        // Put the rows saved with the dropped topic last, so that they replace the restore point's rows of the same
+        // name.
         let rows = SavedRows {
             namespaces: [rows.namespaces, own.namespaces].concat(),
             databases: [rows.databases, own.databases].concat(),

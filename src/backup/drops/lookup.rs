@@ -45,8 +45,8 @@ impl Backup {
         Ok(history)
     }
 
-    /// Waits until the last kept topic with this full name is released. Returns the topic if it is still kept after the
-    /// wait.
+    /// Waits until the backup has saved the most recently dropped topic with this full name, and the catalog no longer
+    /// keeps it. Returns the topic if it is still kept when the wait times out.
     async fn wait_until_saved(&self, name: &str) -> Option<Arc<Topic>> {
         let catalog = self.broker.catalog();
         let topic = catalog

@@ -1,5 +1,6 @@
-//! The backup leader's background work: at most one set of rewrites and one clean-up at a time. Both are cancelled when
-//! the backup leader stops.
+//! The backup leader's background work: rewrites, which upload saved records again to merge or replace their backup
+//! runs, and the clean-up of expired objects. At most one task of each kind runs at a time. Both are cancelled when the
+//! backup leader stops.
 
 use crate::chain::Chain;
 use crate::cleanup::{CleanUp, Losses};
@@ -17,12 +18,12 @@ use storage::tasks;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// The number of rounds between two plans of rewrites.
+/// Once in this many backup rounds, the backup leader looks for backup runs to merge or upload again.
 const PLAN_ROUNDS: u32 = 8;
-/// The number of clean-ups per `KEEP` period.
+/// How many times expired objects are deleted from the bucket during one retention period of the backup.
 const CLEAN_UPS: u64 = 8;
-/// After rewrites have failed, the next rewrites wait this many times as long as the failed attempt took, up to
-/// `MAX_PAUSE`.
+/// After a background re-upload of backup runs fails, the next one waits this many times as long as the failed attempt
+/// took, up to `MAX_PAUSE`.
 const PAUSE_FACTOR: u32 = 8;
 const MAX_PAUSE: Duration = Duration::from_secs(600);
 
@@ -36,22 +37,25 @@ pub(super) struct Maintenance {
     rounds_since_plan: u32,
     paused_until: Option<Instant>,
     rewrite: JoinSet<(Uploaded, Duration)>,
-    /// The manifest number in the names of the objects that the running rewrite uploads.
+    /// The `n` in the names (`data/<n>-<random>`) of the objects that the running background re-upload writes. It was
+    /// the next manifest's number when the re-upload began.
     rewrite_number: u64,
-    /// The `replacements` count of each partition of the running rewrite, at the time of planning.
+    /// For each partition in the running background re-upload: how often it had been uploaded as a whole when the
+    /// re-upload was planned. If that count changes, the re-upload's result is outdated.
     planned: BTreeMap<PartitionId, u64>,
     clean_up: JoinSet<Result<Losses>>,
     cleaned_up: Option<Instant>,
 }
 
 impl Maintenance {
-    /// The manifest number in the names of the objects that the running rewrite uploads; `None` if no rewrite is
-    /// running.
+    /// The number of the next manifest at the time when the running background re-upload began; `None` if none is
+    /// running. Objects named with this number or a later one must not be deleted as unused yet.
     pub fn open_since(&self) -> Option<u64> {
         (!self.rewrite.is_empty()).then_some(self.rewrite_number)
     }
 
-    /// Collects the results of a finished rewrite and of a finished clean-up.
+    /// Collects the results of the background tasks that have finished: stages re-uploaded backup runs for the next
+    /// manifest, and notes the lost objects that the tasks found.
     pub fn collect(&mut self, chain: &mut Chain) {
         if let Some(Ok((uploaded, time))) = self.rewrite.try_join_next() {
             if let Some(why) = uploaded.problem {
@@ -64,7 +68,8 @@ impl Maintenance {
             for mut update in uploaded.updates {
                 let id = update.partition();
                 let saved = chain.point.partitions.get(&id);
-                // Skip a partition that was uploaded as a whole since the planning: older and newer runs must not mix.
+                // Discard this result if the whole partition was uploaded again after this background re-upload was
+                // planned. Its older backup runs must not be mixed with the newer ones.
                 if self.planned.get(&id) != Some(&saved.map_or(0, |saved| saved.replacements)) {
                     continue;
                 }
@@ -87,8 +92,8 @@ impl Maintenance {
         }
     }
 
-    /// Starts the rewrites and the clean-up if they are due. The chain must have no unwritten changes. `old_ms` is the
-    /// elapsed time `KEEP` ago.
+    /// Starts the background re-upload of backup runs and the deletion of expired objects, if they are due. The chain
+    /// must have no unwritten changes. `old_ms` is the expiry cutoff: the backup's clock minus its retention.
     pub fn start(&mut self, backup: &Arc<Backup>, chain: &Chain, schedule: BackupSchedule, old_ms: i64) {
         let point = &chain.point;
         if !self.damaged.is_empty() {

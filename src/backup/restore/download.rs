@@ -1,7 +1,7 @@
-//! Reads and verifies the spans of a restore, ahead of their use.
+//! Downloads and verifies the backup runs of a restore, ahead of their use.
 //!
-//! Parallel requests hide the bucket's latency. On a narrow link they would all time out together. So the window of
-//! requested bytes grows while responses are quick, and shrinks when they are slow.
+//! Parallel requests hide the bucket's latency, but on a slow link they would all time out together. So the limit on
+//! the requested bytes grows while responses are quick, and shrinks when they are slow.
 
 use super::order::Span;
 use crate::error::{BackupError, Result};
@@ -21,9 +21,10 @@ const FIRST_WINDOW_BYTES: u64 = 8 << 20;
 const MAX_WINDOW_BYTES: u64 = 64 << 20;
 /// Maximum number of concurrent requests. The limit leaves some of the provider's connections to the backup rounds.
 const MAX_REQUESTS: usize = 48;
-/// A response that takes longer than this halves the window.
+/// A response that takes longer than this halves the number of bytes that are read ahead.
 const SLOW_RESPONSE: Duration = Duration::from_secs(3);
-/// After a failure, a span is read in pieces of this size, and each piece that arrives is kept.
+/// After a download fails, its byte range is read again in pieces of this size, so that another failure loses only one
+/// piece.
 const PIECE_BYTES: u64 = 512 << 10;
 
 /// A run with its verified batches, or with the error that describes its damage.
@@ -40,7 +41,8 @@ struct DownloadedSpan {
     elapsed: Duration,
 }
 
-/// Downloads the spans of a restore in order, with read-ahead. Dropping the value cancels its requests.
+/// Downloads the planned byte ranges of a restore's objects in order, with read-ahead. Dropping the value cancels its
+/// requests.
 pub(super) struct Download {
     backup: Arc<Backup>,
     waiting: VecDeque<Span>,
@@ -60,7 +62,8 @@ impl Download {
         }
     }
 
-    /// The runs of the next span; `None` after the last span. Waits for as long as the bucket is unavailable.
+    /// The backup runs in the next planned byte range; `None` after the last one. Waits for as long as the bucket is
+    /// unavailable.
     pub async fn next(&mut self) -> Result<Option<Vec<DownloadedRun>>> {
         self.fill_window();
         let Some(oldest) = self.running.pop_front() else {
@@ -119,7 +122,8 @@ async fn read_in_pieces(backup: &Backup, span: &Span) -> Result<Bytes> {
     Ok(content.freeze())
 }
 
-/// Verifies each run of a span separately, so that damage affects only the runs that it touches.
+/// Verifies each backup run in a downloaded byte range separately, so that damage affects only the runs that it
+/// touches.
 fn verify(span: &Span, content: &Result<Bytes>) -> Vec<DownloadedRun> {
     let runs = span.runs.iter().map(|&(partition, run)| {
         let batches = content.clone().and_then(|content| {

@@ -11,7 +11,7 @@ use std::ops::Range;
 /// A request includes a gap of up to this size between two runs, to save another request.
 const MAX_GAP_BYTES: u64 = 1 << 20;
 
-/// The bytes that one request reads.
+/// A byte range of one object in the bucket, which a restore reads with a single request.
 pub(super) struct Span {
     pub object: ObjectId,
     pub bytes: Range<u64>,
@@ -25,7 +25,7 @@ impl Span {
     }
 }
 
-/// The runs of an object that are not planned yet.
+/// The backup runs in one object that are not yet assigned to a download request.
 #[derive(Default)]
 struct Unplanned {
     /// The partitions whose next run is in the object.
@@ -35,14 +35,16 @@ struct Unplanned {
 }
 
 impl Unplanned {
-    /// The object with the lowest rank is read first. If all objects have blocked runs, one object must be read in
-    /// several parts.
+    /// The sort key for choosing the object to download next, lowest first. It prefers objects in which no backup run
+    /// must wait for earlier offsets from another object, because those need only one visit. Next it prefers objects
+    /// that let more partitions advance.
     fn rank(&self) -> (bool, Reverse<usize>) {
         (self.blocked > 0, Reverse(self.ready.len()))
     }
 }
 
-/// Returns spans that cover all runs of the partitions, in an order in which the runs can be stored.
+/// Returns the byte ranges to download for all backup runs of `partitions`, ordered so that each partition gets its
+/// runs in offset order.
 pub(super) fn plan(partitions: &[Vec<Run>]) -> Vec<Span> {
     let mut objects: BTreeMap<ObjectId, Unplanned> = BTreeMap::new();
     for run in partitions.iter().flatten() {

@@ -151,7 +151,8 @@ impl<'r> Mapping<'r> {
         })
     }
 
-    /// Translates a saved account. If the store does not have the user yet, the tenant is charged instead.
+    /// Translates an account from the backup's ids to the store's ids. If the store does not have the account's user
+    /// yet, the result names only the user's database or namespace.
     fn account(&self, saved: Account) -> Account {
         let scope = saved
             .database
@@ -195,7 +196,8 @@ impl<'r> Mapping<'r> {
             let topic = self.topic(id.topic)?;
             let committed = CommittedOffset {
                 offset: self.limit_to_end(name, topic, id.index, saved.offset),
-                // The restored log knows only the epochs that still have records.
+                // Drop the saved leader epoch. The restored log knows only the epochs that still have records, so a
+                // consumer might fail to validate its offset against it.
                 leader_epoch: -1,
                 commit_ms: now_ms,
                 ..saved.clone()
@@ -245,8 +247,8 @@ impl<'r> Mapping<'r> {
         Some(queue)
     }
 
-    /// Moves a dead-letter topic's name into the database that the queue's topic is restored into, if that database is
-    /// another one.
+    /// If a queue's topic is restored into a different database, points the queue to the dead-letter topic of the same
+    /// name in that database.
     fn move_dead_letters(&mut self, group: &str, dead_letters: &mut DeadLetterTopic, topic: TopicPair<'_>) {
         let TopicPair { before, now } = topic;
         if before.namespace_name != now.namespace_name || before.database_name != now.database_name {
@@ -269,7 +271,8 @@ impl<'r> Mapping<'r> {
         }
     }
 
-    /// Returns the scope key of a reader's group scope. `None` if the reader is not restored.
+    /// Returns the key of the scope under which the store keeps this restored reader; `None` if the reader is not
+    /// restored. For a consumer group, also restores the group's settings.
     fn add_reader(&mut self, saved_scope: ScopeKey, name: &str, reader: &ConsumerOffsets) -> Option<ScopeKey> {
         let topic = reader.committed_offsets.keys().find_map(|id| self.topic(id.topic))?;
         let group_scope = match group_of_reader(name) {
@@ -287,8 +290,8 @@ impl<'r> Mapping<'r> {
         if saved == present {
             return Some(group_scope);
         }
-        // If the group scope was never dropped, the group has not lost its settings. They differ because a user has
-        // changed them since the restore point.
+        // Whether the group scope has existed in this store ever since the restore point. If so, no drop has erased the
+        // group's settings: a user has changed them on purpose.
         let has_lived_on = group_scope == saved_group_scope && self.catalog.store() == self.point.declarations.store();
         if !present.is_empty() || (has_lived_on && !self.is_whole_store) {
             self.note(format!(

@@ -21,9 +21,9 @@ use std::sync::Arc;
 use storage::ids::PartitionId;
 use tokio::time::{Instant, sleep};
 
-/// The size of the records in one command.
+/// The approximate size in bytes of the records in one Raft command of a restore.
 const COMMAND_BYTES: usize = 1 << 20;
-/// The limits on the commands that are submitted, and not yet applied.
+/// The maximum total size of a restore's commands that are submitted but not yet applied.
 const MAX_PENDING_BYTES: usize = 16 << 20;
 const MAX_PENDING_COMMANDS: usize = 256;
 
@@ -87,7 +87,8 @@ impl Target<'_> {
         format!("partition {} of {}", self.id.index, self.topic)
     }
 
-    /// The runs that are known to be missing from the partition.
+    /// The backup runs that still have to be restored into this partition. Empty while the partition's end offset is
+    /// unknown.
     fn rest(&self) -> &[Run] {
         let runs = &self.saved.runs;
         &runs[runs.partition_point(|run| self.end.is_none_or(|end| run.to <= end))..]
@@ -130,8 +131,9 @@ struct Copier<'r> {
 
 impl Copier<'_> {
     async fn copy_rest(&mut self) -> Result<()> {
-        // A full disk refuses even these queries. That must end the restore, so the disks are checked before a query's
-        // transient error is returned.
+        // Querying the partitions' end offsets takes Raft commands, which a full disk refuses with a transient error.
+        // Check the disks before returning that error, so that a full disk ends the restore instead of causing endless
+        // retries.
         let queried = self.query_ends().await;
         space::check_disks(self.backup, self.missing_bytes()).await?;
         queried?;
@@ -144,8 +146,8 @@ impl Copier<'_> {
                 space::check_disks(self.backup, self.missing_bytes()).await?;
                 checked = Instant::now();
             }
-            // Report damage before storing the runs, because the next leader of the catalog does not read stored runs
-            // again.
+            // Record damaged offsets in the catalog before storing fillers for them. After a failover, the new leader
+            // skips what is already stored, and so would never report the damage.
             let lacks = self.lacks(&runs)?;
             if !lacks.is_empty() {
                 let report = RestoreReport::new(lacks, Vec::new());
@@ -236,8 +238,9 @@ impl Copier<'_> {
         let saved = target.saved;
         let bytes = batches.iter().map(batch_bytes).sum();
         let end = batches.last().map(|last| last.last_offset.0 + 1);
-        // The first batch may begin before the saved log start. So a command without batches advances the log to that
-        // start only if no batch will follow.
+        // Choose the log start offset to send. A command without batches sends 0 if the partition has saved batches:
+        // the first batch may begin before the saved log start, and would no longer fit if the log had already advanced
+        // to there.
         let start = if batches.is_empty() && !saved.runs.is_empty() {
             0
         } else {
@@ -247,7 +250,8 @@ impl Copier<'_> {
         let name = target.name();
         let access = &self.backup.broker.backup;
         let submitted = access.restore_batches(target.id, Offset(start), self.spec.min_term, &clock, batches);
-        // A command that fails here may still be applied.
+        // Mark the partition's end offset as unknown during the submission, because a command may be applied even if
+        // submitting it fails.
         target.end = None;
         let response = within(COMMAND_TIMEOUT, &name, submitted).await?;
         target.end = end;

@@ -125,7 +125,8 @@ async fn check_disk(backup: &Backup, node: NodeId, bytes: u64) -> Result<()> {
 /// Restores run one after another, so the topics of earlier restores count towards the quota.
 pub(super) async fn check_quotas(backup: &Backup, restore: &Restore, point: &RestorePoint) -> Result<()> {
     let catalog = backup.broker.catalog().view();
-    // A store that is restored as a whole has no other topics.
+    // Check quotas only for the restore of a single topic. When the whole store is restored, there are no other topics
+    // to protect.
     let (Some(original), &[(from, to)]) = (&restore.spec.topic, &restore.topics[..]) else {
         return Ok(());
     };

@@ -1,6 +1,6 @@
-//! Lets a restored topic adopt the runs that it was restored from. So the first restore point with the topic has all
-//! its records, and they are not uploaded again. That restore point also has the topic's committed offsets, even if a
-//! coordinator does not respond.
+//! Lets the backup of a restored topic reuse (adopt) the backup runs that the topic was restored from. So the first
+//! restore point with the topic has all its records, without uploading them again. That restore point also has the
+//! topic's committed offsets, even if a coordinator does not respond.
 
 use super::Topics;
 use super::committed_offsets::RoundOffsets;
@@ -15,9 +15,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::PartitionId;
 use storage::planted::{self, Bug};
 
-/// Finds the saved partitions of the restored topics that the chain's restore point lacks. A topic whose source has
-/// expired or is damaged is left out, and is uploaded like a new topic. For group scopes that could not be read in this
-/// round, the restored offsets are added to `committed_offsets`.
+/// For each restored topic that is not in the newest restore point yet, finds the saved partitions that it was restored
+/// from, so that their objects can be reused. If that source has expired or is damaged, the topic is left out, and is
+/// uploaded like a new topic. For group scopes that could not be read in this round, the restored offsets are added to
+/// `committed_offsets`.
 pub(super) async fn find(
     chain: &Chain,
     catalog: &CatalogState,
@@ -67,7 +68,8 @@ pub(super) async fn find(
     Ok(adopted)
 }
 
-/// Adds the adopted partitions to a manifest, and protects their objects from the clean-up.
+/// Adds the partitions of restored topics to a manifest, reusing the objects that they were restored from. Also
+/// protects these objects from the bucket's clean-up.
 pub(super) fn add_to(changes: &mut Manifest, adopted: &BTreeMap<PartitionId, SavedPartition>) {
     changes
         .partitions

@@ -39,8 +39,8 @@ impl RoundOffsets {
     ) -> Result<(Self, Arc<CatalogState>)> {
         let last_done = |catalog: &CatalogState| {
             let done = catalog.restores().filter(|restore| restore.state == RestoreState::Done);
-            // Migrations end in any order, and may serve some topics before they end. So their topics are compared, not
-            // the last id.
+            // Detect a finished restore by the id of the last one. That does not work for migrations from Kafka, which
+            // end in any order and may serve some topics early. For them, compare the list of migrated topics.
             let migrated = catalog.topics().filter(|topic| topic.migrated_from.is_some());
             let last = done.filter(|restore| restore.spec.cluster.is_none()).last();
             (
@@ -132,8 +132,8 @@ impl RoundOffsets {
         })
     }
 
-    /// Adds to the manifest the committed offsets that differ from the restore point. In the `waiting` topics, a saved
-    /// offset may decrease, but does not advance.
+    /// Adds to the manifest the committed offsets that differ from the restore point. `waiting` lists the topics whose
+    /// namespace is not completely backed up. There, a saved offset may decrease, but does not advance.
     pub fn add_to(
         self,
         changes: &mut Manifest,
@@ -181,7 +181,8 @@ impl RoundOffsets {
             } else {
                 start
             };
-            // The restore point forgets the starts of a queue whose declaration changes.
+            // If declarations have changed, save the queue's offset even if it is unchanged. A restore point discards
+            // the offsets of a queue whose declaration changes.
             if offset != saved || changes.declarations.is_some() {
                 changes.queue_starts.push(QueueStart { target, offset });
             }
@@ -189,14 +190,15 @@ impl RoundOffsets {
     }
 }
 
-/// Whether a restored or migrated topic came with committed offsets that the restore point still lacks. These offsets
-/// are saved even while the namespace lags, because the first upload of a migrated topic may take hours.
+/// Whether a restored or migrated topic came with committed offsets that the restore point still lacks. Unlike other
+/// offsets, these are saved without waiting until the namespace's records are backed up, because the first upload of a
+/// migrated topic may take hours.
 fn brings_offsets(topic: &Topic, point: &RestorePoint) -> bool {
     if !point.has_topic(topic) {
         return topic.restored_from.is_some() || topic.migrated_from.is_some();
     }
-    // Unlike a restored topic, a migrated topic has no earlier restore point that can supply the offsets if a
-    // coordinator does not respond.
+    // Keep trying for a migrated topic until its offsets are saved. If a coordinator does not respond, a restored topic
+    // gets them from the restore point that it came from, but a migrated topic has no such fallback.
     topic.migrated_from.is_some() && point.may_lack_all_offsets(topic.id)
 }
 

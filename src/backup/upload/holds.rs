@@ -12,10 +12,10 @@ use storage::ids::PartitionId;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-/// The holds end after this time if no upload has taken them.
+/// If no upload begins within this time, the round counts as abandoned, and its holds on deleted records are released.
 const HOLD_TIME: Duration = Duration::from_secs(20);
 
-/// A log whose deleted records can still be read.
+/// A partition log with a hold, so that records deleted after the hold was taken stay readable for the upload.
 pub(super) struct HeldLog {
     pub log: Arc<PartitionLog>,
     pub hold: LogHold,
@@ -27,7 +27,8 @@ impl HeldLog {
     }
 }
 
-/// The holds of the last round on this member.
+/// The holds that this member took when the latest backup round read its log starts. They keep deleted records readable
+/// until that round's upload.
 #[derive(Default)]
 pub(crate) struct Holds {
     logs: Mutex<BTreeMap<PartitionId, HeldLog>>,

@@ -1,5 +1,5 @@
-//! Uploads already saved offsets again. A rewrite takes effect only if it is complete, and never moves the start of a
-//! partition.
+//! Rewrites: uploads of offsets that are already saved, to replace their old backup runs. A rewrite takes effect only
+//! if it is complete, and never changes the partition's saved log start.
 
 use super::source::{Source, confirm_leaderships};
 use super::{TaskError, TaskResult};
@@ -22,7 +22,8 @@ const WRITES: WriteLimits = WriteLimits {
 };
 /// A request starts no further rewrite after this time, so that a manifest can save the finished rewrites.
 const REQUEST_TIME: Duration = Duration::from_secs(60);
-/// A whole log up to this size is uploaded by the round itself, not by a background rewrite.
+/// When a compacted log must be uploaded again in full, a log up to this size is uploaded within the backup round. A
+/// larger log is uploaded in the background.
 const SMALL_LOG_BYTES: u64 = 1 << 20;
 const PARALLEL_READS: usize = 8;
 
@@ -78,8 +79,8 @@ pub(crate) async fn rewrite(backup: &Backup, request: RewriteRequest) -> Result<
     Ok(uploaded)
 }
 
-/// Reads the records of saved runs: from the log if the log has them all, and otherwise from the bucket. So records
-/// that the log lacks are lost only if their run is damaged.
+/// Reads the records of backup runs that are to be uploaded again: from the local log if it has them all, and otherwise
+/// from the bucket. So records that the log no longer has stay in the backup, unless their object is damaged too.
 async fn read_runs(
     bucket: &Bucket,
     source: &Source,
@@ -143,8 +144,8 @@ pub(super) async fn copy_whole(packer: &mut Packer<'_>, source: &Source, start: 
     let mut update = source.update(i64::MIN..start);
     update.compacted_end = Some(0);
     let Some(log) = source.log() else { return Ok(update) };
-    // A failed upload should leave no unused runs in an object that other partitions need. So a small log is read
-    // completely before it is packed.
+    // Read a small log completely before adding it to a bucket object. Partitions share objects, so a read that fails
+    // midway would leave useless data in an object that must be kept.
     let is_small = is_small(source);
     let mut unpacked = Vec::new();
     let mark = log.transfer_mark();
@@ -156,7 +157,8 @@ pub(super) async fn copy_whole(packer: &mut Packer<'_>, source: &Source, start: 
             .filter(|chunk| chunk.offsets.start <= update.replaces_to);
         let chunk = chunk.ok_or(TaskError::Deleted)?;
         if chunk.gaps.is_some() {
-            // The newer records that replace the compacted ones may be anywhere in the log, so upload up to its end.
+            // Compaction has removed records here in favour of newer records of the same keys. Those may be anywhere in
+            // the log, so upload up to the log's current end.
             end = end.max(log.log_end().0);
         }
         update.replaces_to = chunk.offsets.end;
@@ -178,7 +180,7 @@ pub(super) async fn copy_whole(packer: &mut Packer<'_>, source: &Source, start: 
     Ok(update)
 }
 
-/// Reads the offsets of a run from the log, encoded as a run. The caller compares the checksum.
+/// Rebuilds the bytes of a backup run from the local log. The caller must compare them with the run's checksum.
 pub(crate) async fn read_run(backup: &Backup, RunQuery { partition, run }: RunQuery) -> Result<Bytes> {
     let task = UploadTask {
         partition,

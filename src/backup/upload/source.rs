@@ -27,12 +27,14 @@ pub(super) struct Source {
     pub task: UploadTask,
     /// The log's offsets after the read barrier.
     pub offsets: Range<i64>,
-    /// `None` if the partition has never stored a record.
+    /// The partition's log, with a hold that keeps deleted records readable. `None` if the partition has never stored a
+    /// record.
     held_log: Option<Arc<HeldLog>>,
 }
 
 impl Source {
-    /// `earlier` is the hold that was taken at the beginning of the round, if any.
+    /// Prepares to read the task's partition from a range that this member leads. `earlier` is the hold on its log that
+    /// was taken at the beginning of the backup round, if any.
     pub fn new(task: UploadTask, led_range: &Result<LedRange>, earlier: Option<HeldLog>) -> Result<Self> {
         let led_range = led_range.as_ref().map_err(Clone::clone)?;
         let held_log = led_range.log(task.partition.id()).map(|log| match earlier {
@@ -77,7 +79,8 @@ impl Source {
         Ok(())
     }
 
-    /// An update that replaces the given offsets, and has no runs yet.
+    /// Creates the manifest entry that replaces this partition's saved data in the offsets `replaces`. The caller adds
+    /// the uploaded runs.
     pub fn update(&self, replaces: Range<i64>) -> PartitionUpdate {
         PartitionUpdate {
             topic: self.task.partition.topic,

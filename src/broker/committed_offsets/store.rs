@@ -80,8 +80,8 @@ impl OffsetStore {
             now.serves_here && now.term == term
         });
         let replica = replica.ok_or(ProposeError::NotLeader { range, leader: None })?;
-        // The command names the term, because the leadership may be lost and won again before the command is in the
-        // log.
+        // The command carries the term, so that replicas refuse it in any other term. A check here is not enough: this
+        // node may lose and regain the leadership before the command is in the log.
         let command = self.command(scope, reader, changes, Some(term)).encode();
         changed(&replica.range.propose(Payload::head(command)).await?)
     }

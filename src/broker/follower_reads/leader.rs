@@ -23,7 +23,8 @@ pub(crate) struct GrantedReadLeases {
 }
 
 impl GrantedReadLeases {
-    /// The members with a lease. `None` while leases of an earlier leader, or of a split's parent, may still be valid.
+    /// The members with a read lease. `None` just after an election or a split, while leases from the previous leader
+    /// or from the parent range may still be valid.
     fn holders(&mut self, term: u64) -> Option<BTreeSet<NodeId>> {
         self.granted.retain(|_, at| at.elapsed() < READ_LEASE);
         self.led.take_if(|(led, _)| *led != term);
@@ -66,8 +67,9 @@ impl FollowerReads {
     async fn commit(&self, range: RangeId, query: &CommitQuery) -> Option<RangeCommit> {
         let replica = self.ranges.get(range)?;
         if query.purpose() == Purpose::Lease {
-            // The holder is recorded first. So a concurrent deletion either finds the holder, or is part of the commit
-            // that the holder must apply.
+            // Record the lease holder before reading the commit index. Then a concurrent deletion either sees the
+            // holder and notifies it, or is covered by the commit index, which the holder applies before it uses the
+            // lease.
             let holder = query.sender.parse().ok()?;
             replica.read_leases.lock().granted.insert(holder, Instant::now());
             replica.range.read_barrier().await.ok()?;

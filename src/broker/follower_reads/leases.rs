@@ -37,18 +37,20 @@ pub(super) struct ReadLease {
     requested: Option<Instant>,
 }
 
-/// The log starts that deletion notices have announced to this node, each with its time of arrival. An entry is needed
-/// until all older leases have expired. The next notice after that removes it.
+/// For each partition, the new log start that a deletion notice has announced, and when the notice arrived. An entry is
+/// needed until all read leases from before it have expired. It is then removed when another notice arrives.
 pub(super) type Deletions = BTreeMap<PartitionId, (Offset, Instant)>;
 
 impl FollowerReads {
     /// Whether a result of [`LocalReader::fetch_followed`](crate::LocalReader::fetch_followed) may be sent without
-    /// [`Self::catch_up`]. That needs a read lease, which this call requests or renews in the background.
+    /// [`Self::catch_up`]. That is so if the read ended before the high watermark, and a read lease shows that its
+    /// records were not deleted. This call requests or renews the lease in the background.
     pub fn is_backlog(self: &Arc<Self>, id: PartitionId, fetched: &Fetched) -> bool {
         self.covers(id, &fetched.offsets, fetched.slice.next)
     }
 
-    /// Like [`Self::is_backlog`], but for any read that saw these `offsets` and ended before `next`.
+    /// Whether a read lease allows this follower to serve a read without asking the leader. `offsets` are the
+    /// partition's bounds at the time of the read, and `next` is the offset after the last record read.
     pub(crate) fn covers(self: &Arc<Self>, id: PartitionId, offsets: &PartitionOffsets, next: Offset) -> bool {
         if next >= offsets.high_watermark {
             return false;
@@ -58,7 +60,8 @@ impl FollowerReads {
         };
         self.renew_if_due(range);
         let announced = self.deletions.lock().get(&id).map(|(log_start, _)| *log_start);
-        // The lease may be newer than the read, so the replica's log start is checked again after the lease.
+        // Records may have been deleted between the read and the start of the lease. So after checking the lease, check
+        // that the log start is still the one that the read saw.
         self.has_lease(range)
             && announced <= Some(offsets.log_start)
             && self.ranges.followed(id).is_some()
@@ -128,7 +131,8 @@ impl FollowerReads {
             LeaderLocation::At(node) => node,
         };
         let commit = self.commits_at(leader, &[range], Purpose::Deletion).await.pop();
-        // A deposed leader does not know the leases of its successor.
+        // A commit index below `index` comes from a deposed leader. Ignore its response, because it does not know the
+        // read leases that its successor has granted.
         let commit = commit.filter(|commit| commit.index >= index.0)?;
         commit.lease_holders.iter().map(|node| node.parse().ok()).collect()
     }

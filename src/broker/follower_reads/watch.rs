@@ -18,21 +18,23 @@ use storage::machine::LogIndex;
 use storage::tasks;
 use tokio::time::sleep;
 
-/// A stream ends once it has had no reader for this long. The time must exceed the pause between two fetches.
+/// The leader's stream of commit indexes is closed once no reader has waited on it for this long. The time must exceed
+/// the pause between a consumer's fetches.
 const LINGER: Duration = Duration::from_secs(1);
-/// The deadline of a stream, which is set only because every request needs one. A stream from a silent leader ends
-/// earlier, when the lease between the members expires.
+/// The request timeout for the leader's stream of commit indexes, set only because every request needs one. If the
+/// leader goes silent, the stream ends earlier, when the lease between the members expires.
 const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);
 
-/// Shared by the waiting readers of one range and by the task of its stream. The reference count shows whether any
-/// reader is left.
+/// Shared by the readers that wait at one follower replica, and by the task that receives the leader's commit indexes
+/// for them. The reference count shows whether any reader is left.
 #[derive(Default)]
 pub(super) struct Watchers {
     /// Whether a new reader has arrived since the last check.
     has_new: AtomicBool,
 }
 
-/// Keeps the streams of commits open for as long as it lives. See [`FollowerReads::watch`].
+/// While this guard lives, the leaders of the watched ranges push their commit indexes to this node. See
+/// [`FollowerReads::watch`].
 #[derive(Default)]
 pub struct FollowerWatch(Vec<Arc<Watchers>>);
 
@@ -85,7 +87,8 @@ impl FollowerReads {
     }
 }
 
-/// Resolves once the range has no waiting readers. The next reader then starts a new stream.
+/// Resolves once no reader waits for new records at this replica. The next reader then opens a new stream of commit
+/// indexes from the leader.
 async fn until_unused(replica: &LocalRange, watchers: &Arc<Watchers>) {
     loop {
         sleep(LINGER).await;

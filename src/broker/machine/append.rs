@@ -21,7 +21,8 @@ struct AppendContext<'c> {
     leader_epoch: i32,
     /// Whether this member leads the range, and so counts the batches in its metrics.
     leads: bool,
-    /// One buffer for all rewritten headers.
+    /// One buffer for the headers of all batches in the command, which are copied to fill in their offsets and leader
+    /// epoch.
     heads: BytesMut,
 }
 
@@ -40,8 +41,8 @@ impl PartitionMachine {
             let Some(batch) = IncomingBatch::take(item, &mut parts, &mut stored) else {
                 return BatchVerdict::Unreadable;
             };
-            // The check happens here, because only the Raft log shows which voters commit an entry. The voters may
-            // change while the command is on its way.
+            // `min.insync.replicas` is checked when the command is applied, not when it is proposed. The voters may
+            // change in between, and only the Raft log shows which voters committed the entry.
             if at.quorum < item.min_in_sync {
                 return BatchVerdict::NotEnoughReplicas;
             }
@@ -143,9 +144,10 @@ impl PartitionMachine {
         }
     }
 
-    /// Evicts producers until at most `most` remain. It picks the namespace with the most producers, and in it the
-    /// database with the most. There, each large producer table loses its least recently active half. So a flood of
-    /// producers evicts its own entries, and evictions are rare enough to cost little per append.
+    /// Evicts idempotent producers until at most `most` remain. It picks the namespace with the most producers, and
+    /// then that namespace's database with the most. There, each large producer table loses its least recently active
+    /// half. So a tenant that creates very many producers loses only its own, and evictions are rare enough to cost
+    /// little per append.
     fn bound_producers(&mut self, most: usize) {
         while self.producers > most {
             let partitions = self.partitions.iter_mut();
@@ -168,7 +170,8 @@ impl PartitionMachine {
     }
 }
 
-/// Keeps the tables of the owner that has the most producers. The result does not depend on the order of the tables.
+/// Removes from `tables` all but those of the namespace or database with the most producers. `id_of` selects which of
+/// the two levels to group by. The result does not depend on the order of the tables.
 fn keep_largest_owner(tables: &mut Vec<(PartitionId, &mut ProducerTable)>, id_of: fn(TopicOwner) -> u32) {
     let mut counts = BTreeMap::<_, usize>::new();
     for (_, table) in tables.iter() {
@@ -185,15 +188,16 @@ pub(super) struct IncomingBatch {
     pub(super) header: BatchHeader,
     head: [u8; HEADER_LEN],
     rest: Bytes,
-    /// Where the write-ahead log has `rest`.
+    /// The location in the write-ahead log of the batch's bytes after the header.
     extent: Option<Extent>,
     /// The batch's producer id, epoch and sequence. Set only if the producer is idempotent.
     claim: Option<BatchSequence>,
 }
 
 impl IncomingBatch {
-    /// Takes the item's batch from the next one or two `parts`. Returns `None` if they are not a whole batch. `stored`
-    /// is the location of the remaining parts in the write-ahead log, and is advanced.
+    /// Parses the batch that `item` describes from the next of the command's payload `parts`, or from the next two if
+    /// its header is separate. Returns `None` if they are not a whole batch. `stored` is the location of the remaining
+    /// parts in the write-ahead log, and is advanced.
     pub(super) fn take(
         item: &AppendItem,
         parts: &mut std::slice::Iter<'_, Bytes>,
@@ -234,7 +238,8 @@ impl IncomingBatch {
         })
     }
 
-    /// For a topic with `LogAppendTime`, replaces the append time that the receiving member wrote into the header.
+    /// For a topic with `LogAppendTime`, sets the header's timestamp to the final `append_ms`. Until now it had a
+    /// provisional time from the member that received the batch.
     fn correct_time(&mut self, append_ms: i64) {
         if self.header.timestamp_type() == TimestampType::LogAppendTime {
             restamp_header(&mut self.head, &self.rest, append_ms);

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::Release;
 use storage::ids::PartitionId;
 use storage::machine::{BulkFetcher, CheckpointJob};
 
-/// The logs of a range, and how far they should reach.
+/// A range's partition logs, each with the checkpoint up to whose end offset it must have records.
 pub(super) type WantedLogs = Vec<(PartitionId, Arc<PartitionLog>, LogCheckpoint)>;
 
 impl PartitionMachine {

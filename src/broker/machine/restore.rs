@@ -57,11 +57,13 @@ impl PartitionMachine {
                     .log
                     .append(batch.stamp(header.base_offset, header.leader_epoch, append_ms, &mut heads));
             } else {
-                // The fetched log's last filler may end within this batch, so only the missing offsets are filled.
+                // A log copied from another member may end with a filler that covers only part of this batch's offsets.
+                // The batch can't be appended then, so cover its remaining offsets with fillers too.
                 StampedBatch::fillers(missing, append_ms).for_each(|filler| partition.log.append(filler));
             }
         }
-        // A late retry of the command must not set the clock back.
+        // Set the partition's append clock only if the command has added records, so that a late retry can't set the
+        // clock back.
         if partition.end > end
             && let Some(clock) = &restore.clock
         {

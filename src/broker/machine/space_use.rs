@@ -23,8 +23,8 @@ pub(super) fn estimate(view: &RangeView, command: &Payload) -> SpaceNeed {
             purpose: SpaceUse::Update,
             bytes: command.size() as u64 + view.windows.lock().rewritten_bytes(window.target),
         },
-        // Deleting single committed offsets does not count as a deletion, because it writes the reader's other offsets
-        // again.
+        // Only deleting a whole reader counts as freeing space. Deleting single committed offsets needs space, because
+        // the next checkpoint writes the reader's remaining offsets again.
         Some(RangeCommand::ChangeOffsets { changes, .. }) if changes == [ReaderChange::DeleteAll] => {
             need(SpaceUse::Deletion)
         }

@@ -26,14 +26,15 @@ use storage::ids::{NodeId, PartitionId, RangeId, TopicId};
 use storage::machine::{EntryPosition, LogIndex};
 use storage::planted::{self, Bug};
 
-/// The splits of a range.
+/// A range's record of its splits: the newest child range, and the children that still have to be checkpointed.
 #[derive(Default)]
 pub(super) struct Splits {
-    /// The stored row, without its list of partitions. That list is in `RangeView::moved`.
+    /// The newest split, as checkpoints store it. The list of moved partitions is left empty here, and is kept in
+    /// `RangeView::moved`.
     row: SplitRow,
-    /// Whether the last checkpoint lacks a change of the row.
+    /// Whether `row` or the list of moved partitions has changed since the last checkpoint.
     pub(super) is_changed: bool,
-    /// The index of the last split, as the catalog had it when this replica was started.
+    /// The Raft log index of the range's last split, according to the catalog when this replica was started.
     known_index: LogIndex,
     /// Children that may be in no checkpoint yet. A replay can apply several splits before the next checkpoint.
     unsaved: Vec<Child>,
@@ -46,7 +47,7 @@ struct Child {
     windows: Vec<(QueuePartition, Window)>,
 }
 
-/// The children that a checkpoint creates.
+/// The child ranges that were split off, and whose initial state the checkpoint in progress writes.
 pub(super) struct NewChildren {
     ids: Vec<RangeId>,
     last_child: RangeId,
@@ -55,11 +56,12 @@ pub(super) struct NewChildren {
 }
 
 impl NewChildren {
-    /// Lets the children start. The checkpoint must be durable, and the logs that it leaves out must be dropped.
+    /// Lets the new child ranges start on this node. Call it only once the parent's checkpoint is durable, and the
+    /// partition logs that are no longer in it are dropped.
     pub(super) fn announce(self) {
         if self.view.saved_child.load(Acquire) < self.last_child.0 {
-            // The order matters: a grandchild waits for its parent only if `stored_ranges` shows that the parent is on
-            // this node.
+            // Add the children to `stored_ranges` before publishing `saved_child`. If a child has itself been split,
+            // its own child waits for it only if `stored_ranges` lists it.
             self.stored_ranges.add(&self.ids);
             self.view.saved_child.store(self.last_child.0, Release);
             self.stored_ranges.notify();
@@ -78,8 +80,8 @@ impl Splits {
 }
 
 impl PartitionMachine {
-    /// Sets the [split index](storage::machine::Machine::split_index) from the catalog, which this replica may not have
-    /// reached yet.
+    /// Sets the [split index](storage::machine::Machine::split_index), the Raft log index of the range's last split, to
+    /// the catalog's value. This replica may not have applied that entry yet.
     pub(crate) fn expect_split(&mut self, index: LogIndex) {
         self.splits.known_index = index;
     }
@@ -182,8 +184,8 @@ impl PartitionMachine {
 
     /// Gives the rows of partitions that were split off to their children, unless an earlier checkpoint has done so.
     pub(super) fn save_children(&mut self, rows: &mut CheckpointRows, ends: &mut LogEnds) -> NewChildren {
-        // Children are kept until a checkpoint is durable, because a checkpoint's job never runs if a snapshot
-        // supersedes it.
+        // Keep each child in `unsaved` until a checkpoint with it is durable. The checkpoint being built may never be
+        // written, because a snapshot can supersede it.
         let saved = RangeId(self.view.saved_child.load(Acquire));
         self.splits.unsaved.retain(|child| child.id > saved);
         for child in &self.splits.unsaved {
@@ -213,9 +215,9 @@ impl PartitionMachine {
         }
     }
 
-    /// The initial state of the last child in a snapshot that was just restored. Also adds that child to `children`.
-    /// Returns `None` if the child is released, or if this replica had already applied its split: `passed` is the last
-    /// child that it knew before the snapshot.
+    /// After a snapshot was restored, returns the initial state of the newest child range in it, and adds that child to
+    /// `children`. `passed` is the newest child that this replica knew before the snapshot. Returns `None` if the
+    /// snapshot has no newer child, or if `ReleaseChild` has already discarded the child's state.
     pub(super) fn unreleased_child(
         &self,
         passed: RangeId,

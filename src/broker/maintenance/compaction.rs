@@ -32,7 +32,7 @@ use storage::planted::{self, Bug};
 use storage::threads;
 use tokio::time::{Instant, sleep};
 
-/// Longest pause between two runs.
+/// The longest pause between two checks for partitions to compact.
 const INTERVAL: Duration = Duration::from_secs(5);
 
 /// Pause before a partition whose compaction failed is tried again.
@@ -131,7 +131,8 @@ impl Compactor {
             return tracing::info!(%range, %error, "compaction waits for the catalog");
         }
         for (id, log, up_to) in due {
-            // The rules are read after the barrier, and again for each partition, because a pass takes time.
+            // Read the topic's compaction settings again just before each partition, because they may have changed
+            // during the read barrier or while the previous partition was compacted.
             let Some(rules) = rules(id, up_to) else { continue };
             match self.compact(log, rules, replica).await {
                 Ok(removed) => drop(self.metrics.compaction_removed_bytes.inc_by(removed)),
@@ -247,7 +248,8 @@ impl Compactor {
                 return HashMap::new();
             };
             for (least, end) in least.iter_mut().zip(ends) {
-                // A member of the range that has no replica yet is about to fetch one, so it counts.
+                // Ignore a member without a replica, unless the range is assigned to it. Such a member is about to copy
+                // the records, so tombstones must stay for it.
                 if end != NO_REPLICA || replicas.contains(&node) {
                     *least = end.min(*least);
                 }
@@ -260,7 +262,8 @@ impl Compactor {
     }
 }
 
-/// See [`PartitionLog::compacted_end`]. [`NO_REPLICA`] if this member can get the records only from a snapshot.
+/// The offset below which this member's replica is compacted: see [`PartitionLog::compacted_end`]. [`NO_REPLICA`] if
+/// this member has no log of the partition, and can get the records only from a snapshot.
 pub(crate) fn compacted_end(logs: &Logs, ranges: &Ranges, id: PartitionId) -> Offset {
     match logs.get(id) {
         Some(log) => log.compacted_end(),
@@ -269,7 +272,8 @@ pub(crate) fn compacted_end(logs: &Logs, ranges: &Ranges, id: PartitionId) -> Of
     }
 }
 
-/// See [`PartitionLog::expired_end`]. If this member has no log of the partition, the result equals [`compacted_end`].
+/// The offset below which this member's replica is compacted and all its tombstones have expired: see
+/// [`PartitionLog::expired_end`]. If this member has no log of the partition, the result equals [`compacted_end`].
 pub(crate) fn expired_end(logs: &Logs, ranges: &Ranges, id: PartitionId) -> Offset {
     match logs.get(id) {
         Some(log) if planted::has(Bug::TombstoneExpiresAlone) => log.compacted_end(),
@@ -286,7 +290,8 @@ fn may_replay(ranges: &Ranges, id: PartitionId) -> bool {
         return true;
     };
     let runs = |range: RangeId| ranges.get(range).is_some();
-    // A member that has left a range may not have applied its split.
+    // Ancestors of the partition's range count too, if this member still runs one after leaving it. That replica may
+    // not have applied the split, and so may still replay the partition's records.
     let has_left = |range: RangeId| {
         !catalog
             .range(range)

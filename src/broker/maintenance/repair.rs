@@ -48,10 +48,11 @@ pub(crate) struct Repairer {
 #[derive(PartialEq, Eq)]
 enum Attempt {
     Replaced,
-    /// A checkpoint was requested. The next run tries again.
+    /// No checkpoint covers the segment yet, so it can't be replaced. A checkpoint was requested, and the repair is
+    /// retried later.
     NeedsCheckpoint,
-    /// Nothing has changed. The other replica is compacted further, so its batches must not be combined with this
-    /// replica's earlier segments.
+    /// The segment was not replaced, because the source replica is compacted further than this one. Its batches can't
+    /// be mixed with this replica's older segments, so those must be replaced too.
     Overtaken,
 }
 
@@ -228,7 +229,7 @@ async fn step<T: Send + 'static>(
 pub fn read_chunk(logs: &Logs, query: ChunkQuery) -> io::Result<Bytes> {
     let log = logs.get(PartitionId::new(query.topic, query.index));
     let log = log.ok_or_else(|| io::Error::other("the partition is not stored there"))?;
-    // A replica that is behind may still have the first batches.
+    // If this replica is behind, serve the part of the requested offsets that it has.
     let to = Offset(query.to)
         .min(log.log_end())
         .max(Offset(query.from.saturating_add(1)));

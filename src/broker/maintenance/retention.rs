@@ -16,7 +16,7 @@ use tokio::time::MissedTickBehavior;
 
 /// Maximal number of partitions that one command trims.
 const MAX_TRIMS: usize = 1000;
-/// Maximal number of abandoned readers that one run deletes in a range.
+/// The maximum number of groups of dropped databases or namespaces that one retention pass deletes in a range.
 const MAX_DELETED_READERS: usize = 10_000;
 
 /// A segment may cover at most the topic's retention time or size divided by this number.
@@ -70,7 +70,8 @@ impl Retention {
             if self.expired(range, now_ms).await.is_empty() {
                 continue;
             }
-            // This node may not know yet that a retention limit was raised.
+            // Bring the catalog up to date before deleting records, because this node may not know yet that a retention
+            // limit was raised.
             if let Err(error) = self.catalog.read_barrier().await {
                 tracing::info!(%range, %error, "retention waits for the catalog");
                 continue;

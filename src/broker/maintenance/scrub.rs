@@ -11,20 +11,22 @@ use storage::planted::{self, Bug};
 use storage::threads;
 use tokio::time::{Instant, sleep};
 
-/// A step counts as at least this many bytes, because opening its files costs as much CPU time as verifying that
-/// amount.
+/// Each read of the scrubber counts as at least this many bytes against its rate limit, because opening the files costs
+/// as much CPU time as verifying that amount.
 const MIN_STEP_BYTES: usize = 256 << 10;
 
-/// With many partitions, a step counts as this many bytes per partition, up to [`SLOWEST_STEP_BYTES`]. A round over
-/// many partitions is long, and must not cost an idle member much CPU time.
+/// Each read of the scrubber counts against its rate limit as at least this many bytes times the number of partitions,
+/// up to [`SLOWEST_STEP_BYTES`]. This slows the scan of many small partitions, which would otherwise cost an idle
+/// member much CPU time.
 const STEP_BYTES_PER_PARTITION: usize = 256;
 const SLOWEST_STEP_BYTES: usize = 4 << 20;
 
-/// Steps run without a pause until they count as this many bytes. A pause after each small step would cost more than
-/// the step.
+/// The scrubber sleeps only after charging this many bytes to its rate limit. Sleeping after each small read would cost
+/// more than the read.
 const BYTES_BETWEEN_PAUSES: usize = 8 << 20;
 
-/// The pause after a round is this many times the round's duration, up to [`MAX_PAUSE_FACTOR`] times the minimum pause.
+/// After a full scan, the scrubber pauses for this many times the scan's duration, but at most [`MAX_PAUSE_FACTOR`]
+/// times the minimum pause.
 const PAUSE_FACTOR: u32 = 10;
 const MAX_PAUSE_FACTOR: u32 = 180;
 
@@ -34,8 +36,8 @@ pub struct ScrubConfig {
     /// The read rate, which must be at least 1. The default is 8 MB per second, at which a terabyte takes a day and a
     /// half.
     pub bytes_per_second: u64,
-    /// The minimum pause between two rounds. Default 20 s. The first round begins after half of this time, so that
-    /// ranges can first replay their logs. The replay deletes the records whose files are already gone.
+    /// The minimum pause between two full scans. Default 20 s. The first scan begins after half of this time, so that
+    /// ranges can first replay their deletions. Until then, files that were deleted on purpose would look lost.
     pub pause: Duration,
 }
 
@@ -49,13 +51,13 @@ impl Default for ScrubConfig {
 }
 
 impl ScrubConfig {
-    /// Waits after a step that has read this many bytes.
+    /// Sleeps for the time that reading `bytes` takes at the configured rate.
     pub async fn throttle(&self, bytes: usize) {
         let seconds = bytes.max(MIN_STEP_BYTES) as f64 / self.bytes_per_second as f64;
         sleep(Duration::from_secs_f64(seconds)).await;
     }
 
-    /// Waits after a round.
+    /// Sleeps between two full scans, for longer if the last scan took long. `begun` is when that scan started.
     pub async fn rest(&self, begun: Instant) {
         sleep((begun.elapsed() * PAUSE_FACTOR).clamp(self.pause, self.pause * MAX_PAUSE_FACTOR)).await;
     }
@@ -139,8 +141,8 @@ struct Round {
 }
 
 impl Round {
-    /// Runs steps until a pause is due. Returns the bytes verified, and the bytes to charge against the rate. Blocks on
-    /// the disk.
+    /// Verifies records until the rate limit requires a pause. Returns the bytes verified, and the bytes to charge
+    /// against the rate. Blocks on the disk.
     fn next_steps(&mut self) -> (usize, usize) {
         let mut bytes = 0;
         let mut cost = 0;

@@ -19,10 +19,12 @@ pub(crate) struct Throttle {
 }
 
 impl Throttle {
-    /// Like [`Self::steady`], but also fails when new damage is found, so that its repair need not wait.
+    /// Like [`Self::steady`], but the returned function also interrupts the work when new damage is found in any log,
+    /// so that the repair need not wait.
     ///
-    /// The function also fails for as long as `partition` is damaged and another replica can repair it. A rewrite would
-    /// replace a damaged index by an intact index without the append times, and no repair would bring the times back.
+    /// It also interrupts the work for as long as `partition` is damaged and another replica can repair it. Rewriting a
+    /// damaged segment would build a valid index without the append times, and no repair would then bring the times
+    /// back.
     pub fn yielding(
         &self,
         replica: &LocalRange,

@@ -7,21 +7,22 @@ use super::window::Window;
 use super::{RecordState, Span, WindowCommand};
 use std::ops::Range;
 
-/// Maximum number of records that a worker gets at once, after the records have used half of their deliveries. In its
-/// last delivery, a record is alone. So a record that crashes its worker does not take other records with it
-/// (KAFKA-17541).
+/// The maximum number of records that a worker gets at once, if these records have used half of their allowed
+/// deliveries. On its last attempt, a record is delivered alone. So a record that crashes its worker does not use up
+/// the attempts of other records (KAFKA-17541).
 const SUSPECT_RECORDS: i64 = 16;
 
-/// Up to this many delayed records do not count towards the queue's limit. The bound keeps the scans and checkpoints of
-/// a window short.
+/// Up to this many records that wait for a delayed redelivery do not count towards the queue's limit on unfinished
+/// records. The bound keeps the scans and checkpoints of a window short.
 const MAX_SET_ASIDE: i64 = 100_000;
 
-/// The records that a submitted acquisition will take once it is applied.
+/// The records that an acquire command will give to a worker, while the command is proposed but not yet applied. Other
+/// requests must skip them.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Reserved {
-    /// The offset after the last available record that the acquisition takes; 0 if it takes none.
+    /// The offset after the last record that the acquire command takes for redelivery; 0 if it takes none.
     pub available_end: i64,
-    /// The offset after the last new record that the acquisition takes; 0 if it takes none.
+    /// The offset after the last record that the acquire command takes for its first delivery; 0 if it takes none.
     pub new_end: i64,
     pub new_records: i64,
 }
@@ -29,7 +30,7 @@ pub(super) struct Reserved {
 /// The records that a worker could get now.
 pub(super) struct Candidates {
     pub available: Vec<Span>,
-    /// The first new offset.
+    /// The first offset that the queue has neither delivered nor reserved for a pending acquire command.
     pub next: i64,
     /// How many new records fit into the window.
     pub capacity: i64,
@@ -38,7 +39,8 @@ pub(super) struct Candidates {
 }
 
 impl Candidates {
-    /// Finds the candidates that come after the `reserved` records, with enough available spans for `records` records.
+    /// Finds the records that a worker could get, skipping those that pending commands have `reserved`. Collects enough
+    /// spans of records that await redelivery to supply `records` records, if there are that many.
     pub fn find(led: &LedWindow, reserved: &[Reserved], records: i64) -> Self {
         let stored = led.stored();
         led.with_window(|window, table| {
@@ -48,8 +50,9 @@ impl Candidates {
             let limit = led.max_unfinished - unapplied.map(|one| one.new_records).sum::<i64>();
             let capacity = (limit - in_flight(window, led.max_unfinished, stored.start)).min(stored.end - next);
             let affordable = (table.remaining_capacity(window, led.command.max_bytes) / RECORD_BYTES) as i64;
-            // More records may be available than workers may hold: their delays have ended, or the limit was lowered.
-            // A share group may exceed its limit, because it takes whole batches.
+            // Cap redeliveries at the queue's limit on held records. More records than that can await redelivery, if
+            // their delays have ended or the limit was lowered. A share group is not capped, because it takes whole
+            // batches.
             let free = if led.is_share_group {
                 i64::MAX
             } else {
@@ -69,11 +72,12 @@ impl Candidates {
         self.available.is_empty() && self.capacity <= 0
     }
 
-    /// Keeps records that have failed often apart from other records. If the worker gets such records, returns how many
-    /// it may get.
+    /// Narrows the candidates, so that records that have failed often are not delivered together with other records. If
+    /// only such records remain, returns how many of them the worker may get at once.
     pub fn isolate_suspects(&mut self, command: &WindowCommand, has_records: bool) -> Option<i64> {
         let max_deliveries = command.max_deliveries?;
-        // Like Kafka, a share group suspects no record after a single delivery.
+        // As in Kafka, a share group (whose workers have sessions) isolates a record only after at least two failed
+        // deliveries.
         let least = if command.worker.session.is_some() { 2 } else { 1 };
         let is_suspect = |span: &Span| span.deliveries >= max_deliveries.div_ceil(2).max(least);
         let first = self.available.iter().position(is_suspect)?;
@@ -91,15 +95,16 @@ impl Candidates {
 
 /// The number of unfinished records that count towards the queue's limit.
 fn in_flight(window: &Window, limit: i64, log_start: i64) -> i64 {
-    // Spans that a reset has left beyond `next` are taken as new records, so they must not reduce the capacity for new
-    // records.
+    // After a reset to an earlier offset, unfinished records may lie beyond `window.next`. They will be delivered as
+    // new records, so they must not count against the capacity for new records.
     let ahead: i64 = window
         .spans
         .within(window.next..i64::MAX)
         .map(|span| span.records())
         .sum();
     let deleted = count(window, RecordState::Delayed, 0..log_start.min(window.next));
-    // A limit of one promises order, so nothing may pass a delayed record.
+    // A queue that allows one unfinished record promises delivery in order. So its delayed record counts towards the
+    // limit, and blocks later records.
     let most = if limit == 1 { 0 } else { MAX_SET_ASIDE };
     let set_aside = (count_before_next(window, RecordState::Delayed) - deleted).min(most);
     window.spans.total() - ahead - deleted - set_aside

@@ -35,7 +35,7 @@ impl QueuePartitionResponse {
     }
 }
 
-/// Limits that admit all of these records.
+/// Limits that are just large enough to read all of `records`: their count, and no limit on bytes.
 fn limits_for(records: &Records) -> AcquireLimits {
     AcquireLimits {
         records: records.count(),
@@ -82,17 +82,18 @@ impl Queues {
             return response;
         }
         match self.read_at_leader(node, target, records).await {
-            // Records that were deleted in the meantime are missing.
+            // Use what the leader has read. It lacks any records that were deleted since they were selected.
             Some(found) => *records = found,
-            // Acquired records stay held, as after any response that is lost.
+            // The batches could not be read. Records that the request has acquired stay held by the worker, as if the
+            // response were lost.
             None => response.outcome = Some(Outcome::Error(QueueError::Unknown.into())),
         }
         response
     }
 
-    /// Reads the batches of these records from the local replica. Returns `None` if the replica lags, is damaged, or is
-    /// compacted differently. It may then lack a record, or its batches may exceed `max_bytes`, the size of the
-    /// leader's batches.
+    /// Reads the batches of these records from the local replica. Returns `None` if a record is missing, or if the
+    /// batches exceed `max_bytes`, their size on the leader. That happens if the replica lags, is damaged, or is
+    /// compacted differently.
     async fn read_replica(&self, id: PartitionId, records: &Records, max_bytes: u64) -> Option<Vec<StoredBatch>> {
         let local = &self.leader.local;
         let end = records.spans.last()?.end;

@@ -23,10 +23,10 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 /// How long a request waits for its range. Without a majority, a command neither succeeds nor fails.
 pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The minimum time between two sweeps over all windows.
+/// The minimum time between two scans of all windows for expired locks and delays.
 const SWEEP_PAUSE: Duration = Duration::from_millis(250);
 
-/// Maximum number of commands that one sweep submits.
+/// The maximum number of commands that one scan for expired locks and delays submits.
 const MAX_SWEPT: usize = 1000;
 
 /// The queues in the partitions that this node leads.
@@ -137,7 +137,7 @@ impl QueueLeader {
             let response = async {
                 let led = self.find(*target, None)?;
                 if led.has_expired() {
-                    // Wake the sweep, because its timer does not notice a clock that was set back.
+                    // Wake the task that expires locks, because its timer does not notice a clock that was set back.
                     self.changes.send_replace(());
                 }
                 let range = &led.replica.range;

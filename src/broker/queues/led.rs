@@ -27,7 +27,7 @@ const MAX_WINDOW_BYTES: u64 = 256 << 20;
 /// A window in a partition that this node leads. Valid for one request.
 pub(super) struct LedWindow {
     pub replica: Arc<LocalRange>,
-    /// The template for this window's commands. Its change is empty.
+    /// The fields that all commands for this window share. Each command is a copy with its `change` filled in.
     pub command: WindowCommand,
     pub max_unfinished: i64,
     pub is_share_group: bool,
@@ -104,7 +104,8 @@ impl LedWindow {
         }
     }
 
-    /// See [`Window::has_expired`] and [`Window::lacks_deadlines`].
+    /// Whether the window needs a command to update its deadlines: a lock or a delay has ended
+    /// ([`Window::has_expired`]), or held records lack a deadline ([`Window::lacks_deadlines`]).
     pub fn has_expired(&self) -> bool {
         self.with_window(|window, _| {
             window.has_expired(self.command.term, self.command.now_ms) || window.lacks_deadlines(&self.command)
@@ -162,7 +163,8 @@ impl LedWindow {
         }
         let is_new = self.with_window(|window, _| window.known(&self.command.worker).is_none());
         if self.has_no_effect(change.as_ref()) {
-            // Confirm the leadership first, because a newer leader may know other workers.
+            // Before skipping a change that seems to have no effect, confirm the leadership. Under a newer leader, the
+            // window may have other workers, and the change may matter.
             self.replica.range.read_barrier().await?;
             if self.has_no_effect(change.as_ref()) {
                 return self.check_leadership().map(|()| Changed::default());
@@ -187,7 +189,8 @@ impl LedWindow {
         }
     }
 
-    /// Reads records on another thread. After the spans of `query`, `more` may add further records to the selection.
+    /// Reads the records in the spans of `query`, on a blocking thread. The callback `more` then runs on that thread,
+    /// and may select further records.
     pub async fn read(
         &self,
         query: ReadRequest,

@@ -20,7 +20,8 @@ pub(super) trait LeaderRequest {
 
     fn into_operation(self) -> Operation;
 
-    /// A response of another type counts as [`QueueError::Unknown`].
+    /// Extracts this request's result from one partition's response. A response that belongs to another kind of request
+    /// yields [`QueueError::Unknown`].
     fn result(response: QueuePartitionResponse) -> QueueResult<Self::Response>;
 }
 
@@ -90,13 +91,13 @@ impl WindowSummary {
     }
 }
 
-/// A record of a response.
+/// One decoded record from the response to a queue request.
 pub struct QueueRecord<'a> {
     pub record: RecordView<'a>,
     pub header: BatchHeader,
     /// The append time of the record's batch, in milliseconds since the epoch.
     pub append_ms: i64,
-    /// See [`crate::StoredBatch::id_ms`].
+    /// The time part of the record's Redis id. See [`crate::StoredBatch::id_ms`].
     pub id_ms: Option<i64>,
     pub span: Span,
 }
@@ -116,8 +117,9 @@ impl Records {
         self.batches.iter().map(|batch| batch.bytes.len()).sum()
     }
 
-    /// Decodes the records of the spans in order, until `visit` breaks. Returns the offsets that remain, beginning with
-    /// the record at which it broke. Decoding can take long.
+    /// Decodes the records whose offsets are in `self.spans`, and calls `visit` with each in order, until `visit`
+    /// breaks. Returns the offsets that remain, beginning with the record at which `visit` broke. Decoding can take
+    /// long.
     ///
     /// # Errors
     /// A batch can't be decoded.

@@ -22,12 +22,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// A wait counts at most this many available spans. The next wait finds the rest.
+/// Bounds the work of counting ready records for waiting workers: at most this many spans (consecutive records in the
+/// same state) of available records are counted. A later count finds the rest.
 const COUNTED_SPANS: i64 = 100;
 
-/// Plans the acquisitions of all windows that this node leads.
+/// Chooses which records each worker acquires, for all queue partitions that this node leads.
 pub(super) struct Planner {
-    /// Only windows with requests have an entry.
+    /// For each window, the acquire requests that are waiting or in flight. A window without such requests has no
+    /// entry.
     queues: Mutex<BTreeMap<QueuePartition, ReservationQueue>>,
     wakeups: Arc<Wakeups>,
 }
@@ -38,7 +40,8 @@ struct ReservationQueue {
     reserved: Vec<Reserved>,
 }
 
-/// A request's entry in a window's `ReservationQueue`. Dropping the entry ends the reservation.
+/// Registers an acquire request with its window, and keeps the offsets chosen for it from being chosen for other
+/// workers. Dropping it frees those offsets.
 struct Reservation<'p> {
     planner: &'p Planner,
     target: QueuePartition,
@@ -61,7 +64,8 @@ impl Planner {
         (available + candidates.capacity.max(0)).max(led.has_expired().into())
     }
 
-    /// Submits an acquisition, and subtracts its records from `limits`. The returned future yields the result.
+    /// Chooses records for a worker, submits the command that locks them, and subtracts them from `limits`. The
+    /// returned future yields the acquired records once the command is applied.
     pub async fn acquire(
         &self,
         led: &LedWindow,
@@ -97,7 +101,8 @@ impl Planner {
         if runs.is_empty() {
             return Ok(ok(acquired).boxed());
         }
-        // Redis clients can't get records without their ids.
+        // Only Redis consumers have `is_listed`. They need an id for each record, so fail if the time part of an id was
+        // lost.
         if worker.is_listed && acquired.records.batches.iter().any(|batch| batch.id_ms.is_none()) {
             return Err(QueueError::Unreadable);
         }
@@ -120,10 +125,11 @@ impl Planner {
         }))
     }
 
-    /// The candidates of a window, with enough available spans for `records` records.
+    /// Finds the records that a worker could get now, skipping those reserved for other workers. Stops collecting
+    /// records for redelivery once it has `records` of them.
     fn candidates(&self, led: &LedWindow, records: i64) -> Candidates {
-        // Read the reservations before the window. An acquisition that is applied in between then counts twice, instead
-        // of not at all.
+        // Read the reserved offsets before reading the window. An acquisition that is applied between the two reads is
+        // then seen in both places. In the opposite order, it would be seen in neither.
         let reserved = self
             .queues
             .lock()
@@ -139,7 +145,8 @@ fn has_ended_locks(led: &LedWindow) -> bool {
     led.has_expired() || led.with_window(|window, _| window.has_other_session(&led.command.worker))
 }
 
-/// Reads the first candidates from the log. Also returns the offsets that the read has examined.
+/// Reads records from the log for a worker, within `limits`: first the `candidates` for redelivery, then new records.
+/// Also returns the offsets that were examined, including those that no longer have a record.
 async fn select(
     led: &LedWindow,
     mut candidates: Candidates,
@@ -180,7 +187,8 @@ impl Default for ReservationQueue {
 }
 
 impl Reservation<'_> {
-    /// Reserves the offsets of `runs`. `next` is the first new offset.
+    /// Keeps the offsets in `runs` from being chosen for other workers. Offsets below `next` are redeliveries, and the
+    /// rest are new records.
     fn reserve(&mut self, runs: &[OffsetRun], next: i64) {
         let mut reserved = Reserved::default();
         for run in runs {

@@ -14,13 +14,14 @@ pub(super) struct Selection {
     log: Arc<PartitionLog>,
     /// How many more records and bytes the selection may take.
     pub limits: AcquireLimits,
-    /// Whether each run gets the id time of its batch (`id_ms`). Without id times, a run may cover many batches.
+    /// Whether the selected offsets are labelled with the time part of their Redis ids (`id_ms`). Without that label,
+    /// one `OffsetRun` may cover many batches.
     has_ids: bool,
     /// Batches that were read from the log but not yet taken.
     ahead: VecDeque<(BatchHeader, StoredBatch)>,
     /// The offset after the last batch that was read.
     read_to: i64,
-    /// The offsets in the last taken batch that still have a record.
+    /// The offsets of the current batch that still have a record. Compaction may have removed the others.
     present: Vec<Range<i64>>,
     /// The error that has ended the selection.
     error: Option<QueueError>,
@@ -43,7 +44,8 @@ impl Selection {
         }
     }
 
-    /// Takes the records of a span, up to the limits and the end of the log.
+    /// Adds the records at the offsets of `span` to the selection. Stops at the record or byte limit, or at the end of
+    /// the log.
     pub fn take(&mut self, span: Span) {
         let end = span.end.min(self.log.log_end().0);
         let mut at = span.start;
@@ -84,9 +86,10 @@ impl Selection {
         }
     }
 
-    /// Takes the records from offset `start` on, but skips the records whose id is at most `id`.
+    /// Adds the records from offset `start` on to the selection, but skips those whose Redis id is at most `id`.
     pub fn take_after(&mut self, start: i64, id: EntryId) {
-        // The log end is read first, because records appended later may also have ids below `id`.
+        // Read the log end before searching for `id`, and select only up to that end. Records appended after the search
+        // may also have ids below `id`, and must not be selected.
         let log_end = self.log.log_end().0;
         let Ok(Offset(end)) = first_from(&self.log, successor(id)) else {
             self.error = Some(QueueError::Unreadable);
@@ -114,7 +117,8 @@ impl Selection {
         }
     }
 
-    /// Returns the run that begins at the first offset of `wanted`. `None` if its batch would exceed the byte limit.
+    /// Returns consecutive offsets from `wanted.start` on that either all have a record or all have none. `None` if
+    /// taking another batch would exceed the byte limit.
     fn run_at(&mut self, wanted: Range<i64>) -> Result<Option<OffsetRun>, QueueError> {
         let start = wanted.start;
         let run = |end, is_gone| {
@@ -190,8 +194,8 @@ impl Selection {
                 }
             }
         }
-        // A batch without a wanted record must not use up the byte limit. Otherwise no request might ever get past that
-        // batch.
+        // If no record is selected yet, the batches taken so far had no wanted record: discard them and refund their
+        // bytes. Otherwise such a batch could use up the byte limit of every request, and none would get past it.
         if self.records.is_empty() {
             self.limits.bytes += self.records.bytes() as i64;
             self.records.batches.clear();

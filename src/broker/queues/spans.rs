@@ -10,8 +10,9 @@ use std::ops::Range;
 /// The range that covers every offset.
 pub(super) const ALL: Range<i64> = 0..i64::MAX;
 
-/// Approximate memory of a span. Each record is charged as one, because acknowledgements split spans and are never
-/// refused.
+/// Approximate memory of a `Span` (consecutive records in the same state), in bytes. Each record is charged this much
+/// in advance, because acknowledgements can split a span into single records and must never be refused for lack of
+/// memory.
 pub(super) const RECORD_BYTES: u64 = 100;
 
 /// Approximate memory of a worker, not counting its name.
@@ -35,7 +36,7 @@ impl Span {
         self.start..self.end
     }
 
-    /// The entry ids of the span's records.
+    /// The Redis ids of the span's records.
     pub fn ids(self) -> impl DoubleEndedIterator<Item = EntryId> {
         self.offsets().map(move |offset| entry_id(self.id_ms, Offset(offset)))
     }
@@ -45,7 +46,7 @@ impl Span {
         self.end - self.start
     }
 
-    /// Returns this span in the given state, with its holder and due time cleared.
+    /// Returns a copy of this span in `state`, without a worker that holds it and without a lock or delay deadline.
     pub(super) fn with_state(self, state: RecordState) -> Self {
         Self {
             state: state.into(),
@@ -64,18 +65,20 @@ pub(super) fn worker_bytes(worker: &Worker) -> u64 {
     WORKER_BYTES + worker.name.len() as u64
 }
 
-/// The spans of one window, which never overlap, together with their workers and totals.
+/// The unfinished records of one window, as spans (consecutive records in the same state) that never overlap. Also has
+/// the window's workers and running totals.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Spans {
     by_start: BTreeMap<i64, Span>,
-    /// The workers by key. A worker without `is_listed` is forgotten as soon as it holds no record.
+    /// The workers, by `Worker::key`. A Redis consumer (`is_listed`) stays until it is removed. Any other worker is
+    /// forgotten as soon as it holds no record.
     workers: BTreeMap<u64, KnownWorker>,
     worker_bytes: u64,
     /// The number of records in each state, indexed by `RecordState`.
     by_state: [i64; 5],
-    /// The number of records with each due time.
+    /// For each time at which a lock or a redelivery delay ends, the number of records affected.
     by_due_time: BTreeMap<i64, i64>,
-    /// The number of held records without a due time.
+    /// The number of records that workers hold with a lock that never times out.
     endless_locks: i64,
 }
 
@@ -103,9 +106,10 @@ impl Spans {
         self.within(offsets).filter(move |span| span.state() == state)
     }
 
-    /// The held records whose id is at least `from`.
+    /// The records that workers hold and whose Redis id is at least `from`.
     pub fn held_from(&self, from: EntryId) -> impl Iterator<Item = Span> {
-        // An id encodes its record's offset, which usually saves a scan of the earlier spans.
+        // A Redis id encodes its record's offset, so the search can usually start at that offset instead of at the
+        // first span.
         let before = self.within(0..offset_of(from).map_or(0, |offset| offset.0)).next_back();
         let start = before
             .filter(|span| span.id_ms as u64 <= from.ms)
@@ -122,7 +126,7 @@ impl Spans {
         self.by_state[state as usize]
     }
 
-    /// The number of records that wait for their dead letters.
+    /// The number of rejected or exhausted records whose dead letters have yet to be written.
     pub fn dead(&self) -> i64 {
         self.count(RecordState::Rejected) + self.count(RecordState::Exhausted)
     }
@@ -132,12 +136,12 @@ impl Spans {
         self.by_state.iter().sum()
     }
 
-    /// Whether a record is held without a due time.
+    /// Whether a worker holds a record with a lock that never times out.
     pub fn has_endless_locks(&self) -> bool {
         self.endless_locks > 0
     }
 
-    /// When the next lock or delay ends.
+    /// The earliest time at which a record's lock or redelivery delay ends, in milliseconds since the epoch.
     pub fn next_due_ms(&self) -> Option<i64> {
         self.by_due_time.keys().next().copied()
     }
@@ -147,9 +151,11 @@ impl Spans {
         self.total() as u64 * RECORD_BYTES + self.worker_bytes
     }
 
-    /// Stores `span`, replacing the previous state of its records. The span's holder must already have been added.
+    /// Stores `span`, replacing the previous state of its records. If a worker holds the span, `add_worker` must have
+    /// been called for that worker.
     pub fn put(&mut self, span: Span) {
-        // Add before removing, so that a worker that keeps these records is not forgotten in between.
+        // Count the new span before removing the old state of its records. Otherwise a worker that keeps these records
+        // could briefly hold none, and would be forgotten.
         self.add_to_totals(span, span.records());
         self.remove(span.offsets());
         self.by_start.insert(span.start, span);
@@ -201,7 +207,7 @@ impl Spans {
         &self.workers
     }
 
-    /// Adds a worker unless it is known, and notes its activity.
+    /// Adds a worker unless it is known. In both cases, sets the time of its last activity to `active_ms`.
     pub fn add_worker(&mut self, worker: &Worker, active_ms: Option<i64>) {
         let known = self.workers.entry(worker.key()).or_insert_with(|| {
             self.worker_bytes += worker_bytes(worker);
@@ -213,7 +219,7 @@ impl Spans {
         known.active_ms = active_ms;
     }
 
-    /// Sets [`KnownWorker::seen_ms`], if the worker is known.
+    /// Records when the worker with this key last asked for records. Does nothing for an unknown worker.
     pub fn note_seen(&mut self, key: u64, seen_ms: i64) {
         if let Some(known) = self.workers.get_mut(&key) {
             known.seen_ms = seen_ms;

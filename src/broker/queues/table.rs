@@ -21,7 +21,8 @@ pub(crate) struct WindowTable {
 }
 
 impl WindowTable {
-    /// Applies a command, unless the window would grow beyond the remaining capacity of its account.
+    /// Applies a command to its window. Fails with `NoCapacity` if the window would grow beyond the memory that its
+    /// tenant has left.
     pub fn apply(&mut self, command: &WindowCommand) -> Result<Changed, QueueError> {
         let stored = self.take(command.target);
         if command.change.kind == Some(WindowChange::Delete(())) {
@@ -65,7 +66,7 @@ impl WindowTable {
         self.windows.iter().map(|(target, window)| (*target, window))
     }
 
-    /// How many more bytes the account of a window may take.
+    /// How many more bytes of window memory the tenant that is charged for `window` may use.
     pub(super) fn remaining_capacity(&self, window: &Window, max_bytes: u64) -> u64 {
         self.charges.remaining_capacity(window.charge().0, max_bytes)
     }

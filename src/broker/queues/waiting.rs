@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 /// How long a wait queue waits for the workers that it has woken. A woken worker may itself be waiting for memory.
 const MAX_PERMIT_TIME: Duration = Duration::from_millis(100);
 
-/// The minimum time between two reports of a wait queue's workers to the leaders.
+/// The minimum time between two reports that tell the partition leaders which Redis consumers are waiting for records.
 const REPORT_PAUSE: Duration = Duration::from_millis(100);
 
 /// A record count that wakes every worker of a wait queue.
@@ -60,7 +60,7 @@ struct WaitQueueState {
 }
 
 struct Waiter {
-    /// The worker's key. Set only if the worker has `is_listed`.
+    /// The key under which a Redis consumer is reported to the leaders as waiting. `None` for other workers.
     key: Option<u64>,
     /// How many records the worker will request.
     records: i64,
@@ -113,7 +113,8 @@ impl Queues {
                 records = self.wait_at_leaders(&wait_queue) => records,
             };
             wait_queue.wake(records);
-            // After the timeout, other workers may take the records.
+            // Wait until the woken workers have tried to acquire their records. If they take too long, go on, so that
+            // other workers can be woken for those records.
             let _ = wait_queue
                 .ended
                 .run_until_cancelled(timeout(MAX_PERMIT_TIME, wait_queue.permits.closed()))
@@ -179,8 +180,9 @@ impl WaitQueue {
         }
     }
 
-    /// The keys of the waiting workers, at most once per `REPORT_PAUSE`. Without these reports, a Redis consumer would
-    /// look idle while other consumers get the records.
+    /// The keys of the waiting Redis consumers, to report to the partition leaders. Empty if the last report was less
+    /// than `REPORT_PAUSE` ago. Without these reports, a waiting consumer would look idle while other consumers get the
+    /// records.
     fn workers_to_report(&self) -> Vec<u64> {
         let mut state = self.state.lock();
         if state.reported.is_some_and(|at| at.elapsed() < REPORT_PAUSE) {

@@ -26,8 +26,8 @@ use storage::planted::{self, Bug};
 /// Approximate memory of an empty window.
 const WINDOW_BYTES: u64 = 1500;
 
-/// If a command's time is more than this behind that of an earlier command, the clock was set back. A command that was
-/// merely delayed is at most half as far behind.
+/// If a command's timestamp is more than this far behind the latest one that the window has seen, the clock counts as
+/// set back. A command that was only delayed on its way is at most half this far behind.
 const SET_BACK_MS: i64 = 20_000;
 
 /// The progress of a queue in one partition.
@@ -38,7 +38,8 @@ pub(crate) struct Window {
     pub(super) cursor: GroupCursor,
     /// The number of rejected and exhausted records that are finished.
     pub(super) archived: i64,
-    /// The Raft term in which workers with a session acquired their records. `None` if no such worker holds records.
+    /// The Raft term in which Kafka share consumers acquired the records that they hold. Their locks end when the term
+    /// changes. `None` if no share consumer holds records.
     session_term: Option<u64>,
     /// The latest command time seen since the clock was last set back.
     latest_ms: i64,
@@ -91,8 +92,9 @@ impl Window {
             Some(WindowChange::Claim(_) | WindowChange::AddWorker(())) => 0,
             _ => return 0,
         };
-        // Only listed workers are charged, because the rest are forgotten along with their records. Unlisted workers
-        // must be able to finish records even if the account is full.
+        // Only a new Redis consumer (`is_listed`) is charged, because the window remembers it even without records.
+        // Other workers are forgotten along with their records, and must be able to finish records even if the tenant
+        // has no memory left.
         let adds_worker = command.worker.is_listed && self.known(&command.worker).is_none();
         records * RECORD_BYTES + if adds_worker { worker_bytes(&command.worker) } else { 0 }
     }
@@ -199,8 +201,8 @@ impl Window {
         if !self.has_expired(command.term, command.now_ms) {
             return;
         }
-        // The sessions have probably ended with the previous leader. The records did not cause that, so the delivery is
-        // not counted.
+        // The leader has changed, so the workers' share sessions have probably ended. Make their records available
+        // again, and do not count the delivery, because the records were not at fault.
         if self.session_term.take_if(|term| *term != command.term).is_some() {
             for span in self.select(ALL, |span| span.holder.is_some()) {
                 self.undo(span);
@@ -208,7 +210,8 @@ impl Window {
         }
         for span in self.select(ALL, |span| span.due_ms.is_some_and(|due| due <= command.now_ms)) {
             if span.has_delivery_left {
-                // Even at the delivery limit, the record is delivered once more, this time alone.
+                // Another record of the same delivery may have crashed the worker. So even at the delivery limit, this
+                // record is delivered once more, this time alone.
                 self.spans.put(span.with_state(RecordState::Available));
             } else {
                 self.release(span, 0, command);
@@ -219,7 +222,8 @@ impl Window {
         }
     }
 
-    /// Acquires the planned records that are still available or new.
+    /// Locks the records that the leader has chosen in `acquisition` for the command's worker, and returns them. Skips
+    /// records that are no longer available.
     fn acquire(&mut self, acquisition: &Acquisition, command: &WindowCommand) -> Vec<Span> {
         if self.has_other_session(&command.worker) {
             self.release_all(command);
@@ -228,8 +232,8 @@ impl Window {
         for run in &acquisition.runs {
             let earlier = run.start..run.end.min(self.next);
             let mut spans = self.select(earlier, |span| span.state() == RecordState::Available);
-            // A run that starts beyond `next` was planned after an acquisition that failed. Taking the run would skip
-            // records.
+            // Take new records only if these offsets include `next`, the first undelivered offset. Offsets that start
+            // beyond `next` were chosen on top of an acquisition that then failed, so taking them would skip records.
             if run.offsets().contains(&self.next) {
                 let new = Span {
                     id_ms: run.id_ms,
@@ -243,16 +247,18 @@ impl Window {
             }
             for mut span in spans {
                 if run.is_gone {
-                    // A reset may have left held records ahead. They stay pending, as in Redis.
+                    // These offsets are skipped, so finish them, except for records that a worker still holds from
+                    // before the queue's position was reset. Those stay pending, as in Redis.
                     for unheld in self.select(span.offsets(), |span| span.holder.is_none()) {
                         self.spans.remove(unheld.offsets());
                     }
                 } else {
-                    // The id time may have been unknown (0) at this delivery or an earlier one, so keep the larger
-                    // value.
+                    // `id_ms`, the time part of the Redis id, is 0 if it was unknown at a delivery. Taking the maximum
+                    // keeps a known value.
                     span.id_ms = span.id_ms.max(run.id_ms);
                     span.deliveries = span.deliveries.saturating_add(1);
-                    // The limit may be lowered while the record is held.
+                    // Decide now whether a lock timeout leads to another delivery, because the delivery limit may be
+                    // lowered while the record is held.
                     span.has_delivery_left = command.worker.session.is_none() && !is_at_limit(&span, command);
                     acquired.push(self.hold(span, command.now_ms, command));
                 }
@@ -261,8 +267,8 @@ impl Window {
         acquired
     }
 
-    /// Advances the group's cursor past `delivered`. As in Redis, an unknown `entries_read` becomes known at either end
-    /// of the log.
+    /// Updates what Redis reports about the group after `delivered`: the last delivered id and `entries_read`. As in
+    /// Redis, an unknown `entries_read` becomes known when a delivery includes the first or the last record of the log.
     fn advance_cursor(&mut self, delivered: Span, acquisition: &Acquisition) {
         let entries_read = match self.cursor.entries_read {
             _ if delivered.start <= acquisition.log_start => Some(delivered.end),
@@ -373,8 +379,8 @@ impl Window {
         }
         let may_take = |span: &Span| {
             let is_idle = (command.now_ms - span.delivered_ms).max(0) >= claim.min_idle_ms;
-            // At the delivery limit, the lock must expire instead, so that the record is delivered alone or becomes a
-            // dead letter.
+            // A record at its delivery limit can't be claimed for another delivery. Its lock must time out instead,
+            // after which the record is delivered alone one last time or becomes a dead letter.
             let is_spent = claim.is_delivery && span.due_ms.is_some() && is_at_limit(span, command);
             span.holder.is_some_and(|holder| holder == key || !claim.only_own) && is_idle && !is_spent
         };

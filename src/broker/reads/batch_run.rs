@@ -50,7 +50,8 @@ impl BatchRun {
         self.batches.iter().map(|batch| batch.bytes.len()).sum()
     }
 
-    /// The end of the part of the log that this result of `query` depends on. Later records cannot change the result.
+    /// The offset up to which this result of `query` depends on the log. Records at or after this offset cannot change
+    /// the result.
     pub(crate) fn end(&self, query: &BatchQuery) -> Offset {
         let last = self
             .batches
@@ -75,7 +76,8 @@ impl LocalReader {
             let run = match self.led_partition(&query.topic, query.index) {
                 Ok(led) => {
                     let run = self.read_run(&led, &query, left);
-                    // The log of a range that has left this node meanwhile looks empty.
+                    // Check the leadership again. If the range was removed from this node during the read, its log
+                    // looked empty, and the result is wrong.
                     self.led_partition(&query.topic, query.index).and(run)?
                 }
                 Err(error) => self.read_followed_run(&query, replicas, left).ok_or(error)?,
@@ -86,7 +88,8 @@ impl LocalReader {
         queries.into_iter().map(|query| read(query?)).collect()
     }
 
-    /// Calls [`Self::count_sent`] with the size of each partition's run.
+    /// Adds the bytes that were read from each partition to the metrics and to its range's load. `ids` and `runs` are
+    /// in the same order.
     pub(crate) fn count_runs(
         &self,
         ids: impl IntoIterator<Item = PartitionId>,
@@ -108,7 +111,8 @@ impl LocalReader {
         (has_times && self.followed_partition(id).is_some()).then_some(run)
     }
 
-    /// Returns no batches if no bytes are `left`.
+    /// Runs `query` on `partition`. `left` is the remaining byte budget of the whole request: if it is 0, no batches
+    /// are returned.
     fn read_run(&self, partition: &ServedPartition, query: &BatchQuery, left: usize) -> Result<BatchRun, AccessError> {
         if left == 0 {
             return Ok(BatchRun {
@@ -118,7 +122,8 @@ impl LocalReader {
             });
         }
         match &partition.log {
-            // Exclude rewrites: if compaction removed a batch right after it was read, its append time would be gone.
+            // Keep compaction from rewriting the log meanwhile. A batch's append time is looked up after the batch is
+            // read, and would be gone if compaction removed the batch in between.
             Some(log) => log.between_rewrites(|| self.read_batches(partition, query)),
             None => self.read_batches(partition, query),
         }

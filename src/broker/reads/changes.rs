@@ -12,11 +12,13 @@ use storage::ids::PartitionId;
 use storage::planted::{self, Bug};
 use tokio::sync::watch;
 
-/// The change trackers of a node.
+/// The state of all `ChangeTracker`s on this node. Each records which idle partitions of one fetch session have
+/// changed.
 #[derive(Default)]
 pub(crate) struct ChangeTrackers {
     last_number: u64,
-    /// Keyed by partition and tracker, so that an append visits only the trackers of its partition.
+    /// The (partition, tracker number) pairs for which no change is recorded yet. Sorted by partition, so that an
+    /// append visits only the trackers of its partition.
     unchanged: BTreeSet<(PartitionId, u64)>,
     by_number: BTreeMap<u64, TrackedPartitions>,
 }
@@ -25,8 +27,8 @@ pub(crate) struct ChangeTrackers {
 struct TrackedPartitions {
     all: BTreeSet<PartitionId>,
     changed: BTreeSet<PartitionId>,
-    /// Whether all partitions count as changed. The tracker's owner copies `all` to `changed` when it next asks, so an
-    /// unused tracker costs nothing.
+    /// Whether all tracked partitions count as changed. `all` is copied to `changed` only when the changes are next
+    /// requested, so a tracker that is never asked costs nothing.
     is_all_changed: bool,
     signal: watch::Sender<()>,
 }
@@ -46,7 +48,7 @@ impl ChangeTrackers {
         }
     }
 
-    /// Wakes the owners of all trackers.
+    /// Wakes the fetches that wait on any change tracker.
     pub fn signal_all(&self) {
         for tracked in self.by_number.values() {
             tracked.signal.send_replace(());
@@ -98,7 +100,8 @@ impl ChangeTracker {
             trackers.of(self.number).all.insert(id);
             trackers.unchanged.insert((id, self.number));
         }
-        // Compare the bounds only after registering, so that a change between the two steps is not missed.
+        // Read the log's start and end only after the partition is registered for tracking, so that a change between
+        // the two steps is not missed.
         let bounds = self.local.logs.get(id).map(|log| log.bounds()).unwrap_or_default();
         if bounds != (known.start, known.end) {
             self.mark(id);
@@ -129,7 +132,8 @@ impl ChangeTracker {
         tracked.changed.iter().copied().collect()
     }
 
-    /// Signals further changes. Subscribe before calling [`Self::changed`].
+    /// Returns a receiver that is notified when a tracked partition changes. Subscribe before calling
+    /// [`Self::changed`], so that no change is missed.
     pub fn subscribe(&self) -> watch::Receiver<()> {
         self.trackers().lock().of(self.number).signal.subscribe()
     }

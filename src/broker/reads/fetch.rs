@@ -24,8 +24,9 @@ pub(crate) const MAX_COLD_READS: usize = 32;
 /// Maximum number of concurrent read-aheads. Further read-aheads are skipped.
 pub(crate) const MAX_READ_AHEADS: usize = 4;
 
-/// Maximum number of passes that find cold data. More would be needed only if the system evicts pages as fast as they
-/// are read. The final pass then blocks its async worker on the disk.
+/// How often a fetch may load missing data into the page cache on a blocking thread and then try again. More tries
+/// would be needed only if the system evicts pages as fast as they are read. After the last try, the fetch reads from
+/// the disk on its async worker.
 const MAX_WARM_PASSES: usize = 4;
 
 /// The parameters of a fetch from one partition.
@@ -66,7 +67,8 @@ impl Fetched {
     }
 }
 
-/// One pass over the partitions of a fetch. They share a limit, which only the first batch may exceed.
+/// One attempt to read all partitions of a fetch. The partitions share one byte limit, which only the first batch may
+/// exceed.
 pub struct ReadPass {
     left: ReadLimit,
     disk: DiskAccess,
@@ -77,7 +79,8 @@ pub struct ReadPass {
     is_next_cold: bool,
     /// The partitions whose leadership was confirmed for this fetch.
     confirmed: BTreeSet<PartitionId>,
-    /// The unconfirmed partitions whose reads were refused because the client is ahead of their logs.
+    /// The partitions in which the client is ahead of this node's log. This node may be a deposed leader, so their
+    /// reads are refused until its leadership is confirmed.
     unconfirmed: BTreeSet<PartitionId>,
 }
 
@@ -126,7 +129,8 @@ impl ReadPass {
                 self.is_next_cold |= slice.is_next_cold;
                 slice.bytes
             }
-            // A skipped read counts, so that no more is loaded than fits into the response.
+            // The data must first be loaded from the disk. Count its maximum size against the byte limit already, so
+            // that no more is loaded than fits into the response.
             None => {
                 self.cold.push(planned(from.offset));
                 max_bytes

@@ -26,7 +26,7 @@ impl ServedPartition {
         Self { log, leader_epoch }
     }
 
-    /// See [`LocalReader::epoch_end`].
+    /// Returns the largest leader epoch not above `epoch`, and its end offset (KIP-320). `None` for an unknown epoch.
     pub fn epoch_end(&self, epoch: i32) -> Option<(i32, Offset)> {
         let log_end = self.offsets().log_end;
         if epoch >= self.leader_epoch {
@@ -81,7 +81,8 @@ impl LocalReader {
         self.wakeups.subscribe(partitions)
     }
 
-    /// The number of waiting subscriptions. A subscription to only a few partitions counts once per partition.
+    /// The number of subscriptions that wait for changes. A subscription to at most `MAX_NARROW_PARTITIONS` partitions
+    /// counts once per partition, and a larger one counts once.
     pub fn waiting(&self) -> usize {
         self.wakeups.waiting()
     }
@@ -118,8 +119,8 @@ impl LocalReader {
         limit: ReadLimit,
         disk: DiskAccess,
     ) -> Result<Option<(PartitionOffsets, Slice)>, AccessError> {
-        // Take the offsets first. Then a read that ends below this high watermark can only have been ended by its size
-        // limit.
+        // Read the high watermark before the records. If the read then ends below that high watermark, the cause is the
+        // size limit, and not a concurrent append.
         let mut offsets = led.offsets();
         let slice = match &led.log {
             Some(log) => log.read_within(from, limit, disk)?,

@@ -23,7 +23,8 @@ pub enum OffsetQuery {
     Earliest,
     /// The first record at or after a timestamp.
     ByTimestamp(i64),
-    /// The record with the largest timestamp. As in Kafka, it may be a deleted record of the first batch.
+    /// The record with the largest timestamp. As in Kafka, the result may lie below the log start, if the log starts in
+    /// the middle of that record's batch.
     MaxTimestamp,
     /// The largest epoch not above the given epoch, and the first offset after that epoch (KIP-320).
     EpochEnd(i32),
@@ -32,17 +33,18 @@ pub enum OffsetQuery {
     AppendTime(Offset),
     /// The first record appended at this time or later, in milliseconds since the epoch.
     Since(i64),
-    /// The first offset whose [id](crate::entry_ids) is at least the given id, or the log end if there is none.
+    /// The first offset whose [Redis id](crate::entry_ids) is at least the given id, or the log end if there is none.
     FromId(EntryId),
     /// Like `FromId`, but without a read barrier, so the log end may be too low.
     UnconfirmedFromId(EntryId),
-    /// The last record before this offset. The result's timestamp is the time part of the record's id. A record that
-    /// was deleted or whose time was lost is found only at the end of the partition.
+    /// Finds the Redis id of the record just before this offset. The result's timestamp is the time part of that id. If
+    /// the record was deleted or its append time was lost, nothing is found, unless it is the last record ever appended
+    /// to the partition.
     IdBefore(Offset),
 }
 
 impl OffsetQuery {
-    /// Whether it may read from disk and decompress a batch.
+    /// Whether this query may read from disk and decompress a batch.
     pub(crate) fn is_slow(self) -> bool {
         match self {
             Self::Offsets | Self::Unconfirmed | Self::Earliest | Self::EpochEnd(_) => false,
@@ -110,7 +112,8 @@ impl PartitionQuery {
 }
 
 impl LocalReader {
-    /// Runs a query on a partition that this node leads. `unconfirmed` comes from [`Self::unconfirmed`].
+    /// Runs a query on a partition that this node leads. Fails with `NotLeader` if the partition is in `unconfirmed`,
+    /// the partitions for which this node's leadership could not be confirmed.
     pub(crate) fn query_offset(
         &self,
         partition: &PartitionQuery,
@@ -182,7 +185,8 @@ fn find_max_timestamp(log: &PartitionLog) -> Result<Option<OffsetMatch>, ReadErr
             }));
         }
     }
-    // A filler batch has no record with its maximum timestamp, so search on from there.
+    // No record of this batch has the maximum timestamp in its header, because the batch is a filler. Search the
+    // following batches.
     find(log, offset, header.max_timestamp)
 }
 

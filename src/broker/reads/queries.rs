@@ -70,7 +70,8 @@ impl Queries {
         results.pop().unwrap_or(Err(AccessError::NotLeader))
     }
 
-    /// The first offset whose id is at least `id`, if this node follows the partition and has such a record.
+    /// Searches this node's follower replica for the first offset whose Redis id is at least `id`. `None` if this node
+    /// does not follow the partition, or the replica has no such record.
     async fn find_in_replica(&self, partition: PartitionId, id: EntryId) -> Option<OffsetQueryResult> {
         let replica = self.local.followed_partition(partition)?;
         let offsets = replica.offsets();
@@ -89,8 +90,10 @@ impl Queries {
     }
 
     /// Runs reads on this node's replicas, and sends the remaining reads to their leaders, with one request per leader.
-    /// Returns the results in order. Once a member has read more bytes than its reads request in total, its remaining
-    /// reads return no batches, even if batches exist.
+    /// Returns the results in order.
+    ///
+    /// The reads that one member serves share a budget: the sum of their `max_bytes`. Once oversized batches have used
+    /// it up, that member's remaining reads return no batches, even if batches exist.
     pub async fn read_batch_runs(&self, queries: Vec<BatchQuery>) -> Vec<Result<BatchRun, AccessError>> {
         let results = self.read_current(&queries).await;
         self.local.count_runs(queries.iter().map(BatchQuery::id), &results);

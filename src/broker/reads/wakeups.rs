@@ -28,8 +28,8 @@ struct Waiting {
     next: u64,
     /// Keyed by partition and subscription, so that an append visits only the subscriptions to its partition.
     narrow: BTreeMap<(PartitionId, u64), Arc<Notify>>,
-    /// Wide subscriptions by number, each with its partitions. Adding all those partitions to `narrow` would cost more
-    /// than the fetch itself.
+    /// The subscriptions to more than `MAX_NARROW_PARTITIONS` partitions, by subscription number. Each is stored once,
+    /// because an entry per partition would cost more than the fetch itself.
     wide: BTreeMap<u64, (BTreeSet<PartitionId>, Arc<Notify>)>,
 }
 
@@ -63,8 +63,8 @@ impl Wakeups {
         self.wake_for_routes();
     }
 
-    /// Wakes all subscribers, so that they check which replica serves them. An idle partition stays idle unless its
-    /// route has changed.
+    /// Wakes all waiting fetches, so that they check again whether this node's replica or the leader should serve them.
+    /// Unlike `wake_all`, this does not mark the idle partitions of fetch sessions as changed.
     pub(crate) fn wake_for_routes(&self) {
         self.trackers.lock().signal_all();
         fence(Ordering::SeqCst);
@@ -122,7 +122,8 @@ pub struct Subscription {
     wakeups: Arc<Wakeups>,
     notify: Arc<Notify>,
     number: u64,
-    /// The subscribed partitions. `None` for a wide subscription, whose partitions are in `Waiting::wide`.
+    /// The subscribed partitions. `None` if there are more than `MAX_NARROW_PARTITIONS`: they are then stored in
+    /// `Waiting::wide`.
     narrow: Option<SmallVec<[PartitionId; 1]>>,
 }
 
@@ -136,7 +137,7 @@ impl Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        // A wide entry is returned, so that its partitions are freed outside of the lock.
+        // The closure returns the removed entry, so that a large set of partitions is freed after the lock is released.
         let _wide = self.wakeups.change(|waiting| {
             let Some(partitions) = &self.narrow else {
                 return waiting.wide.remove(&self.number);

@@ -32,7 +32,8 @@ use tokio_util::sync::CancellationToken;
 
 /// Maximum bytes of records in one part of a response.
 const MAX_PART_BYTES: usize = 256 << 10;
-/// Records of at least this size are sent as they are; smaller ones are combined.
+/// A buffer of records with at least this many bytes is sent to the requesting member on its own. Smaller buffers are
+/// combined into one message.
 const MIN_UNCOMBINED_BYTES: usize = 64 << 10;
 
 /// Serves the requests of other members.
@@ -224,7 +225,8 @@ impl MemberServer {
             if over && (pass.failed || pass.seen != reported) {
                 self.send(pass, &requested, named, sender).await?;
             } else if !over && pass.seen.available > reported.available {
-                // Keep the old `offsets`: if the high watermarks or log starts changed, the last pass must report them.
+                // Update only the byte count, because only that is sent now. `reported.offsets` stays as last sent, so
+                // that a changed high watermark or log start is still noticed and sent when the fetch ends.
                 reported.available = pass.seen.available;
                 sender.send(Part::Available(reported.available as u64)).await;
             }
@@ -232,7 +234,8 @@ impl MemberServer {
         Ok(())
     }
 
-    /// Sends the results of a pass. The first `named` partitions come from the request, and the rest from its session.
+    /// Sends the results of reading a fetch's partitions to the requesting member. The first `named` partitions were
+    /// listed in the request, and the rest were added from its fetch session.
     async fn send(
         &self,
         pass: PassResults,
@@ -294,12 +297,14 @@ impl MemberServer {
     }
 }
 
-/// A summary of one pass of a fetch. Comparing two summaries shows whether anything changed between the passes.
+/// A summary of one read of all partitions of a fetch. Comparing two summaries shows whether anything changed between
+/// the reads.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct FetchProgress {
     /// Bytes that count towards `min_bytes`.
     available: usize,
-    /// Sums of the high watermarks and of the log starts. Both only grow.
+    /// The sum of the partitions' high watermarks, and the sum of their log starts. Offsets only grow, so a change in
+    /// any partition changes a sum.
     offsets: (i128, i128),
 }
 

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 /// Maximum total size of a leader's sessions, in partitions: about 32 MiB. Beyond it, the least recently used sessions
 /// are evicted.
 const MAX_TOTAL_SIZE: usize = 160_000;
-/// A session takes as much memory as this many partitions.
+/// The fixed memory cost of a fetch session, expressed as a number of partitions. It counts towards `MAX_TOTAL_SIZE`.
 const SESSION_SIZE: usize = 16;
 /// A session that has been unused for this long is removed the next time any session is used.
 const EXPIRY: Duration = Duration::from_secs(120);
@@ -86,7 +86,8 @@ pub(super) struct LeaderSession {
 }
 
 impl LeaderSession {
-    /// Applies an update, which may be a repeat. Returns the size of the session.
+    /// Adds and removes the session's partitions as `update` says. Applying an update twice is harmless. Returns the
+    /// session's memory cost: its number of partitions plus `SESSION_SIZE`.
     fn apply(&self, local: &LocalReader, update: FetchSessionUpdate) -> usize {
         let mut idle = self.idle.lock();
         for id in crate::command::from_columns(update.removed_topics, update.removed_indexes) {
@@ -100,7 +101,8 @@ impl LeaderSession {
             };
             idle.insert(id, from);
             self.tracker.track(id, Offset(added.log_start)..from.offset);
-            // The leadership may have changed since the partition was read.
+            // This node may have lost the leadership since the requesting member last read the partition. If so, mark
+            // the partition as changed, so that the next fetch reports the error.
             let topic = catalog.topic_by_id(id.topic);
             if topic.is_none_or(|topic| local.ranges.led_term(topic, id.index).is_none()) {
                 self.tracker.mark(id);
@@ -109,8 +111,9 @@ impl LeaderSession {
         SESSION_SIZE + idle.len()
     }
 
-    /// Appends the session's changed partitions to `parts`, unless they are already listed after the first `named`
-    /// entries. Returns whether any partition was appended.
+    /// Appends the session's changed partitions to `parts`. The first `named` entries of `parts` come from the request,
+    /// and the rest from previous calls, whose partitions are not appended again. Returns whether any partition was
+    /// appended.
     pub fn add_changed(&self, parts: &mut Vec<(PartitionId, FetchFrom)>, named: usize) -> bool {
         let known: BTreeSet<_> = parts[named..].iter().map(|(id, _)| *id).collect();
         let before = parts.len();

@@ -163,7 +163,7 @@ async fn batches_of_many_partitions_are_read_in_both_directions() {
         assert_eq!(found.first(), Some(&run.from));
         assert_eq!(found.last(), Some(&(end.min(Offset(200)) - 5)));
         end = run.from;
-        seen = seen + found.len();
+        seen += found.len();
     }
     assert_eq!(seen, 40);
 }

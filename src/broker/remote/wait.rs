@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::{NodeId, PartitionId};
 
-/// Maximum duration of one request.
+/// The longest time that one request waits for records at a remote leader.
 const REQUEST_WAIT: Duration = Duration::from_secs(30);
 /// Delay before the next request to an unreachable leader, unless the leader changes.
 const UNREACHABLE_DELAY: Duration = Duration::from_millis(200);

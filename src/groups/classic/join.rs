@@ -28,7 +28,8 @@ impl ClassicGroup {
             self.join_new(join, ticket, now);
         } else if self.pending.contains_key(&id) {
             if join.instance.is_some() {
-                // Only dynamic members get pending ids.
+                // Only dynamic members get an id through MEMBER_ID_REQUIRED, so a static member can't join with such an
+                // id.
                 return self.refuse_join(ticket, GroupError::UnknownMember, id);
             }
             self.admit(id, join, ticket, now);
@@ -172,7 +173,8 @@ impl ClassicGroup {
         }
         self.renew(&id, now);
         if self.state != GroupState::Stable || !same_topics || self.protocol.as_ref() != Some(&self.choose_protocol()) {
-            // In CompletingRebalance, the leader may already assign partitions to the old id.
+            // Rebalance instead of keeping the old assignment. This is needed even in CompletingRebalance, because the
+            // group leader may already be assigning partitions to the replaced member id.
             return self.rebalance_or_complete(now);
         }
         // Store the group, or the next coordinator would fence the new member id (KAFKA-10284).
@@ -180,8 +182,8 @@ impl ClassicGroup {
         let mut response = self.joined(&id);
         response.skip_assignment = was_leader && can_skip_assignment;
         if !can_skip_assignment {
-            // An older client can't skip the assignment. Name the old leader, so that the client does not act as the
-            // leader.
+            // A client without `skip_assignment` would compute a new assignment if it saw itself as the group leader.
+            // So respond with the leader id from before the replacement, which is never the client's new id.
             response.leader = old_leader;
             response.members.clear();
         }

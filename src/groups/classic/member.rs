@@ -15,8 +15,9 @@ pub(crate) struct ClassicMember {
     pub(crate) rebalance_timeout: u32,
     pub(crate) protocols: Vec<AssignmentProtocol>,
     pub(crate) assignment: Bytes,
-    /// A second generation that the member may claim until the next rebalance ends. After a conversion from KIP-848,
-    /// this is its member epoch. After a failover, it is the previous generation.
+    /// A generation number that the member's requests may carry instead of the group's, until the next rebalance ends.
+    /// After the group was converted from the KIP-848 protocol, this is the member's epoch. After a coordinator
+    /// failover, it is the previous generation.
     pub(crate) epoch: Option<i32>,
     /// The member's waiting JoinGroup request, if any.
     pub(crate) joining: Option<Ticket>,
@@ -24,8 +25,8 @@ pub(crate) struct ClassicMember {
     pub(crate) syncing: Option<Ticket>,
     /// Whether the member has sent SyncGroup in this generation.
     pub(crate) synced: bool,
-    /// Whether the member's JoinGroup response may have been lost: the member has not yet claimed this generation at
-    /// this coordinator.
+    /// Whether the member's JoinGroup response may have been lost: this coordinator has not yet seen a request from the
+    /// member with the current generation.
     pub(crate) may_lack_generation: bool,
     /// Whether the member's first JoinGroup is still waiting. Unlike other waiting members, a new member is removed
     /// when its deadline passes.

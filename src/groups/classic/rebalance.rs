@@ -9,9 +9,9 @@ use std::sync::Arc;
 /// The initial rebalance of an empty group, which waits for more members.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct InitialRebalance {
-    /// Whether a member has joined since the current delay began.
+    /// Whether a member has joined during the current wait for more members. If so, the wait is extended.
     pub(crate) joined: bool,
-    /// The total time left for further delays.
+    /// By how much, in total, the wait for more members may still be extended.
     remaining: Millis,
 }
 
@@ -26,7 +26,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Begins a delay of the initial rebalance.
+    /// Makes the initial rebalance of an empty group wait for more members until `until`. The wait may later be
+    /// extended by up to `remaining` in total.
     fn wait_for_members(&mut self, until: Millis, remaining: Millis) {
         self.initial_rebalance = Some(InitialRebalance {
             joined: false,
@@ -129,7 +130,8 @@ impl ClassicGroup {
         self.protocol = Some(protocol);
     }
 
-    /// Makes sure that the leader has joined; elects another member if it has not. `false` if no member has joined.
+    /// Makes sure that the group leader is a member that has joined this rebalance, and elects a new leader if
+    /// necessary. Returns `false` if no member has joined.
     fn elect_joined_leader(&mut self) -> bool {
         let leader = self.leader.as_ref().and_then(|l| self.members.get(l));
         let mut joined = leader.into_iter().chain(self.members.values());

@@ -1,9 +1,9 @@
 //! What is stored of a classic group, and how the next coordinator continues from it.
 //!
 //! The whole group is stored twice in a rebalance: before members learn the new generation, and before they get their
-//! assignments. So each coordinator knows every member id and generation that a member can claim. Kafka stores only the
-//! assignment, so its members lose their partitions if the coordinator fails in between. A removed member is deleted at
-//! once, so that no rebalance waits for it after a failover.
+//! assignments. So a new coordinator knows every member id and generation that a member can send. Kafka stores a group
+//! only at the second point, so its members lose their partitions if the coordinator fails between the two. A removed
+//! member is deleted from storage at once, so that no rebalance waits for it after a failover.
 
 use super::{ClassicGroup, ClassicMember};
 use crate::group::GroupLimits;
@@ -25,7 +25,8 @@ impl ClassicGroup {
         let protocol_type = Some(stored.protocol_type).filter(|name| !name.is_empty());
         let mut group = Self::new(limits, stored.generation, protocol_type.map(Arc::from));
         for (id, mut row) in members {
-            // The response with the new generation may have been lost with the previous coordinator.
+            // If the previous coordinator failed during a rebalance, the member may never have learned the new
+            // generation. So also accept the generation before it.
             row.epoch = row
                 .epoch
                 .or_else(|| stored.is_rebalancing.then(|| stored.generation - 1));
@@ -50,8 +51,8 @@ impl ClassicGroup {
     pub(crate) fn take_write(&mut self) -> Option<GroupWrite> {
         if std::mem::take(&mut self.is_unsaved) {
             self.unsaved_removals = Some(Vec::new());
-            // The new generation's assignments are stored next. Keep the space of the old assignments reserved for
-            // them.
+            // During a rebalance, keep counting the size that the group had when it was last stored. This reserves
+            // memory for the new generation's assignments, which are stored next.
             let kept = if self.state == GroupState::CompletingRebalance {
                 self.stored_bytes
             } else {

@@ -98,7 +98,7 @@ impl ClassicGroup {
                 },
             };
             self.effects.push(GroupEffect::Synced(ticket, response));
-            // The session was suspended while the member waited.
+            // A member cannot expire while it waits for its SyncGroup response, so its session timeout restarts now.
             member.deadline = now + Millis::from(member.session_timeout);
             self.wake = self.wake.min(member.deadline);
         }

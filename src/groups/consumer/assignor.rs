@@ -1,4 +1,4 @@
-//! The assignors, which compute the members' targets.
+//! The assignors of KIP-848 groups, which compute each member's target assignment.
 
 use super::subscriptions::SubscriptionId;
 use crate::topics::Topics;
@@ -50,7 +50,8 @@ impl Assignor {
         }
     }
 
-    /// Computes the new target of each member. Each partition of a subscribed topic is in exactly one target.
+    /// Computes the new target assignment of each member. Each partition of a subscribed topic goes to exactly one
+    /// member.
     pub(super) fn assign(
         self,
         members: &[Subscriber<'_>],
@@ -64,7 +65,8 @@ impl Assignor {
     }
 }
 
-/// Groups the topics by their subscribers. The pools with the fewest members come first.
+/// Groups the topics into pools: sets of topics that have the same subscribers. The pools with the fewest members come
+/// first.
 fn pools(members: &[Subscriber<'_>], topics: &BTreeMap<SubscriptionId, &Topics>) -> Vec<TopicPool> {
     let mut subscribers: BTreeMap<SubscriptionId, Vec<usize>> = BTreeMap::new();
     for (index, member) in members.iter().enumerate() {
@@ -136,7 +138,8 @@ fn uniform(members: &[Subscriber<'_>], pools: &[TopicPool]) -> Vec<BTreeSet<Part
     targets
 }
 
-/// How the partitions of a pool are distributed. A member's load is the number of its partitions in all pools.
+/// How the partitions of one `TopicPool` (topics with the same subscribers) are distributed among the members.
+/// Balancing compares each member's load: its number of partitions over all pools.
 struct PoolShares<'p> {
     pool: &'p TopicPool,
     shares: BTreeMap<usize, Vec<PartitionId>>,
@@ -170,7 +173,8 @@ impl<'p> PoolShares<'p> {
             .collect()
     }
 
-    /// Gives each partition that was not kept to the member with the least load.
+    /// Assigns each partition that has not stayed with its previous member to the member with the fewest partitions.
+    /// `loads` has the number of partitions of each member.
     fn give_rest(&mut self, loads: &mut [usize]) {
         let mut by_load = self.by_load(loads);
         let topics = self.pool.topics.iter();
@@ -181,8 +185,8 @@ impl<'p> PoolShares<'p> {
             loads[member] += 1;
             by_load.insert((loads[member], member));
         }
-        // Members give up their last partitions first. Sorting by partition index spreads those partitions over all
-        // topics.
+        // `balance` takes partitions from the end of a member's list. Sort by partition index first, so that it takes
+        // them evenly from all topics.
         for share in self.shares.values_mut() {
             share.sort_unstable_by_key(|partition| (partition.index, partition.topic));
         }
@@ -195,7 +199,7 @@ impl<'p> PoolShares<'p> {
         while let (Some((most, giver)), Some(&(least, taker))) = (by_load.pop_last(), by_load.first())
             && most > least + 1
         {
-            // Skip a member whose load comes only from other pools.
+            // Skip a member that has no partition of this pool's topics to give away.
             let Some(partition) = self.shares.get_mut(&giver).and_then(Vec::pop) else {
                 continue;
             };

@@ -1,7 +1,8 @@
 //! Members with the classic protocol in a KIP-848 group, while an application migrates.
 //!
-//! Such a group has no leader. JoinGroup reconciles the member, whose generation is its member epoch. SyncGroup returns
-//! the assigned partitions. Heartbeat makes a member rejoin only if its own partitions must change.
+//! Such a group has no leader. JoinGroup moves the member towards its target assignment, and returns its member epoch
+//! as the generation. SyncGroup returns the assigned partitions. Heartbeat makes a member rejoin only if its own
+//! partitions must change.
 
 use super::ConsumerGroup;
 use super::member::ConsumerMember;
@@ -141,7 +142,8 @@ impl ConsumerGroup {
         let loses = !member.revoking.is_empty() || member.assigned.keys().any(|id| !member.target.contains(id));
         let gains = member.target.iter().any(|id| !self.owned_partitions.contains(id));
         if !loses && !gains {
-            // The targets may have changed back before the member rejoined.
+            // The member need not rejoin. Cancel its deadline for rejoining, which is still set if its target
+            // assignment changed and then changed back.
             member.rebalance_deadline = NEVER;
             return Ok(());
         }

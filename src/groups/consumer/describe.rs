@@ -16,7 +16,7 @@ use storage::ids::{PartitionId, TopicId};
 pub struct ConsumerDescription {
     pub state: GroupState,
     pub epoch: i32,
-    /// The group epoch for which the targets were computed.
+    /// The group epoch for which the target assignment was computed.
     pub assignment_epoch: i32,
     /// The assignor that most members prefer.
     pub assignor: Assignor,
@@ -106,7 +106,7 @@ impl ConsumerGroup {
         ConsumerDescription {
             state: self.state(),
             epoch: self.epoch,
-            // An empty group waits for no assignment.
+            // An empty group has nothing to assign, so report its assignment as up to date with the group epoch.
             assignment_epoch: if self.members.is_empty() {
                 self.epoch
             } else {

@@ -56,7 +56,7 @@ impl ConsumerHeartbeat {
         self.rebalance_timeout.is_some() && (self.topics.is_some() || self.pattern.is_some()) && self.owned.is_some()
     }
 
-    /// Approximate memory of a member with this request, in bytes.
+    /// Approximate memory that a member needs for the fields of this request, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         let names: usize = self.topics.iter().flatten().map(|name| name.len() + NAME_BYTES).sum();
         MEMBER_BYTES + names + self.pattern.as_ref().map_or(0, String::len)
@@ -162,8 +162,8 @@ impl ConsumerGroup {
         let has_changed = self.reconcile(id, request.epoch, request.owned.as_ref(), view, now);
         let interval = self.interval(timing, now);
         let member = self.members.get_mut(id).expect("the member was checked or admitted");
-        // librdkafka gives up on a response after one interval, and its next heartbeat does not reveal the loss. So the
-        // assignment is repeated until the member reports it.
+        // librdkafka stops waiting for a response after one heartbeat interval, and its next heartbeat does not show
+        // that it missed the response. So repeat the assignment in each response until the member reports owning it.
         let is_assigned = |owned: &BTreeSet<PartitionId>| member.assigned.keys().eq(owned);
         if request.owned.as_ref().is_some_and(is_assigned) {
             member.repeat_assignment_until = 0;
@@ -205,7 +205,8 @@ impl ConsumerGroup {
         quiet.unwrap_or(u32::MAX).max(shortest).min(timing.heartbeat_interval)
     }
 
-    /// The member that a joining member replaces: its own earlier entry, or a static member that has left.
+    /// The existing member that the joining member replaces: one with the same member id, or one with the same instance
+    /// id that has left or uses the classic protocol.
     fn replaced_by(&self, join: &ConsumerHeartbeat) -> Result<Option<&ConsumerMember>, GroupError> {
         let holder = join.instance.as_ref().and_then(|instance| self.instances.get(instance));
         let same_id = self.members.get(&join.member_id);
@@ -232,14 +233,15 @@ impl ConsumerGroup {
         }
     }
 
-    /// The member and its subscription after the request; `None` if neither changes.
+    /// The member and its subscription with the fields of `request` applied; `None` if neither changes. `known` is the
+    /// member's current state, if it is already in the group.
     fn updated(
         &self,
         known: Option<&ConsumerMember>,
         request: &ConsumerHeartbeat,
         timing: Timing,
     ) -> Option<(ConsumerMember, Subscription)> {
-        // A join carries all fields, so nothing is taken over from the known member.
+        // A joining heartbeat (epoch 0) carries all fields, so no field is kept from the member's existing state.
         let before = known.filter(|_| request.epoch > 0);
         let instance = request.instance.clone().or_else(|| before?.instance.clone());
         let rebalance_timeout = request.rebalance_timeout.or_else(|| Some(before?.rebalance_timeout));

@@ -26,13 +26,13 @@ pub(super) struct ConsumerMember {
     pub(super) session_timeout: u32,
     /// In milliseconds.
     pub(super) rebalance_timeout: u32,
-    /// The assignment epoch that the member has reached; [`STATIC_LEAVE_EPOCH`](super::STATIC_LEAVE_EPOCH) while a
-    /// static member is away.
+    /// The member epoch: the epoch of the target assignment that the member has reached.
+    /// [`STATIC_LEAVE_EPOCH`](super::STATIC_LEAVE_EPOCH) while a static member is away.
     pub(super) epoch: i32,
-    /// The epoch that the member claimed when it was given `epoch`. The member claims this epoch again if that response
-    /// was lost.
+    /// The member epoch in the request whose response gave the member its current `epoch`. It is still accepted,
+    /// because the member sends it again if that response was lost.
     pub(super) previous_epoch: i32,
-    /// The partitions that the member should have in the group's assignment epoch.
+    /// The member's target assignment: the partitions that it will have once it is reconciled.
     pub(super) target: BTreeSet<PartitionId>,
     /// The partitions that the member may use now.
     pub(super) assigned: OwnedPartitions,
@@ -73,10 +73,11 @@ impl ConsumerMember {
         !self.protocols.is_empty()
     }
 
-    /// Whether the member has exactly its target. A classic member may be in an older epoch, because a new epoch alone
-    /// does not make it rejoin.
+    /// Whether the member holds exactly the partitions of its target assignment. A classic member can be reconciled in
+    /// an epoch before `assignment_epoch`, because it rejoins only if its partitions change.
     pub(super) fn is_reconciled(&self, assignment_epoch: i32) -> bool {
-        // In the assignment epoch, all assigned partitions are in the target.
+        // A member that has reached the assignment epoch has no assigned partition outside its target assignment, so
+        // comparing the sizes is enough.
         let has_target = if self.epoch == assignment_epoch {
             self.assigned.len() == self.target.len()
         } else {
@@ -85,14 +86,17 @@ impl ConsumerMember {
         has_target && self.revoking.is_empty()
     }
 
-    /// Whether the member has nothing left to give up, given that it reports owning `owned`.
+    /// Whether the member has released all partitions that it must revoke, judging by `owned`, the partitions that its
+    /// request reports.
     ///
-    /// The report must also list all assigned partitions. While librdkafka takes up an assignment, it still reports the
-    /// previous assignment. That report lacks the revoked partitions, although the application is about to get them.
+    /// The report counts only if it also lists all assigned partitions. While librdkafka is applying a new assignment,
+    /// it still reports the previous one. Such an outdated report can omit a partition that the application is just
+    /// about to start consuming.
     pub(super) fn has_released(&self, owned: Option<&BTreeSet<PartitionId>>, view: &TopicView) -> bool {
         let is_acknowledged = |owned: &BTreeSet<PartitionId>| {
             let is_dropped = |id: &PartitionId| view.state.topic_by_id(id.topic).is_none();
-            // A member in epoch 0 has inherited its partitions, and does not know them yet.
+            // A joining member need not report its assigned partitions. In epoch 0, it has inherited them from the
+            // member that it replaces, and does not know them yet.
             let is_joining = self.is_classic() || self.epoch == 0;
             let is_current = is_joining || self.assigned.keys().all(|id| owned.contains(id) || is_dropped(id));
             is_current && !self.revoking.keys().any(|id| owned.contains(id))

@@ -47,7 +47,8 @@ impl ConsumerGroup {
             let owned = consumer_protocol::owned(&old.metadata(protocol)).unwrap_or_default();
             reported.push((old.id.clone(), partition_ids(owned, view, &old.client)));
         }
-        // During a cooperative rebalance, a member still owns partitions that are in no assignment.
+        // During a cooperative rebalance, a member can still own partitions that are no longer assigned to anyone. Mark
+        // them as being revoked, so that no other member gets them too early.
         for (id, owned) in reported {
             let revoking = group.unheld(owned);
             group.owned_partitions.extend(revoking.keys());
@@ -56,7 +57,8 @@ impl ConsumerGroup {
         if group.bytes().saturating_sub(classic.bytes()) > classic.limits.free_bytes {
             return Err(GroupError::CoordinatorNotAvailable);
         }
-        // All clients retry this error without reporting it to the application.
+        // Fail the waiting JoinGroup requests with `CoordinatorLoading`, which all clients retry without reporting it
+        // to the application.
         for id in classic.ids_of(|_| true) {
             classic.respond_to_join(&id, JoinResult::refused(GroupError::CoordinatorLoading, id.clone()));
         }
@@ -113,7 +115,8 @@ impl ConsumerGroup {
             ..GroupMetadata::default()
         };
         let rows = self.members.values().map(|member| {
-            // The group may be converted back before it has rebalanced. It must then know what each member owns.
+            // Keep each member's assignment: if the group is converted back to KIP-848 before it has rebalanced, that
+            // conversion needs to know what each member owns.
             let mut assigned = named(member.assigned.keys(), self.subscriptions.topics(member.subscription));
             for unnamed in assigned.iter_mut().filter(|partitions| partitions.name.is_none()) {
                 let topic = view.state.topic_by_id(unnamed.topic);

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use storage::ids::PartitionId;
 use storage::planted::{self, Bug};
 
-/// Sets the default pause between two computations of the targets: one millisecond per this many members and
-/// partitions. So a small group never waits, and many members that join together cause few computations.
+/// Sets the default pause between two computations of the target assignment, in milliseconds: (members + partitions)
+/// divided by this number. So a small group never waits, and many members that join together cause few computations.
 const SIZE_PER_MILLISECOND: usize = 100;
 
 impl ConsumerGroup {
@@ -27,12 +27,13 @@ impl ConsumerGroup {
         }
     }
 
-    /// Computes the targets if they are outdated, all topics are resolved, and `interval` has passed since the last
-    /// computation.
+    /// Computes the target assignment if it is outdated, all subscriptions are resolved to topics, and `interval` has
+    /// passed since the last computation.
     ///
     /// # Errors
-    /// The topics or their partitions need more memory than the group may have. The requesting member is then removed,
-    /// unless it has partitions and a newer member may be the cause.
+    /// The topics or their partitions need more memory than the group may have. The member `requester` is then removed.
+    /// Exception: if `requester` has target partitions and another member has none, that other member is the likely
+    /// cause, so the call succeeds without computing anything.
     pub(super) fn update_targets(
         &mut self,
         requester: &str,
@@ -88,11 +89,13 @@ impl ConsumerGroup {
         Err(GroupError::GroupFull)
     }
 
-    /// The members whose targets change, each with its new target. `None` if a subscription is not resolved yet.
+    /// The members whose target assignment changes, each with its new one. `None` if a subscription is not resolved to
+    /// topics yet.
     fn changed_targets(&self) -> Option<Vec<(Arc<str>, BTreeSet<PartitionId>)>> {
         let topics = self.subscriptions.all_topics()?;
         let mut members: Vec<_> = self.members.values().collect();
-        // A static member keeps its rank when it returns with another member id.
+        // The assignment depends on the order of the members. Sort static members by instance id, so that they keep
+        // their place when they return with a new member id.
         members.sort_by_key(|&member| (member.instance.is_none(), &member.instance));
         let subscribers = members.iter().map(|member| Subscriber {
             subscription: member.subscription,
@@ -119,7 +122,8 @@ impl ConsumerGroup {
         let member = self.members.get_mut(id).expect("the caller has checked the member");
         let is_revoking = |member: &ConsumerMember| !member.has_released(owned, view);
         let is_current = member.epoch == self.assignment_epoch && member.is_reconciled(self.assignment_epoch);
-        // A running revocation must complete, even if the partition has meanwhile returned to the target (KAFKA-16147).
+        // A revocation that has begun must complete, even if the partition is meanwhile back in the member's target
+        // assignment (KAFKA-16147).
         if is_current || is_revoking(member) {
             return false;
         }

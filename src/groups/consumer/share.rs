@@ -14,8 +14,8 @@ use broker::GroupMetadata;
 use itertools::Itertools;
 use storage::ids::{PartitionId, TopicId};
 
-/// A member gets at least this many partitions of a topic, if the topic has that many. So a partition is rarely left
-/// without a member when one member dies.
+/// Each member of a share group gets at least this many partitions of a topic, or all if the topic has fewer. The
+/// assignments then overlap, so a partition is rarely left without a consumer when one member dies.
 const MIN_PARTITIONS: usize = 16;
 
 /// Marks `metadata` as belonging to a share group.
@@ -27,7 +27,8 @@ pub(crate) fn as_share(metadata: GroupMetadata) -> GroupMetadata {
     }
 }
 
-/// The sorted partition indexes for the member at `rank` among `members` members with the same subscription.
+/// The sorted indexes of the partitions that one member of a share group gets of a topic. `rank` is the member's index
+/// among the `members` members that have the same subscription.
 fn share_of(rank: usize, members: usize, partitions: usize) -> impl Iterator<Item = u32> {
     let count = partitions.div_ceil(members).max(MIN_PARTITIONS).min(partitions);
     let first = rank * partitions / members;
@@ -86,7 +87,8 @@ impl ConsumerGroup {
         Ok((response, topics.map(|(topic, _)| *topic).collect()))
     }
 
-    /// Whether the resolved topics, or a description with the assignments of all members, would take too much memory.
+    /// Whether the share group needs too much memory, either for its subscribed topics or for a describe response that
+    /// lists the assignments of all members.
     fn has_too_many_shares(&self) -> bool {
         let partitions = self.subscriptions.partitions();
         let shared = partitions.min(MIN_PARTITIONS * self.subscriptions.names().count());

@@ -6,12 +6,12 @@ use crate::topics::{NAME_BYTES, Subscription, TopicView, Topics};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// Up to this many topic names are resolved within a step, while all groups are locked. More names, and all patterns,
-/// are resolved by a background job.
+/// Up to this many topic names are looked up directly, under the lock that all groups share. More names, and all
+/// patterns, are resolved by a background job.
 const MAX_NAMES_IN_STEP: usize = 1_000;
 
-/// Maximum number of distinct subscriptions with a pattern. This limit exists because their topics count towards the
-/// memory limits only once they are resolved.
+/// Maximum number of distinct subscriptions with a pattern in one group. The memory limits alone are not enough,
+/// because the topics that a pattern matches are counted only after they have been looked up.
 const MAX_PATTERNS: usize = 100;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -23,14 +23,16 @@ pub(crate) struct Subscriptions {
     ids: HashMap<Arc<Subscription>, SubscriptionId>,
     last_id: u64,
     bytes: usize,
-    /// The [`TopicView::version`] with which all entries are resolved, or will be by a job.
+    /// The [`TopicView::version`] of the catalog with which all subscriptions are resolved to topics, or will be by a
+    /// background job.
     version: Option<u64>,
-    /// A job that the coordinator has not taken yet.
+    /// A background job for resolving subscriptions to topics, which the coordinator has yet to take and run.
     job: Option<ResolveJob>,
     is_job_running: bool,
-    /// Whether topics have changed since the targets were computed.
+    /// Whether the subscribed topics have changed since the target assignment was computed.
     pub(super) have_changed: bool,
-    /// Whether the most recently resolved topics exceeded the capacity, and no subscription has ended since.
+    /// Whether the latest lookup of the subscribed topics exceeded the group's memory limit. Cleared when a
+    /// subscription is removed.
     pub(super) lacks_capacity: bool,
 }
 
@@ -66,7 +68,7 @@ pub(crate) struct ResolveJob {
 /// The result of a [`ResolveJob`].
 pub(crate) struct ResolvedTopics {
     version: u64,
-    /// `None` if the job has given up.
+    /// The topics of each subscription. `None` if the job gave up because they exceeded its memory limit.
     topics: Option<Vec<(Arc<Subscription>, Topics)>>,
 }
 
@@ -159,7 +161,8 @@ impl Subscriptions {
         })
     }
 
-    /// Approximate memory, in bytes. The rows that all replicas store count, too.
+    /// Approximate memory of the subscriptions, in bytes. This includes the copy of a subscription in each member's
+    /// stored row.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -174,8 +177,8 @@ impl Subscriptions {
             .then(|| subscription.row_bytes() + subscription.bytes())
     }
 
-    /// Resolves the subscriptions that are new or older than `view`, either at once or in a background job. The
-    /// resolved topics may take up to `capacity` more bytes.
+    /// Looks up the topics of each subscription that is new, or was last resolved with an older catalog than `view`.
+    /// Slow lookups are left to a background job. The topics may take up to `capacity` more bytes.
     pub(super) fn refresh(&mut self, view: &TopicView, capacity: usize) {
         if self.is_job_running || self.version >= Some(view.version) {
             return;
@@ -196,7 +199,8 @@ impl Subscriptions {
         }
     }
 
-    /// Takes the pending job, if any. The caller must run the job, and pass its result to the group.
+    /// Takes the pending job for resolving subscriptions to topics, if any. The caller must run the job, and pass its
+    /// result to the group.
     pub(crate) fn take_job(&mut self) -> Option<ResolveJob> {
         self.job.take()
     }

@@ -25,7 +25,8 @@ impl Coordinator {
         let term = self.placement.leadership(key.0);
         match groups.by_key.get(key) {
             Some(live) if term == Ok(live.term) => return term,
-            // Another coordinator may have run the group since this state was created.
+            // The group was loaded in a term that has ended. Discard it, because another coordinator may have changed
+            // it since.
             Some(_) => drop(groups.remove(key)),
             None => {}
         }

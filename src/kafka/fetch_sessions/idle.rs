@@ -29,7 +29,8 @@ pub(crate) enum ReadSource {
     Remote(NodeId),
 }
 
-/// Where a partition is read. All partitions of a range usually have the same route.
+/// The range of a partition, and the replica that serves a fetch of it. All partitions of a range usually have the same
+/// route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ReadRoute {
     pub range: RangeId,
@@ -47,11 +48,12 @@ struct IdleTopic {
 #[derive(Default)]
 pub(crate) struct IdlePartitions {
     partitions: BTreeMap<PartitionId, (RequestedPartition, ReadRoute)>,
-    /// The idle partitions of each route. No set is empty.
+    /// The idle partitions, grouped by their range and the replica that serves them. No set is empty.
     by_route: BTreeMap<ReadRoute, BTreeSet<PartitionId>>,
     topics: BTreeMap<TopicId, IdleTopic>,
     topic_ids: BTreeMap<TopicKey, TopicId>,
-    /// The catalog version and the caller for which `topics` were checked.
+    /// The catalog version and the user at the last check that the idle partitions' topics are unchanged and may be
+    /// read.
     checked: Option<(u64, Subject)>,
     tracker: Option<ChangeTracker>,
     remote: BTreeMap<NodeId, RemoteSession>,
@@ -76,7 +78,8 @@ impl IdlePartitions {
         self.max_bytes
     }
 
-    /// The routes of the idle partitions, each with its number of partitions.
+    /// Each route (a range and the replica that serves it) that has idle partitions, with the number of these
+    /// partitions.
     pub fn routes(&self) -> impl Iterator<Item = (ReadRoute, usize)> {
         self.by_route.iter().map(|(route, ids)| (*route, ids.len()))
     }
@@ -89,8 +92,9 @@ impl IdlePartitions {
         })
     }
 
-    /// Makes a partition idle that was read to its end. Returns false if the session has idle partitions of this topic
-    /// under another name, or from another version of the topic's declaration.
+    /// Marks a partition that the client has read to its end as idle, so that fetches skip it. Returns false, and does
+    /// not mark it, if the session has idle partitions of this topic under another name, or from another version of the
+    /// topic's declaration.
     pub fn insert(
         &mut self,
         local: &Arc<LocalReader>,
@@ -130,8 +134,8 @@ impl IdlePartitions {
         true
     }
 
-    /// Moves each idle partition in `ids` to the end of `wants`, in order. Returns the routes that these partitions
-    /// had.
+    /// Makes the idle partitions in `ids` active again, and appends them in order to `wants`, the partitions that the
+    /// fetch reads. Returns the route (range and serving replica) that each had.
     pub fn wake(&mut self, ids: Vec<PartitionId>, wants: &mut RequestedPartitions) -> Vec<ReadRoute> {
         let mut woken = RequestedPartitions::default();
         let mut routes = Vec::new();
@@ -179,8 +183,8 @@ impl IdlePartitions {
         self.tracker.as_ref().map(ChangeTracker::changed).unwrap_or_default()
     }
 
-    /// The idle partitions whose route has changed. Calls `route_of` only for the first partition of each route, and
-    /// returns all partitions of the route if the result differs.
+    /// The idle partitions whose range or serving replica (their route) has changed. To save time, calls `route_of` for
+    /// only one partition of each route. If its route has changed, all partitions of that route are returned.
     pub fn with_changed_route(
         &self,
         route_of: impl Fn(&Topic, u32, &RequestedPartition) -> Option<ReadRoute>,
@@ -217,12 +221,14 @@ impl IdlePartitions {
         changed
     }
 
-    /// Takes the changes of the remote session at `node`, to send them with the next fetch there.
+    /// The leader `node` watches this session's idle partitions for changes. Takes the additions to and removals from
+    /// that set that are still unsent, to send them with the next fetch to `node`.
     pub fn take_remote_changes(&mut self, node: NodeId) -> Option<RemoteSession> {
         self.remote.get_mut(&node).map(RemoteSession::take_changes)
     }
 
-    /// Ends the remote session at `node`, and returns its idle partitions. The caller must wake them.
+    /// Forgets the session in which the leader `node` watches idle partitions for this member, and returns these
+    /// partitions. The caller must make them active again, because their changes are no longer reported.
     pub fn end_remote_session(&mut self, node: NodeId) -> Vec<PartitionId> {
         self.remote.remove(&node);
         let routes = self.by_route.iter();

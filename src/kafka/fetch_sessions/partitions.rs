@@ -9,8 +9,8 @@ use partition_log::Offset;
 use std::collections::{HashMap, HashSet};
 use uuid::Uuid;
 
-/// The memory of an idle partition, with its entries in all indexes. An active partition is charged as much, because it
-/// may become idle.
+/// The memory that a fetch session needs for an idle partition (one that was read to its end), including its entries in
+/// lookup maps. An active partition is charged as much, because it may become idle.
 pub(super) const PARTITION_BYTES: usize = 384;
 /// The memory of a topic in a session, without its name.
 const TOPIC_BYTES: usize = 256;

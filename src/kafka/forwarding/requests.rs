@@ -25,7 +25,8 @@ pub(crate) trait GroupRequest: Decodable + Encodable + Send + Sized {
 
     fn groups(&self, version: i16) -> Vec<&GroupId>;
 
-    /// Stores on the connection what it must remember of the request. Called before the request is forwarded.
+    /// Saves the parts of the request that later requests on the connection need, such as the subscribed topic names.
+    /// Called before the request is forwarded.
     fn note_on(&self, _peer: &KafkaPeer) {}
 
     /// A copy of the request with only the groups at these indexes. `None` if the request type names a single group.

@@ -141,8 +141,8 @@ pub(crate) async fn create_acls(call: &KafkaCall, request: CreateAclsRequest) ->
     CreateAclsResponse::default().with_results(results.collect())
 }
 
-/// Validates one ACL of CreateAcls, and applies it to `pending`: a copy of the catalog with the earlier ACLs of the
-/// request.
+/// Validates one ACL of CreateAcls, and applies it to `pending`: a copy of the catalog to which the preceding ACLs of
+/// the request have been applied.
 fn check_creation<'s>(
     call: &KafkaCall,
     access: &Access<'s>,
@@ -169,7 +169,8 @@ fn check_creation<'s>(
     Ok(acl)
 }
 
-/// The grant that CreateAcls would give to a user whose clients have these `names`.
+/// Converts an ACL of CreateAcls to a grant for `user`. `names` says how that user's clients name topics: by plain,
+/// short or full names.
 ///
 /// # Errors
 /// Says why no grant can express the ACL.

@@ -41,8 +41,8 @@ fn distinct<T, K: Hash + Eq>(topics: Vec<T>, key: impl Fn(&T) -> K) -> Vec<(T, R
     topics.into_iter().filter_map(once).collect()
 }
 
-/// Runs catalog changes concurrently, one batch at a time. The changes of a batch share a sync, and the batch size
-/// limits their memory.
+/// Runs catalog changes in batches: the changes of a batch run concurrently, so that they share one disk sync. The
+/// batch size limits their memory.
 pub(super) async fn in_batches<F: Future>(mut changes: impl Iterator<Item = F>) -> Vec<F::Output> {
     const BATCH_SIZE: usize = 256;
     let mut outcomes = Vec::new();
@@ -78,15 +78,15 @@ pub(crate) async fn create_topics(
         (result.with_name(topic.name), declared)
     });
     let (topics, declared): (_, Vec<_>) = in_batches(work).await.into_iter().unzip();
-    // Wait until all members know the topics, so that the client can use any of them.
+    // Wait until all members know the new topics, so that the client can use them at any member.
     if let Some(declared) = declared.into_iter().flatten().reduce(DeclarationTarget::and) {
         call.broker().declarations.wait_for_members(declared).await;
     }
     Ok(CreateTopicsResponse::default().with_topics(topics))
 }
 
-/// Declares a topic, unless `validate_only` is set. Returns its entry in the response, and the declaration that all
-/// members must learn.
+/// Declares a topic, unless `validate_only` is set. Returns the topic's entry in the response, and a handle with which
+/// the caller can wait until all members have applied the declaration.
 async fn create(
     call: &KafkaCall,
     access: &Access<'_>,

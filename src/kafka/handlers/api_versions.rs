@@ -13,8 +13,8 @@ const METADATA_VERSION: &str = "metadata.version";
 /// The levels of `metadata.version` in Kafka 4.4: the oldest supported level and the current level.
 const METADATA_VERSION_LEVELS: (i16, i16) = (7, 33);
 
-/// Reports all served APIs, and `metadata.version` as the only feature. A finalized `transaction.version` would change
-/// what producers send (KIP-890).
+/// Reports all served APIs, and `metadata.version` as the only feature. `transaction.version` is left out on purpose,
+/// because reporting it as finalized would change what producers send (KIP-890).
 pub(crate) async fn api_versions(call: &KafkaCall, request: ApiVersionsRequest) -> ApiVersionsResponse {
     let response = ApiVersionsResponse::default();
     if call.version < 3 {

@@ -60,7 +60,8 @@ struct ConfigEntry {
     key: &'static ConfigKey,
     value: NamedValue,
     read_only: bool,
-    /// The resource's own value and the default behind it, each under the name of the key that sets it.
+    /// Kafka's config synonyms: the value set on the resource and the default that it overrides, each with the name of
+    /// its key.
     synonyms: Vec<NamedValue>,
 }
 
@@ -137,7 +138,8 @@ fn entries(call: &KafkaCall, access: &Access<'_>, kind: i8, name: &str) -> Resul
         BROKER => {
             access.cluster(Action::DescribeConfigs)?;
             if name.is_empty() {
-                // The configuration of all brokers is empty, as nothing can be set at run time.
+                // An empty broker name requests the dynamic defaults of all brokers. There are none, as no broker
+                // setting can be changed at run time.
                 return Ok(Vec::new());
             }
             // Behind a load balancer, requests for another member may arrive here. All members should have the same
@@ -171,7 +173,8 @@ fn entries(call: &KafkaCall, access: &Access<'_>, kind: i8, name: &str) -> Resul
 /// The addresses that Metadata reports for the broker with the id `broker`, on each listener.
 fn advertised_listeners(call: &KafkaCall, state: &CatalogState, broker: &str) -> String {
     let mut addresses = call.shared.listeners.iter().filter_map(|listener| {
-        // Behind a proxy, the client may have reached another port than that of the socket.
+        // For the client's own listener, use the local address of its connection: behind a proxy, its port may differ
+        // from the listener's. For other listeners, use the same IP address with their bound ports.
         let reached = if *listener == call.peer.listener {
             call.peer.local
         } else {
@@ -344,8 +347,8 @@ fn alter_command(
     for config in &resource.configs {
         change(call, &mut after, config)?;
     }
-    // Resetting `retention.ms` keeps the retention if it equals the default for new topics. Any other topic does not
-    // get that default, because it must not begin to delete records.
+    // Resetting `retention.ms` must not shorten the retention, which would delete records. So a reset yields the
+    // default retention of new topics only if the topic already has exactly that retention.
     if state.retain_ms_for(&topic.namespace_name, &after) == before.retain_ms {
         after.retain_ms = before.retain_ms;
     }

@@ -30,7 +30,8 @@ use std::time::Duration;
 use storage::ids::RangeId;
 use tokio::time::Instant;
 
-/// Maximum memory for records in a response when the shared budget is used up: slow clients then get less at a time.
+/// Maximum bytes of records in a fetch response when the memory for fetch responses is used up. Fetches then still make
+/// progress, in smaller steps.
 const SCARCE_MEMORY_LIMIT: usize = 64 << 10;
 
 #[derive(Clone, Copy)]
@@ -47,7 +48,8 @@ struct FetchLimits {
 struct FetchPass {
     responses: Vec<FetchPartitionResponse>,
     bytes: usize,
-    /// Bytes that count towards `min_bytes` (see `Fetched::available`).
+    /// Bytes that count towards the fetch's `min_bytes`. A partition with more records than were read counts at least
+    /// its whole fetch limit (see `Fetched::available`).
     available: usize,
     /// A partition has an error, a redirect or a diverging epoch, so the client must not wait.
     needs_reaction: bool,
@@ -64,7 +66,8 @@ impl FetchPass {
         self.responses.push(response);
     }
 
-    /// Whether the fetch can respond with this pass, without waiting and without asking another member.
+    /// Whether these results can be sent as the response, without waiting for more records and without asking another
+    /// member.
     fn is_final(&self, bounds: &FetchLimits) -> bool {
         let has_enough = self.available >= bounds.min_bytes;
         !self.needs_leader && (has_enough || self.needs_reaction || Instant::now() >= bounds.deadline)
@@ -120,8 +123,8 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
             return write(&head, &[], Vec::new()).map(|pieces| KafkaResponse::Pieces(pieces, BytePermit::default()));
         }
     };
-    // Rotate the partitions for a client that has a quota but no session. Such a client rotates them itself, but it
-    // can't know which fetches its quota leaves empty.
+    // Without a fetch session, clients rotate the order of their partitions so that none starves. A quota defeats that,
+    // because it leaves some fetches empty. So for a client with a quota and no session, rotate the partitions here.
     let must_rotate = session.is_none() && allowed_bytes != Some(usize::MAX);
     let first_index = call.peer.next_fetch_index.load(Relaxed).min(wants.partitions.len());
     if must_rotate {
@@ -167,8 +170,8 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
     Ok(KafkaResponse::Pieces(pieces, permit))
 }
 
-/// Tries to serve a fetch from this member's replicas without waiting. Returns the pass and its memory, or `None` if
-/// the fetch must wait or needs another member.
+/// Tries to serve a fetch from this member's replicas without waiting. Returns the results and the permit for their
+/// memory, or `None` if the fetch must wait or needs another member.
 async fn read_at_once(fetcher: &mut Fetcher<'_>, bounds: &FetchLimits, rack: &str) -> Option<(FetchPass, BytePermit)> {
     let first = fetcher.read_first(bounds, rack).await;
     if !first.is_final(bounds) {

@@ -45,7 +45,7 @@ pub(crate) fn error(refusal: GroupError) -> ResponseError {
         GroupError::InconsistentProtocol => ResponseError::InconsistentGroupProtocol,
         GroupError::InvalidSessionTimeout => ResponseError::InvalidSessionTimeout,
         GroupError::InvalidGroupId => ResponseError::InvalidGroupId,
-        // Clients report this code and don't retry, unlike codes for temporary errors.
+        // Clients treat this code as permanent: they report it to the application instead of retrying.
         GroupError::NoCapacityForOffsets => ResponseError::InvalidCommitOffsetSize,
         GroupError::GroupFull => ResponseError::GroupMaxSizeReached,
         GroupError::MemberTooLarge => ResponseError::InvalidRequest,

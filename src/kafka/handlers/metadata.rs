@@ -85,8 +85,8 @@ pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> Resu
 }
 
 /// Takes a read barrier if the response would say or imply that a topic does not exist, which admin clients take as
-/// final. Returns true if the barrier failed, so that the absence is still in doubt. A list of all topics can't express
-/// doubt, so such a request fails instead.
+/// final. Returns true if the barrier failed, so that a missing topic may in fact exist. A request for all topics then
+/// fails instead, because its response can't mark omitted topics with an error.
 async fn confirm_absences(call: &KafkaCall, request: &MetadataRequest) -> Result<bool, RequestError> {
     let Some(named) = request
         .topics

@@ -112,9 +112,9 @@ fn fence_time(call: &KafkaCall, batches: &[ReceivedBatch]) -> Duration {
     }
 }
 
-/// How long to wait for the result of a produce. After `timeout_ms` without a response, Java's producer continues at
-/// another member. A forwarded batch must be fenced by then, so `fence` is subtracted. The result still gets at least
-/// half of the time, however long the lease is.
+/// How long to wait for the result of a produce. After `timeout_ms` without a response, Java's producer retries at
+/// another member. By then the leader must be certain to refuse the batch that this member forwarded. Ensuring that
+/// takes up to `fence`, so `fence` is subtracted from the timeout, but never more than half of the timeout.
 fn result_wait(timeout_ms: i32, fence: Duration) -> Duration {
     let timeout = Duration::from_millis(timeout_ms.max(0) as u64);
     (timeout - fence.min(timeout / 2)).max(MIN_WAIT)

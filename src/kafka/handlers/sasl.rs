@@ -73,8 +73,8 @@ pub(crate) async fn token(call: &KafkaCall, token: Bytes) -> Result<KafkaRespons
 /// Clients take a refusal as final. So if this member may not know the password yet, the connection closes instead.
 async fn check(call: &KafkaCall, token: Bytes) -> Result<Result<i64, String>, RequestError> {
     let authentication = &call.peer.authentication;
-    // Delay the response to a wrong password. Do not delay it if the password was not checked: such a request has
-    // waited already, or too many authentications are waiting.
+    // A failed authentication gets a delayed response, to slow down password guessing. The delay is skipped if the
+    // password could not be checked: such a request has waited already, or too many authentications are waiting.
     let mut guessed = true;
     let outcome = match plain::parse(&token) {
         Err(why) => Err(why.to_owned()),

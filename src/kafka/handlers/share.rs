@@ -25,8 +25,8 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::GroupId;
 use kafka_protocol::protocol::StrBytes;
 
-/// The share group of a request and the caller's permissions, in one view of the catalog. The caller may read the
-/// group.
+/// The share group of a request and the caller's permissions, both from the same catalog state. It exists only if the
+/// caller may read the group.
 struct ShareAccess<'s> {
     access: Access<'s>,
     address: GroupAddress,
@@ -87,8 +87,8 @@ fn group_id(id: Option<&GroupId>) -> Result<&str, ResponseError> {
 }
 
 /// The value for the leader id and the leader epoch in a partition's response: -1 (unknown) after
-/// NOT_LEADER_OR_FOLLOWER, otherwise 0. Clients read these fields only after that error. They need no hint, because any
-/// member forwards.
+/// NOT_LEADER_OR_FOLLOWER, otherwise 0. Clients read these fields only after that error. They need not be told the
+/// leader, because any member forwards their requests to it.
 fn no_leader(error: i16) -> i32 {
     if error == ResponseError::NotLeaderOrFollower.code() {
         -1

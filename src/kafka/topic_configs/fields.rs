@@ -4,8 +4,8 @@ use super::keys::*;
 use super::values::ratio;
 use cluster::catalog::{CleanupChange, CleanupPolicy, TopicChange, TopicSpec};
 
-/// Sets the field that belongs to a key, if the key has one. `value` must be normalised. A negative number means no
-/// limit.
+/// Sets the `TopicSpec` field that corresponds to the Kafka configuration key `name`, if there is such a field. `value`
+/// must be normalised. A negative number means no limit.
 pub(super) fn set(settings: &mut TopicSpec, name: &str, value: Option<&str>) {
     let number = value.and_then(|value| value.parse::<u64>().ok());
     let cleanup = &mut settings.cleanup;
@@ -33,7 +33,8 @@ pub(super) fn set(settings: &mut TopicSpec, name: &str, value: Option<&str>) {
     }
 }
 
-/// The change that sets the field of a key to its value in `settings`; `None` if the key has no field.
+/// The catalog change that sets the Kafka configuration key `name` to its value in `settings`. `None` if no `TopicSpec`
+/// field corresponds to the key.
 pub(super) fn change(settings: &TopicSpec, name: &str) -> Option<TopicChange> {
     let cleanup = &settings.cleanup;
     Some(match name {
@@ -55,7 +56,8 @@ pub(super) fn change(settings: &TopicSpec, name: &str) -> Option<TopicChange> {
     })
 }
 
-/// The field of a key as text; `None` if it has its default, or if the key has no field.
+/// The value of the Kafka configuration key `name` in `settings`, as text. `None` if it has its default, or if no
+/// `TopicSpec` field corresponds to the key.
 pub(super) fn get(settings: &TopicSpec, name: &str) -> Option<String> {
     let cleanup = &settings.cleanup;
     let number = match name {

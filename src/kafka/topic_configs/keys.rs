@@ -8,7 +8,8 @@ pub(crate) struct ConfigKey {
     pub name: &'static str,
     pub values: Values,
     pub default: &'static str,
-    /// The broker key with the default for all topics.
+    /// The name of the broker configuration key that provides the default for this topic key, such as
+    /// `log.cleanup.policy` for `cleanup.policy`.
     pub broker_key: Option<&'static str>,
     pub doc: &'static str,
 }

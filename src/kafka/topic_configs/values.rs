@@ -43,7 +43,7 @@ impl Values {
         }
     }
 
-    /// Whether items can be appended and subtracted.
+    /// Whether the value is a list, so that IncrementalAlterConfigs can append and subtract items.
     pub(crate) fn is_list(self) -> bool {
         matches!(self, Self::Policies | Self::Replicas)
     }

@@ -49,7 +49,7 @@ pub(crate) async fn is_damaged(data_dir: &DataDir, settings: &StoreSettings) -> 
 
 async fn open_view(data_dir: &DataDir, settings: &StoreSettings) -> anyhow::Result<Storage> {
     let opened = open_files(Arc::new(Overlay::new(data_dir.files.clone())), &data_dir.dir, settings).await;
-    // The view never writes to the disk, so a disk error is a failed read, which counts as damage.
+    // The copy-on-write overlay never writes to the disk, so a disk error is a failed read, which counts as damage.
     opened.map_err(|error| {
         if is_disk_error(&error) {
             error.context(Damaged)

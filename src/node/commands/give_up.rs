@@ -14,7 +14,8 @@ use std::sync::Arc;
 use storage::fs::Overlay;
 use storage::ids::PartitionId;
 
-/// Rewrites the damaged segments among the named offsets. Returns one line for each change.
+/// Removes the damaged batches within the offsets that `what` names, by rewriting their segments. Returns one line for
+/// each change.
 ///
 /// # Errors
 /// The node could not start from its data directory, the partition is not stored in it, or a segment with these offsets
@@ -23,7 +24,8 @@ pub fn give_up(config: &Config, what: &GiveUp) -> anyhow::Result<Vec<String>> {
     let data_dir = DataDir::claim_existing(&what.path)?;
     runtime()?.block_on(async {
         let mut report = Vec::new();
-        // The first run changes only a view, so that a refusal leaves the data directory as it is.
+        // Do a dry run on a copy-on-write overlay first, so that the data directory stays unchanged if the command
+        // fails.
         let view: Arc<dyn storage::fs::FileSystem> = Arc::new(Overlay::new(data_dir.files.clone()));
         for files in [view, data_dir.files.clone()] {
             let storage = open_files(files, &data_dir.dir, &settings::store(config, &data_dir.dir)).await?;
@@ -36,7 +38,8 @@ pub fn give_up(config: &Config, what: &GiveUp) -> anyhow::Result<Vec<String>> {
     })
 }
 
-/// Gives up the damaged batches in `storage`, and looks for them in the backup. Returns the lines of the report.
+/// Removes the damaged batches within the offsets that `what` names, and checks whether the backup has their records.
+/// Returns the lines of the report.
 async fn give_up_in(storage: &Storage, what: &GiveUp) -> anyhow::Result<Vec<String>> {
     let catalog = stored_catalog(storage)?;
     // Also search the dropped topics that are kept for the backup, because damage prevents the backup from saving them.
@@ -78,7 +81,8 @@ fn describe_saved(saved: &SavedOffsets, topic: &str) -> impl Iterator<Item = Str
     })
 }
 
-/// Rewrites the damaged segments in `named` without their damaged batches. Returns the offsets that were given up.
+/// Rewrites the segments that have damage within the offsets `named`, leaving out the damaged batches. Returns the
+/// offsets that were removed.
 fn rewrite(
     log: &Arc<PartitionLog>,
     named: Range<Offset>,

@@ -47,8 +47,9 @@ pub fn recover(what: &UnsafeRecover) -> anyhow::Result<String> {
     let data_dir = DataDir::claim_existing(&what.path)?;
     runtime()?.block_on(async {
         if what.accept_files {
-            // `--accept-files` resets the anchors before any check can run, so first try the recovery on a
-            // copy-on-write view.
+            // `--accept-files` resets the anchor files, which reveal a truncated log or checkpoint, before the
+            // recovery's checks can run. So do a dry run on a copy-on-write overlay first: a failed check must change
+            // nothing.
             recover_in(
                 Arc::new(Overlay::new(data_dir.files.clone())),
                 what,
@@ -106,7 +107,7 @@ struct Recovery<'a> {
     meta: &'a MetaStore,
     /// The catalog as this node knows it.
     catalog: CatalogMachine,
-    /// The marker of the catalog's last checkpoint.
+    /// The encoded Raft log id and membership that the catalog's last checkpoint covers. `None` without a checkpoint.
     marker: Option<Vec<u8>>,
 }
 
@@ -169,7 +170,8 @@ impl Recovery<'_> {
         if let Some(stranger) = lost.iter().find(|id| !votes(*id) && state.member(**id).is_none()) {
             bail!("this node knows no member with node id {stranger}");
         }
-        // If this node joins another incarnation, that incarnation's catalog has already been recovered.
+        // With `--incarnation`, the catalog was already recovered on another node, so leave out this node's replica of
+        // it.
         ranges.retain(|range| range.range != SYSTEM_RANGE || request.incarnation.is_none());
         let alone = alone(self.node, &ranges, lost).map_err(|(range, others)| {
             let others: Vec<String> = others.into_iter().map(|other| self.name(other)).collect();
@@ -230,7 +232,8 @@ impl Recovery<'_> {
         Ok(report)
     }
 
-    /// Refuses to ban the members that have the only replicas of a range: their data directories could never return.
+    /// Fails if the `lost` members have all replicas of a range that is not among `recovered`. The store refuses the
+    /// data directories of lost members for ever, so that range's data could never be brought back.
     fn check_other_replicas(&self, lost: &BTreeSet<NodeId>, recovered: &BTreeSet<RangeId>) -> anyhow::Result<()> {
         let state = self.catalog.state();
         let at_risk: Vec<String> = state
@@ -249,8 +252,8 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Continues `ranges` and the catalog with this node alone, in a new incarnation. Returns the operator's next
-    /// steps.
+    /// Makes this node the only voter of `ranges` and of the catalog, and starts a new incarnation of the store.
+    /// Returns a text with the operator's next steps.
     async fn begin_incarnation(&self, lost: &BTreeSet<NodeId>, ranges: &BTreeSet<RangeId>) -> anyhow::Result<String> {
         let state = self.catalog.state();
         if planted::has(Bug::KeepsIncarnation) {
@@ -343,15 +346,15 @@ fn follows_parent(state: &CatalogState, row: &RangeRow, parents: &BTreeSet<Range
     row.ancestors.last().is_some_and(|parent| parents.contains(parent)) && state.awaits_split(row)
 }
 
-/// The ranges that must continue with this node alone. If such a range has other surviving voters, the error names the
-/// range and these voters.
+/// The ranges whose only voter this node must become, because their majority is among the `lost` nodes. If such a range
+/// has other surviving voters, the error names the range and these voters.
 fn alone(
     node: NodeId,
     ranges: &[SurvivingReplica],
     lost: &BTreeSet<NodeId>,
 ) -> Result<BTreeSet<RangeId>, (RangeId, BTreeSet<NodeId>)> {
     let without = ranges.iter().filter(|range| !range.has_quorum_without(lost));
-    // A range that was reassigned to other members is left to its voters, if any of them survives.
+    // Skip a range in which this node no longer votes, unless all of the range's voters are lost.
     let is_voter = |range: &&SurvivingReplica| range.voters.iter().any(|voters| voters.contains(&node));
     without
         .filter(|range| is_voter(range) || range.survivors(lost).is_empty())

@@ -1,11 +1,11 @@
-//! The `cluster` file: it stores the incarnation of the store that a node's data directory belongs to. Also empties a
-//! data directory for an adoption.
+//! The `cluster` file: it stores the incarnation of the store that a node's data directory belongs to. This module also
+//! empties a data directory when a store adopts the node, that is, takes it in as a member.
 //!
 //! A member must know its store before it has the catalog: peers respond only to members of their store, and after a
 //! crash the member gets the catalog from its peers.
 //!
-//! The file is one line of text: magic, state (`joining` until the data directory is empty, then `joined`), the
-//! store's id, and the CRC-32C of the text before it.
+//! The file is one line of text: magic, state (`joining` until the data directory is empty, then `joined`), the store's
+//! id, and the CRC-32C of the text before it.
 
 use crate::data_dir::open::damage;
 use crate::data_dir::{META, META_ANCHOR, node_file, with_checksum};
@@ -30,9 +30,9 @@ fn line(step: &str, store: Uuid) -> String {
     with_checksum(format!("{MAGIC} {step} {}", store.simple()))
 }
 
-/// The store with other members that this data directory belongs to; `None` for a single-node store. Completes an
-/// interrupted adoption. A damaged `cluster` file counts as missing: the catalog also has the store's id, and
-/// [`record_store`] writes the file again.
+/// The id of the store that this data directory belongs to; `None` for a single-node store. If a crash interrupted the
+/// emptying of the directory for joining that store, this completes it. A damaged `cluster` file counts as missing: the
+/// catalog also has the store's id, and [`record_store`] writes the file again.
 pub(crate) fn adopted(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<Option<Uuid>> {
     match read(files, dir) {
         Ok(Some((JOINING, store))) => adopt(files, dir, store).map(|()| Some(store)),

@@ -18,15 +18,18 @@ use storage::wal::Wal;
 use tokio::time::sleep_until;
 
 const BALLAST_BYTES: u64 = 16 << 20;
-/// The ballast file is created only while at least this many bytes are free.
+/// The ballast file, which reserves disk space for emergencies, is created only while at least this many bytes are
+/// free.
 const AMPLE_BYTES: u64 = 4 * BALLAST_BYTES;
 /// The pause between two checks of the free space.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Keeps a ballast file on the disk of `dir`, and releases it when needed. Runs until the future is dropped.
+/// Reserves space on the disk of `dir` with a ballast file. Releases the file when records are deleted on a full disk,
+/// because freeing their space needs a checkpoint. Runs until the future is dropped.
 pub async fn keep(dir: PathBuf, wal: Arc<Wal>, logs: Arc<Logs>) {
     let mut ballast = None;
-    // The number of deletions when the disk last had ample space. Only a later deletion releases the ballast.
+    // The count of record deletions when the disk last had ample free space. The ballast file is released only once the
+    // count has risen, because only then can a checkpoint free any space.
     let mut served = 0;
     loop {
         let free = wal.space().unallocated;

@@ -25,8 +25,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// connection within 300 ms, and abandon an attempt after 2 s.
 const CLAIM_WAIT: Duration = Duration::from_millis(2500);
 
-/// Returns once the node may open its data directory: empty for a new store, or prepared for the store that adopts the
-/// node.
+/// Decides whether a node with an empty data directory creates a store or joins an existing one. Returns once the
+/// directory may be opened: it is then still empty, or prepared for the store to join.
 pub(crate) async fn settle(
     data_dir: &DataDir,
     node_id: Option<NodeId>,

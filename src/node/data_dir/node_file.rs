@@ -22,14 +22,16 @@ const MAX_BYTES: u64 = 4096;
 /// The content of the `node` file.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NodeFile {
-    /// The node's id, and the second id that `--node-id` may name instead.
+    /// The node's id, and the id that was configured with `--node-id`. They differ if the node has rejoined its store
+    /// under a new id. The flag may name either one.
     pub ids: [NodeId; 2],
     version: u32,
 }
 
 impl NodeFile {
-    /// The `node` file of an empty data directory. Every build writes the first store version here: the node may join a
-    /// store whose version is held, and then be rolled back to the previous build.
+    /// The `node` file of an empty data directory. Every build writes the lowest store version here, so that an older
+    /// build can still open the directory. The node may join a store whose version an operator holds, and then be
+    /// rolled back.
     pub fn new(ids: [NodeId; 2]) -> Self {
         Self {
             ids,
@@ -64,7 +66,7 @@ impl NodeFile {
         Self { version, ..self }
     }
 
-    /// Lets `meta` raise the version in the file from now on.
+    /// Registers a callback with `meta`, which rewrites the `node` file when a higher store version is persisted.
     pub fn attach_to(self, meta: &MetaStore, files: Arc<dyn FileSystem>, dir: PathBuf) {
         let write = move |version| self.with_version(version).write(&*files, &dir);
         meta.version().attach(self.version, write);

@@ -16,7 +16,7 @@ use storage::machine::Machine;
 use storage::meta::{MetaError, MetaStore};
 use storage::wal::OpenError;
 
-/// The write-ahead log, the checkpoint and the partition logs. No range runs yet.
+/// The opened files of a node, before any range is started: the write-ahead log, the checkpoint and the partition logs.
 pub struct Storage {
     /// The host of the ranges, which owns the write-ahead log.
     pub host: RangeHost,
@@ -78,7 +78,8 @@ impl Storage {
     }
 }
 
-/// Runs a step of a node's start that waits for the other members.
+/// Awaits `step`, a part of the node's start that waits for the other members, unless the node stops writing to its
+/// disk first.
 ///
 /// # Errors
 /// `step` failed. Or the node has stopped writing because a sync failed, so that the step would wait for ever.
@@ -102,8 +103,8 @@ fn check_directories(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Fails if the checkpoint is older than the start of the write-ahead log. Records that are truncated to such a
-/// checkpoint could not be replayed.
+/// Fails if entries between the checkpoint and the start of the write-ahead log are missing. Recovery truncates the
+/// partition logs to the checkpoint, and could not replay the truncated records.
 fn check_is_current(host: &RangeHost, meta: &Arc<MetaStore>, dir: &Path) -> anyhow::Result<()> {
     for range in host.ranges_in_log() {
         let marker = match range {

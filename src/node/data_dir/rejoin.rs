@@ -28,7 +28,8 @@ use storage::threads::blocking;
 use storage::wal::salvage_extents;
 use uuid::Uuid;
 
-/// Returns once the store has adopted the node, and its data directory is empty. Writes nothing before that.
+/// Lets a member with a damaged data directory rejoin its store under a new node id. Returns once the store has
+/// accepted the new id, and the data directory is emptied. Writes nothing until the store has accepted the id.
 ///
 /// # Errors
 /// Returns the error `damage` if the data directory does not show that it belongs to a store with other members.
@@ -87,11 +88,12 @@ fn former_ids(DataDir { files, dir, .. }: &DataDir) -> anyhow::Result<Option<For
     Ok(is_member.then_some(ids))
 }
 
-/// Opens the partition logs on a view that changes no file.
+/// Opens the partition logs of a damaged data directory on a copy-on-write overlay, so that no file is changed.
 fn open_damaged(data_dir: &DataDir, settings: &StoreSettings) -> io::Result<Arc<Logs>> {
     let files = Arc::new(Overlay::new(data_dir.files.clone()));
     let mut log_config = settings.log.clone();
-    // If the write-ahead log can't be opened, only the large batches are unreadable.
+    // Continue even if the write-ahead log can't be opened. Only the batches that are stored in it as extents are then
+    // unreadable.
     log_config.extents = salvage_extents(files.clone(), &data_dir.dir.join("wal"))
         .ok()
         .map(Arc::new);

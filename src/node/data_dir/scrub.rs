@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// Maximum bytes that are read from one of the small files.
 const SMALL_FILE_BYTES: u64 = 4096;
-/// How long the ranges may take to purge their entries in a damaged segment.
+/// How long to wait for the ranges to purge their Raft entries from a damaged segment of the write-ahead log.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The known damage that would prevent the node from starting from its current files, if any.
@@ -113,8 +113,8 @@ impl DataDirScrubber {
         Ok(small_files.await??)
     }
 
-    /// Rewrites the `node` and `cluster` files if they are damaged. `known` is the content of `cluster` from the
-    /// previous call's result. That file may appear while the node runs, but never changes.
+    /// Rewrites the `node` and `cluster` files if they are damaged. Returns the intact content of `cluster`, which the
+    /// caller passes as `known` to the next call. That file may appear while the node runs, but never changes.
     async fn restore_small_files(self: &Arc<Self>, known: Option<Vec<u8>>) -> Option<Vec<u8>> {
         let scrubber = self.clone();
         let restored = blocking(move || {
@@ -126,7 +126,8 @@ impl DataDirScrubber {
 
     fn restore_node_file(&self) {
         let version = self.meta.version();
-        // A version that has risen since the last checkpoint is not damage.
+        // Persist the store version first. If it has risen since the last checkpoint, the `node` file still has the old
+        // version, which would be mistaken for damage.
         let is_intact = version.persist().is_ok()
             && self
                 .node_file

@@ -68,8 +68,8 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// Sends `Hello` to all members. A member that does not respond is ignored, and delays the start by at most three
-/// seconds.
+/// Sends `Hello` to all members, to learn whether this data directory may still take part in the store. A member that
+/// does not respond is ignored, and delays the start by at most three seconds.
 ///
 /// If the node needs other voters for a majority (`needs_others`), it repeats the calls until another node responds or
 /// calls. Otherwise a start without a network would skip the check.
@@ -82,7 +82,7 @@ async fn ask_members(peering: &Peering, needs_others: bool, reason: &NotReadyRea
     if addresses.is_empty() || identity.node_status().borrow().store.is_none() {
         return Ok(Greetings::new());
     }
-    // Members that start at the same time ask this node, too.
+    // Answer `Hello` calls meanwhile: members that start at the same time run the same check, and wait for this node.
     let unchecked = port.serve_unjoined(peers.node(), DataDirState::Unchecked, |server| server)?;
     let started = Instant::now();
     loop {

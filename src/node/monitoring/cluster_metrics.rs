@@ -23,7 +23,8 @@ pub fn update(metrics: &ClusterMetrics, broker: &Broker, host: &RangeHost) {
     metrics.elections_won.inner().store(elections_won, Relaxed);
 }
 
-/// Updates the metrics that follow from the catalog and the routes. Returns the ranges that this member leads.
+/// Updates the metrics that are derived from the catalog and the routing table. Returns the ranges that this member
+/// leads.
 fn count(metrics: &ClusterMetrics, catalog: &CatalogState, routes: &Table) -> Vec<RangeId> {
     let members = routes.members();
     let diverged = members.diverged.iter().filter(|(node, _)| *node == routes.node());
@@ -34,7 +35,7 @@ fn count(metrics: &ClusterMetrics, catalog: &CatalogState, routes: &Table) -> Ve
     let mut under_replicated = 0;
     for row in catalog.ranges() {
         let partitions = i64::from(row.partitions);
-        // Clients are not shown a leader that is unreachable.
+        // A range whose leader is unreachable counts as leaderless, because that is how clients see it.
         let leader = routes.range(row.id).map(|leader| leader.node);
         if leader.is_none_or(|node| members.unreachable.contains(&node)) {
             leaderless += partitions;

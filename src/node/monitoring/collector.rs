@@ -79,7 +79,8 @@ impl Node {
         Box::new(move |to| {
             topic_metrics::read(&broker.catalog().view(), &logs, by_partition).register(to);
             let mut metrics = lag.latest();
-            // Start a new family, because clones of the measurement share their series and the counts would add up.
+            // Count the groups in a fresh metric family. The family that `latest` returns is shared between scrapes, so
+            // the counts would add up.
             metrics.groups = Default::default();
             for (group_type, state) in groups.states() {
                 let labels = vec![("type", group_type.name().into()), ("state", state.name().into())];

@@ -1,4 +1,4 @@
-//! Measures what this node does and uses, for INFO FOR NODE and for the reports to the other members.
+//! Measures this node's traffic and resource usage, for INFO FOR NODE and for the reports to the other members.
 
 use crate::data_dir::scrub::DataDirDamage;
 use broker::{AppendTotals, Broker, ScrubProgress};
@@ -31,19 +31,20 @@ pub struct LoadMeter {
     logs: Weak<Logs>,
     clock: Arc<Clock>,
     appends: Arc<AppendTotals>,
-    /// Shared with the broker, so that the load agrees with `/metrics`.
+    /// The broker's own metrics, so that the reported load agrees with `/metrics`.
     metrics: BrokerMetrics,
     catalog: Catalog,
     scrub: Arc<ScrubProgress>,
     data_dir_damage: DataDirDamage,
     kafka_flags: Option<String>,
-    /// The expiry of each certificate, labelled with the peers that see the certificate: clients or members.
+    /// The expiry of each TLS certificate, with a label for the ports that use it: `clients` or `members`.
     certificates: Mutex<Vec<(&'static str, Expiry)>>,
     ports: Mutex<Vec<TrafficMeter>>,
     recent: Mutex<RecentAppends>,
 }
 
-/// Two earlier samples, each with its time, the number of appends so far, and their total duration in microseconds.
+/// Two samples of the append counters, from which the recent average duration of an append is computed. Each has its
+/// time, the number of appends so far, and their total duration in microseconds.
 struct RecentAppends {
     older: (Instant, u64, u64),
     newer: (Instant, u64, u64),
@@ -57,8 +58,8 @@ impl RecentAppends {
         }
     }
 
-    /// The average duration of an append since the older sample, in microseconds; 0 without appends. Takes a new sample
-    /// if one is due.
+    /// The recent average duration of an append, in microseconds; 0 without recent appends. `appends` and `micros` are
+    /// the running totals, which are saved as a new sample every `AVERAGING_TIME`.
     fn average(&mut self, now: Instant, appends: u64, micros: u64) -> u64 {
         if now - self.newer.0 >= AVERAGING_TIME {
             self.older = self.newer;
@@ -115,7 +116,8 @@ impl LoadMeter {
         self.ports.lock().push(port);
     }
 
-    /// Sets the node's certificates, each labelled with its peers: clients or members.
+    /// Sets the expiries of the node's TLS certificates, each with a label for the ports that use it: `clients` or
+    /// `members`.
     pub fn set_certificates(&self, certificates: Vec<(&'static str, Expiry)>) {
         *self.certificates.lock() = certificates;
     }

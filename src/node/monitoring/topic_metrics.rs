@@ -24,7 +24,7 @@ pub fn read(catalog: &CatalogState, logs: &Logs, by_partition: bool) -> TopicMet
         }
         series += more;
         let name: Arc<str> = topic.full_name().into();
-        let partitions: _ = partitions as u32;
+        let partitions = partitions as u32;
         if !by_partition {
             add(&metrics, vec![("topic", name)], logs, topic, 0..partitions);
             continue;

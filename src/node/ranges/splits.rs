@@ -23,11 +23,11 @@ use tokio::time::{sleep, timeout};
 
 /// The time limit of one attempt to split a range. After it, the steps are repeated.
 const SPLIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause before a failed split or term raise is retried.
+/// The pause before a failed attempt to split a range, or to raise its Raft term, is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Runs the splits of the ranges that this node leads, and raises their terms if the catalog requires that. Returns
-/// when the catalog stops.
+/// Runs the splits of the ranges that this node leads. Also raises a range's Raft term above its `min_term` in the
+/// catalog, so that Kafka clients never see the leader epoch fall. Returns when the catalog stops.
 pub(super) async fn run(host: &RangeHost, broker: &Broker) {
     let mut catalog = broker.catalog().changed();
     let mut routes = broker.routes().changed();
@@ -76,7 +76,8 @@ async fn try_split(host: &RangeHost, broker: &Broker, parent: &RangeRow, split: 
     }
 }
 
-/// Whether a range may start now. Replicas of two ranges on one node must never own the same partition.
+/// Whether this node may start its replica of the range `row` now. Around a split the replica may have to wait, because
+/// replicas of two ranges on one node must never own the same partition.
 ///
 /// # Errors
 /// The metadata store can't be read.
@@ -90,14 +91,15 @@ pub(super) fn may_start(
     if has_log || broker.hosting.stored_ranges()?.contains(&row.id) {
         return Ok(true);
     }
-    // If a child of this range is already on this node, a new replica must know about that split. So wait while the
-    // catalog is too old to show it, or the split is still running.
+    // If this node already has a range that was split off from this one, the new replica must not claim that child's
+    // partitions. So wait while the split is still running, or while the local catalog is too old to know all local
+    // ranges.
     let is_unknown = |id: &RangeId| view.predates(*id) || row.split.as_ref().is_some_and(|split| split.child == *id);
     if local_ranges(host, broker)?.iter().any(is_unknown) {
         return Ok(false);
     }
-    // The replica of an ancestor may still own the partitions. Check the oldest ancestor first, because its split may
-    // create the next ancestor.
+    // A local replica of a range that this one was split from may still own the partitions, until it applies the split.
+    // Check the oldest ancestor first, because applying its split may create the replica of the next ancestor.
     let children = row.ancestors.iter().skip(1).chain([&row.id]);
     for (parent, child) in row.ancestors.iter().zip(children) {
         if local_ranges(host, broker)?.contains(parent) && !broker.hosting.has_applied_split(*parent, *child) {

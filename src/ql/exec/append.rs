@@ -23,12 +23,14 @@ use storage::ids::PartitionId;
 /// A message with more bytes of text than this is encoded on a blocking thread, so that it does not delay other tasks.
 const MAX_INLINE_BYTES: usize = 256 << 10;
 
-/// The lower bound of the limit on a batch's size. A smaller topic limit applies only to each message, because a batch
-/// also has a header.
+/// The messages of a statement may fill a batch up to this many bytes, even if the topic's size limit is lower. Such a
+/// low limit is applied to each message only, because a batch also needs space for its header.
 const MIN_BATCH_LIMIT: usize = 64 << 10;
-/// The upper bound of the limit on a batch's size. Consumers based on librdkafka can't get past a batch of 100 MB.
+/// The messages of a statement fill a batch up to at most this many bytes, even if the topic's size limit is higher.
+/// Consumers based on librdkafka can't get past a batch of 100 MB.
 const MAX_BATCH_LIMIT: usize = 16 << 20;
-/// Maximum overhead of a record besides its key, value and types: lengths, numbers, and the name of the types header.
+/// Maximum bytes that a record needs besides its key, its value and the value of its `tessari.types` header: the length
+/// and number fields, and that header's name.
 const RECORD_OVERHEAD: usize = 64;
 
 /// Turns values into batches, and appends them.
@@ -105,8 +107,9 @@ impl MessageWriter {
         topic.max_bytes.unwrap_or(self.max_message_bytes) as usize
     }
 
-    /// Encodes a message like CREATE does, for the given partition or for the one that its value determines. The
-    /// caller has checked the permission to append. `byte_names` are the fields named by [`byte_name`].
+    /// Encodes a message like CREATE does, for the given partition or for the one that its value determines. The caller
+    /// has checked the permission to append. `byte_names` lists the fields whose original names are not text, and were
+    /// converted to hex by [`byte_name`].
     ///
     /// [`byte_name`]: crate::json::byte_name
     ///

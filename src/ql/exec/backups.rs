@@ -188,8 +188,8 @@ impl ScriptRun<'_> {
                 )
                 .await;
                 if catalog.backup_schedule().is_some() {
-                    // Save now, because RESTORE STORE would lack these topics until the next round. INFO FOR HEALTH
-                    // reports a failed round.
+                    // Run a backup round now. Until the next round, the backup lacks the restored topics, so a RESTORE
+                    // STORE would lose them. An error is ignored here, because INFO FOR HEALTH reports it.
                     let _ = timeout(SAVE_WAIT, backup.save(IfDiverged::Refuse).boxed()).await;
                 }
             }

@@ -52,8 +52,8 @@ fn consistency(statement: &Statement, permissions: &StatementPermissions<'_>) ->
     }
 }
 
-/// Whether the local catalog has the topic, partition and group of a read, and permits the read. False for a consumer
-/// that is not a message group in this catalog, because a newer catalog may declare it as one.
+/// Whether the local catalog, which may be outdated, has the topic, partition and message group of a read, and permits
+/// the read. False if `group` is not a known message group, because it may have been declared as one just now.
 fn may_read(
     permissions: &StatementPermissions<'_>,
     topic: &TopicName,
@@ -118,8 +118,8 @@ fn mark_unconfirmed(value: &mut Value) {
     }
 }
 
-/// Checks an append that was refused as invalid against the current catalog. If `topic` was outdated, the error becomes
-/// `Retry`.
+/// If an append was refused as invalid, checks with a read barrier whether the definition in `topic` was outdated. If
+/// so, replaces the error with `Retry`. Any other result is returned unchanged.
 pub(super) async fn confirm_refusal(
     broker: &Broker,
     topic: &Arc<Topic>,

@@ -44,9 +44,9 @@ pub(super) fn retention(topic: &Topic) -> (Option<u64>, Option<u64>) {
     }
 }
 
-/// The catalog's changes for a clause of ALTER TOPIC. In TessariQL, COMPACT and RETAIN are independent, but the cleanup
-/// policy combines both. COMPACT removes a retention that equals `default_ms`: that retention is probably just the
-/// default, and would delete the newest record of a key.
+/// Converts a clause of ALTER TOPIC to changes for the catalog. In TessariQL, COMPACT and RETAIN are independent, but
+/// the cleanup policy combines both. Turning on COMPACT also removes a retention time that equals `default_ms`: the
+/// user probably never chose it, and it would delete even the newest record of a key.
 pub(super) fn topic_changes(topic: &Topic, change: TopicChange, default_ms: Option<u64>) -> Vec<TopicChange> {
     let (mut ms, mut bytes) = retention(topic);
     let mut compacts = topic.cleanup.policy.compacts();

@@ -23,7 +23,7 @@ use uuid::Uuid;
 
 /// The declarations since BEGIN.
 pub(super) struct DeclarationGroup {
-    /// The caller at BEGIN.
+    /// The user who ran BEGIN, on whose behalf the declarations are proposed.
     pub(super) by: Requester,
     pub(super) commands: Vec<CatalogCommand>,
     /// The catalog with these declarations applied. Later declarations are validated against it.
@@ -55,8 +55,8 @@ impl DeclarationGroup {
                 "a topic declared since BEGIN cannot be altered or dropped before COMMIT",
             ));
         }
-        // A new user also gets its id only at COMMIT. Refer to such a user by name, which no other user can take within
-        // the batch.
+        // A user that was declared since BEGIN gets its final id only at COMMIT, so refer to that user by name. This is
+        // safe because the declarations are applied atomically, so no other user can take the name in between.
         if let CatalogCommand::AlterUser { user, .. }
         | CatalogCommand::DropUser { user }
         | CatalogCommand::Grant { user, .. }

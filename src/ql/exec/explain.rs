@@ -11,11 +11,12 @@ use cluster::catalog::ObjectKind;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Maximum time to look for the names of groups.
+/// Maximum time to list the consumer groups, in order to suggest a name for a misspelled group.
 const GROUPS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ScriptRun<'_> {
-    /// Builds the error of the statement at `span`, with a suggested name or the missing members if they apply.
+    /// Builds the error of the statement at `span`. Where it helps, adds the name that was probably meant, or the
+    /// members that are missing for a majority.
     pub(super) async fn explained(&self, kind: ErrorKind, span: Span) -> Error {
         let suggestion = self.suggestion(&kind).await;
         let members = self.engine.broker.routes().members();
@@ -39,7 +40,8 @@ impl ScriptRun<'_> {
         };
         let (name, names) = match kind {
             ErrorKind::Unknown { kind, name } => (name.as_str(), names(*kind, &permissions)),
-            // Users without a role get `NotGranted` for a missing topic, too.
+            // A user with the role `none` gets `NotGranted` even if the topic does not exist, so this error may also
+            // mean a misspelled name.
             ErrorKind::NotGranted { table, .. } => (table.as_str(), names(ObjectKind::Topic, &permissions)),
             ErrorKind::NoSuchGroup(name) => {
                 let groups = timeout(GROUPS_TIMEOUT, self.engine.groups.group_names(&permissions)).await;

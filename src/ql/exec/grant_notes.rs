@@ -5,7 +5,8 @@ use crate::value::Value;
 use cluster::catalog::identifier::Identifier;
 use cluster::catalog::{CatalogCommand, CatalogState, Grant, Operation, ResourceKind, Role, Scope, User};
 
-/// The note in the result of a GRANT or a REVOKE, if it needs one. `state` is the catalog before the command.
+/// A note for the user if a GRANT or a REVOKE does less than it seems to, for example because the role already allows
+/// the operation. `state` is the catalog before the command.
 pub(super) fn note(command: &CatalogCommand, state: &CatalogState) -> Option<String> {
     let sentences = match command {
         CatalogCommand::Grant { user, grants } => [already_allowed(state.user(&user.name)?, grants), closing(grants)],

@@ -27,7 +27,8 @@ use storage::ids::{NamespaceId, TopicId};
 
 /// The minimum bytes of a group in the response of INFO FOR GROUPS, without its topics.
 const MIN_GROUP_BYTES: usize = 64;
-/// The lag of groups is measured in batches. A batch is complete once its groups have this many partitions.
+/// To limit memory, the lag is measured for a few groups at a time. Groups are collected until they have this many
+/// partitions in total.
 const MEASURED_PARTITIONS: usize = 20_000;
 /// Approximate bytes of memory for one partition while its lag is measured.
 const BACKLOG_BYTES: usize = 256;
@@ -39,7 +40,7 @@ pub(super) struct GroupRow {
     pub(super) name: String,
     pub(super) namespace: Option<String>,
     pub(super) state: String,
-    /// `classic` or `consumer`.
+    /// The group's rebalance protocol: `classic` or `consumer` (KIP-848).
     pub(super) group_type: String,
     pub(super) members: u32,
     /// Whether `tessaridb connect` made one of the group's commits.
@@ -68,7 +69,7 @@ pub(super) fn group_name(name: &str) -> &str {
     group_of_reader(name).unwrap_or(name)
 }
 
-/// The group scope and the id of the group that the caller means by a name without `kafka:`.
+/// Resolves a group's name, as the caller wrote it but without the prefix `kafka:`, to its group scope and group id.
 pub(super) fn resolve<'n>(
     name: &'n str,
     permissions: &StatementPermissions<'_>,
@@ -96,7 +97,7 @@ pub(super) struct GroupDirectory {
     broker: Arc<Broker>,
     pub(super) coordinator: Arc<Coordinator>,
 
-    /// Limit on the size of a list, in bytes.
+    /// Maximum size in bytes of a list of groups in a response.
     pub(super) max_list_bytes: usize,
 }
 
@@ -347,8 +348,8 @@ fn concerns(group: &GroupSummary, namespace: NamespaceId, permissions: &Statemen
             .any(|topic| topic.namespace == namespace)
 }
 
-/// An unmeasured backlog for every partition of the group's topics. Partitions without a commit are included, because
-/// their messages count as lag.
+/// One `Backlog` for each partition of the group's topics, with its lag not yet filled in. Partitions without a
+/// committed offset are included, because their messages count as lag.
 fn backlogs<'s>(group: &GroupSummary, permissions: &StatementPermissions<'s>) -> Vec<Backlog<'s>> {
     let committed_offsets = group
         .committed_offsets
@@ -401,7 +402,7 @@ fn namespace_of<'s>(group: &GroupSummary, permissions: &StatementPermissions<'s>
     namespace.map(|namespace| &**namespace)
 }
 
-/// Whether Kafka's tools list the group for the caller.
+/// Whether the caller has the permission to describe the group, which Kafka's ListGroups also requires.
 fn is_listed(group: &GroupSummary, permissions: &StatementPermissions<'_>) -> bool {
     permissions.may_group(Action::Describe, group_scope_of(group), &group.group)
 }
@@ -411,8 +412,10 @@ fn is_visible(group: &GroupSummary, permissions: &StatementPermissions<'_>) -> b
 }
 
 /// Whether the caller may describe all existing topics that the group's members subscribe to. Otherwise the group is
-/// hidden, as in the Kafka protocol. A topic name that is invalid on this node may be valid on a node with other flags,
-/// so it requires the permission to see the whole group scope.
+/// hidden, as in the Kafka protocol.
+///
+/// A subscribed name that this node can't parse may still name a topic on a node with other flags. For such a name, the
+/// caller must be allowed to see everything in the group scope.
 fn may_see(group: &GroupSummary, permissions: &StatementPermissions<'_>) -> bool {
     let group_scope = AccessTarget::of_scope(permissions.state, group_scope_of(group)).unwrap_or(AccessTarget::Store);
     let names = member_names(group, permissions);
@@ -426,7 +429,7 @@ fn may_see(group: &GroupSummary, permissions: &StatementPermissions<'_>) -> bool
         })
 }
 
-/// How the members of a group name topics.
+/// The rules for resolving the topic names that the group's members subscribe to.
 pub(super) fn member_names<'s>(group: &GroupSummary, permissions: &StatementPermissions<'s>) -> Cow<'s, TopicNames> {
     permissions.names.for_scope(permissions.state, group_scope_of(group))
 }

@@ -109,7 +109,8 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
             let advice = "Start the missing members, or repair the network between them.";
             problems.push(Problem::new(CRITICAL, "store", what, advice));
         }
-        // Problems of groups are added after `state` is set, because a lagging consumer does not degrade the store.
+        // Problems of consumer groups are added only after the store's overall state (ok, degraded or down) is decided,
+        // because a lagging consumer does not degrade the store.
         None => problems.extend(group_problems(broker, groups, permissions).await),
     }
     // Critical problems come first, because "critical" sorts before "warning".
@@ -164,7 +165,7 @@ fn partition_problems(broker: &Broker, permissions: &StatementPermissions<'_>) -
     problems
 }
 
-/// `1 partition` or `2 partitions`; `None` for 0.
+/// Formats a count with its noun, such as `1 partition` or `2 partitions`. Returns `None` for 0.
 fn counted(count: usize, noun: &str) -> Option<String> {
     (count > 0).then(|| format!("{count} {noun}{}", if count == 1 { "" } else { "s" }))
 }
@@ -234,8 +235,8 @@ fn member_problems(ObservedMember { member, observed, load }: &ObservedMember, n
             let advice = "Start it. If it is running, check its address, and the certificates between members.";
             report(WARNING, what, advice);
         }
-        // Without a majority, no leader knows what the member lacks. The missing majority is reported as a problem of
-        // the store.
+        // Without a majority there are no leaders, and only leaders know how far a member is behind. So the member is
+        // not reported; the missing majority is reported separately.
         Some(MemberState::CatchingUp(_)) if no_majority => {}
         Some(MemberState::CatchingUp(bytes)) => {
             let what = match *bytes {
@@ -276,7 +277,8 @@ fn flag_problems(members: &[ObservedMember]) -> Vec<Problem> {
     flags.iter().filter(|(_, own)| *own != usual).map(problem).collect()
 }
 
-/// Reports the members whose state has diverged, or that respond at an address other than the declared one.
+/// Reports the members whose state of a range differs from that of the other replicas, and the members that respond at
+/// an address other than the one in the catalog.
 fn observed_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
     let diverged = members.diverged.iter().map(|(node, range)| {
         let name = state.member_name(*node);
@@ -295,7 +297,8 @@ fn observed_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Proble
     diverged.chain(moved).collect()
 }
 
-/// Calls `report` with the severity, the description and the advice of each problem in a member's load.
+/// Finds problems, such as a full disk, in the statistics that a member reports. Calls `report` with the severity, the
+/// description and the advice for each problem.
 fn check_load(name: &str, load: &MemberLoad, mut report: impl FnMut(&'static str, String, &'static str)) {
     if load.disk_free < load.disk_headroom {
         let what = format!("{name} refuses records because its disk is full");

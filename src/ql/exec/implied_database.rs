@@ -1,13 +1,15 @@
-//! With plain names, scripts begin in the database of those names, even on a new store that has not declared it yet.
+//! With plain names, scripts begin in the default database, even on a new store whose catalog does not have that
+//! database yet.
 //!
-//! A starting node does not declare that database, because a node with declarations can't join another store. Instead,
-//! statements see the database as empty, and the first declaration that needs it also declares it.
+//! A starting node does not create the default database, because a node that has declared anything can't join another
+//! store. Instead, statements see the database as empty, and the first declaration that needs the database also creates
+//! it.
 
 use super::super::ast::{Info, Statement};
 use auth::topic_names::TopicNames;
 use cluster::catalog::{CatalogCommand, CatalogState};
 
-/// The database of plain names, while it is not declared.
+/// A stand-in for the default database of plain names, used while the catalog does not have that database yet.
 pub(super) struct ImpliedDatabase {
     /// The catalog as it would be if the database were declared.
     pub(super) state: CatalogState,
@@ -16,8 +18,9 @@ pub(super) struct ImpliedDatabase {
 }
 
 impl ImpliedDatabase {
-    /// The implied database for a statement. `None` if the database exists, or if the statement must see the store as
-    /// it is.
+    /// Returns a stand-in for the default database, so that `statement` can run before that database is declared.
+    /// `None` if plain names are off, if the database exists, or if the statement is an INFO FOR that must show the
+    /// real catalog.
     pub(super) fn of(statement: &Statement, actual: &CatalogState, names: &TopicNames) -> Option<Self> {
         let (namespace, database) = names.plain_database()?;
         let commands = actual.commands_to_define(namespace, database);
@@ -37,8 +40,10 @@ impl ImpliedDatabase {
         })
     }
 
-    /// Returns `command`, preceded by the declaration of the database if the command needs it. A user with a permission
-    /// inside the missing database has that permission from a wider scope, and so may declare the database.
+    /// Returns `command`, preceded by the declaration of the default database if the command needs that database.
+    ///
+    /// This needs no further permission check. A user who may act inside a missing database has that permission from a
+    /// wider scope, and so may declare the database.
     pub(super) fn complete(mut self, command: CatalogCommand) -> CatalogCommand {
         if self.actual.apply(command.clone()).is_ok() || self.state.apply(command.clone()).is_err() {
             return command;

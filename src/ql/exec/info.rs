@@ -23,15 +23,16 @@ fn names<'a>(names: impl Iterator<Item = &'a String>) -> Value {
     Value::Array(names.map(|name| Value::String(name.clone())).collect())
 }
 
-/// Milliseconds as a duration.
+/// Converts milliseconds to a TessariQL duration.
 pub(super) fn duration(ms: Option<u64>) -> Value {
     ms.map(|ms| Value::Duration(Duration::from_millis(ms))).into()
 }
 
-/// Estimates how many objects the response takes from the catalog, to reserve memory. Memory for groups and readers is
-/// reserved later, when they are found.
+/// Estimates how many catalog objects the response to `info` will show, so that memory can be reserved for them. Groups
+/// and readers are not counted: their memory is reserved when they are fetched.
 fn declared_objects(info: &Info, permissions: &StatementPermissions<'_>) -> usize {
-    // A list of topics only counts the partitions and does not show them, so they take less memory than an object.
+    // A list of topics shows only the number of each topic's partitions. So this many partitions count as one object in
+    // the memory estimate.
     const PARTITIONS_PER_OBJECT: usize = 4;
     let state = permissions.state;
     let topics = || {
@@ -155,7 +156,7 @@ pub(super) async fn info(
     })
 }
 
-/// Information about a user, without the hash. Scopes and topics are printed as the `ON` clause takes them.
+/// Describes a user, without the password hash. Scopes and topics are printed in the syntax of the `ON` clause.
 fn describe_user(user: &User, view: &CatalogState, may: Option<Value>) -> Value {
     let ScriptSession { namespace, database } = ScriptSession::of(user, view);
     let on = namespace.map(|namespace| match database {

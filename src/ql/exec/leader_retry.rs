@@ -57,7 +57,8 @@ impl LeaderRetry {
         }
     }
 
-    /// Waits before the next try. False if the error is permanent, the time is up, or the request is late.
+    /// Waits before the statement is tried again. Returns false if it must not be retried: `why` is not a missing
+    /// leader, the retry time is over, the client may have given up, or the node is stopping.
     pub(super) async fn wait_for_retry(&mut self, why: &ErrorKind) -> bool {
         let now = Instant::now();
         if !matches!(why, ErrorKind::NoLeader(_)) || now >= self.until || Origin::current().is_late() {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::NodeId;
 
-/// A member as declared and as observed.
+/// A member's entry in the catalog, together with its current state and load.
 pub(super) struct ObservedMember {
     pub(super) member: Arc<Member>,
     /// The member's state as this node observes it. `None` if this node has no peers.
@@ -98,7 +98,7 @@ fn describe(ObservedMember { member, observed, load }: &ObservedMember, no_major
     let (state, bytes_left, why) = match (observed_state, member.phase) {
         (Some(MemberState::Joining(why)), _) => ("joining", None, why.as_deref()),
         (None, MemberPhase::Declared) => ("joining", None, None),
-        // Only leaders know what a member lacks, and without a majority there are none.
+        // Only leaders know how far a member is behind, and without a majority there are no leaders.
         (Some(MemberState::CatchingUp(_)), _) if no_majority => ("no majority", None, None),
         (Some(MemberState::CatchingUp(bytes)), _) => ("catching up", Some(*bytes), None),
         (Some(MemberState::Voting), _) | (None, MemberPhase::Joined) => ("voting", None, None),
@@ -109,7 +109,8 @@ fn describe(ObservedMember { member, observed, load }: &ObservedMember, no_major
     let is_row = member.name.is_some() && member.phase == MemberPhase::Joined;
     let kafka = match &member.kafka {
         KafkaAddress::Hidden => Value::None,
-        // The member is not hidden, but has no address for Kafka clients.
+        // `NULL` means that the member has reported no Kafka address. A member that is deliberately hidden from Kafka
+        // clients shows `NONE` instead.
         KafkaAddress::Reported if is_row && member.reported.kafka.is_none() => Value::Null,
         KafkaAddress::Reported | KafkaAddress::At(_) => member.kafka_address(None).map(host_and_port).into(),
     };
@@ -121,7 +122,7 @@ fn describe(ObservedMember { member, observed, load }: &ObservedMember, no_major
         ("bytes", observed.and_then(|observed| observed.bytes).into()),
         ("bytes_left", bytes_left.into()),
         ("clients_at", clients_at.into()),
-        // The name of `replicas` in 0.1.0.
+        // `copies` is the name that release 0.1.0 used for the field `replicas`.
         ("copies", replicas.into()),
         ("http_at", member.http_at.as_deref().into()),
         ("kafka_at", kafka),
@@ -146,7 +147,8 @@ fn describe(ObservedMember { member, observed, load }: &ObservedMember, no_major
 
 /// A member's load as a value: totals since its start, and its current disk, memory and scrub state.
 fn load_of(load: &MemberLoad) -> Value {
-    // A member without records finishes a scrub round at once, so it shows 100 % after its first round.
+    // If the member has no bytes to scrub, the percentage is undefined. Show 0 % until the scrubber has completed its
+    // first pass, and 100 % afterwards.
     let scrub_percent = (100 * load.scrub_done_bytes).checked_div(load.scrub_total_bytes);
     let scrub_percent = scrub_percent.unwrap_or_else(|| 100 * load.scrub_rounds.min(1));
     Value::object([
@@ -177,7 +179,8 @@ fn host_and_port((host, port): &(String, u16)) -> String {
     }
 }
 
-/// The address of each named listener; NULL where the member is hidden.
+/// The member's address for each named Kafka listener. The address is `NULL` if the member is not advertised on that
+/// listener.
 fn named_listeners(member: &Member) -> Value {
     let names: BTreeSet<&String> = member
         .listeners

@@ -40,7 +40,8 @@ pub fn memory(record: &RecordView<'_>, header: &BatchHeader) -> usize {
     bytes
 }
 
-/// The TessariQL value of a record: the original value, or an object with the parts of a Kafka client's record.
+/// Converts a record to a TessariQL value. A record that TessariQL or a Redis client wrote yields its original value.
+/// Any other record yields an object with `headers`, `key`, `timestamp` and `value`.
 pub fn record_value(record: &RecordView<'_>, header: &BatchHeader) -> Value {
     if let Some(value) = document(record, header) {
         return value;
@@ -68,7 +69,8 @@ fn document(record: &RecordView<'_>, header: &BatchHeader) -> Option<Value> {
     is_document.then(|| Document::decode(record.value.unwrap_or_default(), types.and_then(|one| one.value)))?
 }
 
-/// The bytes of a value as a record's key, as a Kafka client would write them. `None` if the value means no key.
+/// Encodes a TessariQL value as a record key: bytes stay as they are, and other values become text. Returns `None` (no
+/// key) for `NONE` and `NULL`.
 pub(super) fn key_bytes(value: &Value) -> Option<Vec<u8>> {
     match value {
         Value::Bytes(bytes) => Some(bytes.to_vec()),

@@ -99,7 +99,7 @@ pub enum Note {
     Lapsed {
         consumer: String,
         partition: u32,
-        /// Number of messages removed.
+        /// The number of messages that retention removed before the reader read them.
         passed_over: u64,
     },
     /// The reader's committed offset was beyond the last message, so the reader would have skipped new messages. The
@@ -116,7 +116,8 @@ pub enum Note {
         /// The position of the last message.
         last: MessagePosition,
     },
-    /// The search reached its limit before the conditions of WHERE were checked for all messages.
+    /// A READ with WHERE reached its limit of time or bytes before it had checked all messages, so more messages may
+    /// match.
     #[display("unfinished: a search ends after 64 MiB or 2 s{}", if *newest { ONLY_NEWEST } else { HOW_TO_CONTINUE })]
     Unfinished {
         /// Whether the search began with the newest messages (LAST).

@@ -19,11 +19,11 @@ use std::sync::Arc;
 pub(super) struct StatementPermissions<'v> {
     /// The caller's permissions in the current catalog.
     pub(super) access: Permissions<'v>,
-    /// The catalog with the declarations since BEGIN applied.
+    /// The catalog as this statement sees it: including the script's uncommitted declarations since BEGIN.
     pub(super) state: &'v CatalogState,
     pub(super) session: &'v ScriptSession,
-    /// How Kafka clients name topics. With plain names, their database applies if the script has selected none. Lists
-    /// still cover the whole store.
+    /// How Kafka clients name topics. With plain names, a script that has selected no database finds topics in the
+    /// default database. Statements that list objects still cover the whole store.
     pub(super) names: &'v TopicNames,
     /// The reservation that holds the memory of the script's response.
     pub(super) memory: &'v Arc<ResponseReservation>,
@@ -73,7 +73,8 @@ impl<'v> StatementPermissions<'v> {
         self.access.covers(on) && self.access.role() > Role::None
     }
 
-    /// The error for a missing object in `on`.
+    /// The error for an object that does not exist in `on`. A caller who may not see everything in `on` gets a
+    /// permission error instead, which does not reveal whether the object exists.
     fn missing(&self, kind: ObjectKind, name: &str, on: AccessTarget<'_>, action: Action) -> ErrorKind {
         if self.sees_all(on) {
             unknown(kind, name)
@@ -120,7 +121,8 @@ impl<'v> StatementPermissions<'v> {
         Ok(())
     }
 
-    /// Checks an action on a message group or a named reader of a topic that the caller reads.
+    /// Checks that the caller may perform `action` on `group`, which is a message group or a named reader of `topic`.
+    /// The caller's permission to read `topic` must be checked separately.
     pub(super) fn may_message_group(&self, action: Action, topic: &Topic, group: &str) -> Result<(), ErrorKind> {
         if self.access.may_message_group(action, topic, group) {
             return Ok(());
@@ -202,7 +204,7 @@ impl<'v> StatementPermissions<'v> {
         is(&self.session.namespace, &topic.namespace_name) && is(&self.session.database, &topic.database_name)
     }
 
-    /// The selection after USE.
+    /// Runs USE: returns the script's session with this namespace and database selected.
     pub(super) fn select(&self, namespace: Option<&str>, database: Option<String>) -> Result<ScriptSession, ErrorKind> {
         let namespace = match namespace {
             Some(name) => self.namespace(name)?,
@@ -261,7 +263,7 @@ impl<'v> StatementPermissions<'v> {
     }
 }
 
-/// A topic in a database, whether or not it exists.
+/// The target of a permission check for a topic in this database. The topic need not exist.
 pub(super) fn path<'a>(namespace: &'a Namespace, database: &'a Database, topic: &'a TopicName) -> AccessTarget<'a> {
     AccessTarget::Path(TopicPath {
         namespace: &namespace.name,

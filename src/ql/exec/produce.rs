@@ -1,4 +1,4 @@
-//! PRODUCE: appends a record in the form of Kafka clients.
+//! PRODUCE: appends a record with a raw key, value and headers, as a Kafka producer would.
 
 use super::super::ast::Produce;
 use super::super::error::ErrorKind;
@@ -13,7 +13,7 @@ use cluster::catalog::Topic;
 use record::{BatchBuilder, BatchLimits, NewRecord, RecordReader};
 use storage::clock::own_ms;
 
-/// The bytes of a record's key, value or header; `None`: null.
+/// Encodes a TessariQL value as a record's key, value or header value. `None` stands for null.
 fn bytes(value: &Value) -> Option<Vec<u8>> {
     match value {
         Value::None | Value::Null => None,
@@ -30,7 +30,8 @@ impl MessageWriter {
         check_writable(&self.broker)?;
         let compacts = topic.cleanup.policy.compacts();
         let key = if compacts && topic.by.is_some() {
-            // Encode the key as CREATE does, so that a tombstone matches the message that it deletes.
+            // Encode the key as the CREATE statement does, so that a tombstone has the same key bytes as the message
+            // that it should delete.
             key_bytes(&record.key)
         } else {
             bytes(&record.key)

@@ -167,9 +167,9 @@ async fn define(
     Ok(define)
 }
 
-/// Whether XGROUP CREATE has recreated a dropped group. Redis workers run that command when their group is missing,
-/// usually starting at the end of the stream. DEFINE GROUP must replace such a group, or the jobs before its start
-/// would be skipped.
+/// Whether a Redis worker has recreated a dropped message group with XGROUP CREATE. Workers run that command when their
+/// group is missing, and usually start the group at the end of the topic. DEFINE GROUP must replace such a group, or
+/// the older unprocessed messages would be skipped.
 fn is_recreated_by_worker(state: &CatalogState, topic: &Topic, group: &str) -> bool {
     let mut queues = state.message_queues(topic.id, group).peekable();
     // DEFINE GROUP and ALTER GROUP always set a rule, so only a group from XGROUP CREATE has the default rules.
@@ -215,8 +215,8 @@ pub(super) async fn acknowledge(
     retry_without_leader(broker, apply).await
 }
 
-/// Resets a message group's start, one partition after another. A failure after the first partition is reported as an
-/// unknown outcome.
+/// Resets the offset from which a message group delivers, one partition after another. If a partition fails after
+/// others were reset, the error is `OutcomeUnknown`.
 pub(super) async fn reset(broker: &Broker, targets: Vec<QueuePartition>, reset: Reset) -> Result<(), ErrorKind> {
     for (done, target) in targets.into_iter().enumerate() {
         let apply = || async { Ok(broker.queues.reset(vec![(target, reset)]).await.remove(0)?) };

@@ -31,7 +31,7 @@ pub(super) const DEFAULT_LIMIT: u64 = 100;
 /// How often a read is retried when another client with the same reader name changes the committed offsets meanwhile.
 const MAX_MOVE_RETRIES: usize = 16;
 
-/// The result of a read, and the budget that it leaves.
+/// The result of a READ, and how many more bytes the script's response may take after it.
 type ReadResult = (Outcome, ResultBudget);
 
 /// A READ FROM statement on a topic that the caller may read.
@@ -45,8 +45,8 @@ struct TopicRead<'r> {
 }
 
 impl Read {
-    /// Whether the statement sets a reader's committed offsets explicitly, or takes messages away from the members of a
-    /// Kafka group.
+    /// Whether this READ needs the permission to move a reader. It does if it sets a named reader's position
+    /// explicitly, or if it reads as a Kafka group, whose own consumers would then miss the messages.
     pub(super) fn moves_reader(&self) -> bool {
         let sets_position = self.start.is_some() || self.last.is_some();
         self.consumer
@@ -170,7 +170,8 @@ impl MessageReader {
                 );
                 return Err(ErrorKind::InvalidPosition(message));
             }
-            // A reader without a committed offset begins with the oldest message, so it has missed no message.
+            // Warn about skipped messages only if the read continued from a committed offset. A new reader begins with
+            // the oldest message, so it has missed nothing.
             if start.is_none() && was.is_some() {
                 if is_beyond {
                     notes.push(Note::BeyondEnd {

@@ -20,7 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Committed offsets by reader and partition.
 pub(super) type Readers = BTreeMap<String, BTreeMap<u32, Offset>>;
 
-/// The committed offset that a statement stores. `next` is the offset of the next message to read.
+/// Builds the committed offset that a TessariQL statement stores for a reader. `next` is the offset of the next message
+/// to read.
 pub(super) fn committed_offset_at(next: Offset, commit_ms: i64) -> CommittedOffset {
     CommittedOffset {
         offset: next.0,
@@ -30,7 +31,8 @@ pub(super) fn committed_offset_at(next: Offset, commit_ms: i64) -> CommittedOffs
     }
 }
 
-/// The scope keys of all group scopes within the caller's scope, except the topic's own database.
+/// The keys of the other group scopes in which a Kafka group may read `topic`: every group scope within the caller's
+/// scope, except the topic's own database.
 fn other_group_scopes(permissions: &StatementPermissions<'_>, topic: &Topic) -> BTreeSet<ScopeKey> {
     let group_scopes = permissions
         .state

@@ -32,16 +32,16 @@ const ROUND_BYTES: usize = 4 << 20;
 /// Maximum number of partitions that one round reads.
 const ROUND_PARTITIONS: usize = 64;
 
-/// Approximate memory of a partition during a scan.
+/// The approximate memory that a scan needs to track one partition, in bytes.
 const PARTITION_BYTES: usize = 256;
-/// Maximum bytes of batches that a search, which is a scan with a filter, reads.
+/// A search (a READ with WHERE) stops once it has read this many bytes of batches.
 const SEARCH_BYTES: usize = 64 * 1024 * 1024;
 
-/// Maximum duration of a search.
+/// A search (a READ with WHERE) stops after this time, and returns what it has found.
 const SEARCH_TIME: Duration = Duration::from_secs(2);
 
-/// Maximum number of searches that read and decode batches at the same time, which takes threads and memory. Further
-/// searches wait for a permit before each round.
+/// Maximum number of searches (READs with WHERE) that read and decode batches at the same time, which takes threads and
+/// memory. Further searches wait for a permit before each round of reads.
 pub(super) const MAX_SEARCHES: usize = 8;
 
 /// The sort key of a message: its append time, partition and offset. To sort the newest first, the bits of all three
@@ -64,12 +64,12 @@ pub(super) struct Scan {
     found: BTreeMap<Rank, FoundMessage>,
     /// The total size of the found messages in the response, in bytes.
     bytes: usize,
-    /// The best rank of any message that was dropped because the response was full. Messages that rank later are not
-    /// admitted.
+    /// The lowest sort key among the messages that were dropped because the response was full. Messages that sort after
+    /// it are refused too, so that the result has no holes.
     cut: Option<Rank>,
-    /// The deadline of a search. A search that has not read anything yet may exceed it.
+    /// The deadline of a scan with a filter. A scan that has not read anything yet may exceed it.
     until: Option<Instant>,
-    /// Whether the search reached its limit of time or bytes before it was complete.
+    /// Whether a scan with a filter reached its limit of time or bytes before it had checked all messages.
     pub(super) is_unfinished: bool,
 }
 
@@ -83,13 +83,15 @@ pub(super) struct PartitionScan {
     pub(super) end: Offset,
     /// Number of messages that retention removed before they were read.
     pub(super) removed: u64,
-    /// The offset of the next message to examine. In a scan for the newest messages, the offset after that message.
+    /// The scan's cursor. A forward scan examines offset `at` next. A backward scan (newest first) examines `at - 1`
+    /// next.
     at: Offset,
     /// The lowest offset to read: `start`, limited to the offsets that are stored.
     floor: Offset,
     /// The lowest offset of a message that was found, but dropped because the response was full.
     dropped: Option<Offset>,
-    /// A lower bound on the first element of the rank (the append time) of every unread message in the partition.
+    /// No unread message of this partition has an append time that sorts before this value. Like the time in a `Rank`,
+    /// the value is bit-inverted if the scan returns the newest messages first.
     edge: i64,
     is_done: bool,
 }
@@ -107,7 +109,8 @@ pub(super) struct FoundMessage {
 }
 
 impl Scan {
-    /// A scan of partitions from these offsets on, for the oldest messages.
+    /// Creates a scan that returns the oldest messages first. `starts` has each partition to read, with its first
+    /// offset.
     pub(super) fn new(topic: Arc<Topic>, starts: impl Iterator<Item = (u32, Offset)>, budget: ResultBudget) -> Self {
         let partition = |(partition, start)| PartitionScan {
             partition,
@@ -130,7 +133,7 @@ impl Scan {
         }
     }
 
-    /// The messages in the order of their appends, and the remaining budget.
+    /// Returns the found messages, oldest first, and how many more bytes the script's response may take.
     pub(super) fn into_messages(self) -> (Vec<FoundMessage>, ResultBudget) {
         let mut messages: Vec<FoundMessage> = self.found.into_values().collect();
         if self.newest {
@@ -153,12 +156,13 @@ impl Scan {
         self.until.is_some_and(|until| Instant::now() >= until)
     }
 
-    /// Converts one element of a rank: inverts the value if the scan returns the newest messages first.
+    /// Converts a time, partition or offset for use in a sort key (`Rank`). Inverts the bits if the scan returns the
+    /// newest messages first, which reverses the order.
     fn ranked(&self, value: i64) -> i64 {
         if self.newest { !value } else { value }
     }
 
-    /// Whether a message of this rank belongs in the response, given the messages found so far.
+    /// Whether a message with the sort key `rank` belongs in the response, given the messages found so far.
     fn admits(&self, rank: Rank) -> bool {
         let last = self.found.last_key_value().map(|(last, _)| *last);
         let has_capacity = self.found.len() < self.limit || last.is_some_and(|last| rank < last);
@@ -192,12 +196,14 @@ impl Scan {
         !part.is_done && self.admits(rank)
     }
 
-    /// The indexes of the partitions whose next message may belong in the response, best rank first.
+    /// Selects the partitions to read next: those whose next message may belong in the response. Returns their indexes
+    /// in `partitions`, in the sort order of those messages.
     fn wanted(&self) -> Vec<usize> {
         let may_rank = |index: &usize| self.may_rank(&self.partitions[*index]);
         let mut wanted: Vec<usize> = (0..self.partitions.len()).filter(may_rank).collect();
         wanted.sort_by_key(|index| self.partitions[*index].edge);
-        // Without a filter, each partition contributes a message, so `limit` partitions are enough.
+        // Without a filter, every partition that is read yields at least one message. So reading `limit` partitions is
+        // enough to fill the response.
         let needed = if self.filter.is_some() { usize::MAX } else { self.limit };
         wanted.truncate(needed.min(ROUND_PARTITIONS));
         wanted
@@ -255,9 +261,10 @@ impl Scan {
         let unreadable = |error: BatchDecodeError| ErrorKind::Internal(format!("can't read a stored batch: {error}"));
         let mut records = RecordReader::new(batch, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES).map_err(unreadable)?;
         let header = *records.header();
-        // Never let the rank's time fall, so that a partition keeps its order even if a clock was set back.
+        // Never let the time in the sort key decrease within a partition, so that its messages stay in offset order
+        // even if a clock was set back.
         let mut edge = self.partitions[index].edge;
-        // An empty batch stands for a gap, and may have no time.
+        // A batch without records is a filler, which may have no append time.
         if header.record_count > 0 {
             edge = edge.max(self.ranked(append_ms));
         }
@@ -267,7 +274,8 @@ impl Scan {
             if !self.may_rank(&self.partitions[index]) {
                 return Ok(false);
             }
-            // Only the last `limit` wanted records can belong to the response. Count records: offsets may have gaps.
+            // The scan wants the newest messages, so skip all but the batch's last `limit` records before `wanted.end`.
+            // Use the record count for this, because offsets may have gaps.
             let beyond = (header.base_offset + header.offset_count() - wanted.end).max(0);
             let surplus = (i64::from(header.record_count) - beyond).saturating_sub_unsigned(self.limit as u64);
             for _ in 0..surplus {
@@ -283,7 +291,8 @@ impl Scan {
                 if self.newest {
                     continue;
                 }
-                // Skip a gap before the record, so that `may_rank` sees the same rank.
+                // Move the cursor to the refused record, past any gap in the offsets. `may_rank` then computes the same
+                // sort key, and the partition is not read again.
                 self.partitions[index].at = record.offset;
                 return Ok(false);
             }
@@ -318,8 +327,8 @@ impl Scan {
         Ok(true)
     }
 
-    /// Adds a message, and drops the worst-ranked messages until the rest fits the limit and the budget. The first
-    /// message of a script's response is kept whatever its size.
+    /// Adds a message, and then drops the messages that sort last until the rest fit the limits on count and bytes. The
+    /// first message of a script's response is kept whatever its size.
     fn add(&mut self, rank: Rank, message: FoundMessage) {
         self.bytes += message.size;
         self.found.insert(rank, message);
@@ -342,7 +351,7 @@ pub(super) struct Scanner {
     queries: Queries,
     pub(super) search_bytes: usize,
     pub(super) search_time: Duration,
-    /// Permits for the searches that may run a round at the same time.
+    /// Limits how many scans with a filter read and decode batches at the same time.
     pub(super) searches: Semaphore,
 }
 
@@ -375,7 +384,8 @@ impl Scanner {
             if wanted.is_empty() {
                 break;
             }
-            // A search always completes one round, so that repeated searches reach the end of the topic.
+            // A scan with a filter stops at its limits only after it has read something. So a client that keeps
+            // continuing the scan always makes progress.
             if scan.filter.is_some() && bytes > 0 && (bytes >= self.search_bytes || scan.is_over()) {
                 scan.is_unfinished = true;
                 break;

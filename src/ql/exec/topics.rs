@@ -63,7 +63,8 @@ pub(super) async fn info_topics(broker: &Broker, permissions: &StatementPermissi
         let ranges = topic.partitions.iter();
         let replicas: Vec<_> = ranges.map(|range| RangeReplicas::new(*range, state, &routes)).collect();
         let count = |is: fn(&RangeReplicas) -> bool| replicas.iter().filter(|range| is(range)).count() as u64;
-        // Rates are computed from `written`, so it must not fall. It is omitted while a partition has no leader.
+        // `written` is the sum of the high watermarks. Clients compute rates from it, so it must never decrease. It is
+        // therefore omitted if the offsets of any partition are unavailable.
         let mut messages = 0;
         let mut bytes = 0;
         let mut written = Some(0);
@@ -104,7 +105,7 @@ pub(super) async fn info_topic(
     permissions: &StatementPermissions<'_>,
 ) -> Result<Value, ErrorKind> {
     let count = topic.partitions.len() as u32;
-    // Partitions without a leader are shown as far as they are known.
+    // If some partitions have no leader, the statement still succeeds and shows what is known about them.
     if let Err(error) = wait_for_leaders(broker, topic, 0..count).await {
         tracing::debug!(%error, "the information about a topic is incomplete");
     }
@@ -186,7 +187,8 @@ pub(super) async fn info_topic(
 /// remaining readers.
 fn limit_readers(readers: &mut Readers, partitions: usize) -> (usize, usize) {
     const MAX_BYTES: usize = 96 << 20;
-    // Names count more than their memory, because the text of the response has a far lower limit.
+    // Each byte of a reader's name counts as this many bytes. Names appear in the response's text, whose size limit is
+    // far lower than the limit on memory.
     const NAME_WEIGHT: usize = 16;
     let all = readers.len();
     let mut bytes = 0;

@@ -20,7 +20,7 @@ use std::time::Duration;
 use storage::ids::PartitionId;
 use tokio::time::{Instant, sleep};
 
-/// Pause between two searches of a statement, so that a busy topic is not searched at each append.
+/// Pause before a waiting READ with WHERE scans the topic again, so that a busy topic is not scanned at each append.
 const SEARCH_PAUSE: Duration = Duration::from_millis(100);
 
 fn too_many() -> ErrorKind {
@@ -44,7 +44,8 @@ impl ScriptRun<'_> {
         let until = self.waits_until.min(Instant::now() + read.wait.unwrap_or_default());
         let account = engine.auth.account(&self.caller.subject);
         let mut partitions_permit = None;
-        // A READ that finds messages at once needs no permit.
+        // The number of waiting READs is limited by permits. A READ takes its permit only when it begins to wait, so a
+        // READ that finds messages at once needs none.
         let mut read_permit = None;
         let mut begin_wait = || -> Result<(), ErrorKind> {
             if read_permit.is_none() {

@@ -11,7 +11,8 @@ pub(super) const VALUES_PER_OBJECT: usize = 16;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct ScriptSize {
     pub(super) values: usize,
-    /// Bytes of strings, byte strings and field names that are copied for each use.
+    /// The bytes of strings, byte strings and field names that the parser copies, for example at each use of a
+    /// parameter.
     pub(super) copied: usize,
 }
 
@@ -19,7 +20,8 @@ impl ScriptSize {
     /// The size of a single value without any copied bytes.
     pub(super) const ONE: Self = Self { values: 1, copied: 0 };
 
-    /// The size of a copy of the value.
+    /// How much one copy of `value` adds to a script's size: its number of values, and the bytes of its strings and
+    /// field names.
     pub(super) fn of(value: &Value) -> Self {
         let mut script_size = Self::ONE;
         match value {

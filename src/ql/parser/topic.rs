@@ -7,7 +7,8 @@ use super::Parser;
 use super::literal::{MAX_INT, wrong};
 use cluster::catalog::{Cleanup, CleanupChange, CleanupPolicy, MAX_PARTITIONS, TopicChange, TopicSpec};
 
-/// Kafka clients count the bytes of a batch or a segment with 31 bits.
+/// The largest size setting of a batch or a segment, in bytes. Kafka clients hold these sizes in a signed 32-bit
+/// integer.
 const MAX_SIZE_BYTES: u64 = i32::MAX as u64;
 
 impl Parser<'_> {

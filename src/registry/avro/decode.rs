@@ -136,8 +136,8 @@ impl<'a> Reader<'a> {
     }
 
     fn array_of(&mut self, items: SchemaNodeId) -> Result<Value, Fault> {
-        // The array is not preallocated, because the count is untrusted. Items may take no bytes at all, so only the
-        // budget limits their number.
+        // The array is not preallocated, because the item count is untrusted. An item may take no input bytes at all,
+        // so only the decoder's memory budget limits the number of items.
         let mut array = Vec::new();
         while let Some(count) = self.block()? {
             for _ in 0..count {
@@ -176,7 +176,8 @@ impl<'a> Reader<'a> {
         Ok(text.into())
     }
 
-    /// `bytes` hold an Avro `bytes` with the unscaled value, and a `long` with the scale.
+    /// Decodes Avro's `big-decimal` type. Its content is the unscaled value as an Avro `bytes`, followed by the scale
+    /// as a `long`.
     fn big_decimal(&mut self, bytes: &[u8]) -> Result<Value, Fault> {
         let mut inner = Reader {
             nodes: self.nodes,

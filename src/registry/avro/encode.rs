@@ -32,10 +32,10 @@ impl AvroSchema {
 /// The convention by which JSON represents an Avro value.
 #[derive(Clone, Copy, PartialEq)]
 enum Notation {
-    /// The typed JSON that decoding produces, and that events contain.
+    /// The JSON that this crate's decoder produces, and that the connector delivers (`docs/connect/types.md`).
     Typed,
-    /// The notation of a field's `default`: bytes are code points, unions name no branch, and logical types do not
-    /// count.
+    /// The JSON of a field's `default` in an Avro schema: bytes are a string with one code point for each byte, a
+    /// union's value is not wrapped in its branch name, and logical types are ignored.
     Default,
 }
 
@@ -180,7 +180,8 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// The bytes of a type that is stored as `bytes` or `fixed`.
+    /// Converts `value` to the raw bytes of an Avro type that is stored as `bytes` or `fixed`, such as a decimal or a
+    /// UUID.
     fn content(&self, node: &SchemaNode, value: &RawValue) -> Result<Vec<u8>, Fault> {
         if self.notation == Notation::Default {
             let bytes: Result<_, _> = json::string(value)?.chars().map(u8::try_from).collect();

@@ -32,7 +32,8 @@ fn approximate(json: &RawValue) -> String {
     out
 }
 
-/// The length of the escape or surrogate pair that `text` begins with, and its replacement if it needs one.
+/// Returns the length of the JSON escape or surrogate pair that `text` begins with. For an unpaired surrogate, also
+/// returns its replacement, U+FFFD.
 fn escape(text: &str) -> (usize, Option<&'static str>) {
     let unit_at = |start: usize| {
         let digits = text.get(start..start + UNICODE_ESCAPE_LEN)?.strip_prefix("\\u")?;
@@ -46,7 +47,8 @@ fn escape(text: &str) -> (usize, Option<&'static str>) {
     }
 }
 
-/// The length of the number that `text` begins with, and its replacement if it needs one.
+/// Returns the length of the JSON number that `text` begins with. If the number is too large for an `f64`, also returns
+/// its replacement, the text of `f64::MAX`.
 fn unsigned_number(text: &str) -> (usize, Option<&'static str>) {
     let len = text.find(|c| !"0123456789.eE+-".contains(c)).unwrap_or(text.len());
     let is_too_large = serde_json::from_str::<f64>(&text[..len]).is_err();

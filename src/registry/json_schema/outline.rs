@@ -1,9 +1,10 @@
-//! A schema reduced to its types and required members.
+//! Reduces a JSON Schema to an outline: only its types and required members. The outline is used if the validator can't
+//! compile the full schema.
 //!
 //! Registries accept schemas that the validator refuses: with Java's regular expressions, with keywords of another
 //! draft, or with a `$ref` to a remote host. Removing only the offending keyword could make the schema refuse valid
-//! records, for example below `not` or `oneOf`. The outline therefore keeps only keywords for which a looser subschema
-//! gives a looser schema.
+//! records: below `not` or `oneOf`, a looser subschema can make the whole schema stricter. The outline therefore keeps
+//! only keywords that have no such effect.
 
 use super::validation::REFERENCES;
 use serde_json::{Map, Value};

@@ -14,7 +14,7 @@ pub(super) const REFERENCES: &str = "registry://references/";
 
 #[derive(Debug)]
 pub(super) struct Validation {
-    /// `None` if not even the schema's outline can be compiled.
+    /// `None` if neither the schema nor its simplified form (see `outline`) can be compiled.
     validator: Option<Validator>,
 }
 
@@ -64,7 +64,8 @@ impl Validation {
         Ok(Self { validator })
     }
 
-    /// Checks the value of a consumed record. A member that is `null` against the schema counts as absent.
+    /// Validates the value of a consumed record. A member that is `null` although the schema forbids `null` counts as
+    /// absent, because Java's serializers write unset fields that way.
     pub fn check_consumed(&self, value: &RawValue) -> Result<(), String> {
         let Some(validator) = &self.validator else {
             return Ok(());
@@ -76,7 +77,8 @@ impl Validation {
         check(validator, &nulls::without_unset(validator, tree))
     }
 
-    /// Checks a value to publish. Other consumers may be strict, so `null` does not count as absent.
+    /// Validates a value before it is published. Unlike in `check_consumed`, a `null` that the schema forbids is an
+    /// error, because other consumers may refuse it.
     pub fn check_published(&self, value: &Value) -> Result<(), String> {
         self.validator
             .as_ref()
@@ -147,7 +149,8 @@ struct References(HashMap<String, Value>);
 
 impl Retrieve for References {
     fn retrieve(&self, uri: &Uri<String>) -> Result<Value, Box<dyn Error + Send + Sync>> {
-        // Relative names arrive here as absolute addresses.
+        // The validator has already resolved a relative `$ref` to an absolute URI, so match the reference names against
+        // the end of `uri`.
         let uri = uri.as_str();
         let named = |name: &str| {
             uri.strip_suffix(name)

@@ -51,7 +51,8 @@ fn lower_fields(fields: &mut [FieldDescriptorProto], encoded: &[EncodedField], d
             .next()
             .is_some_and(|name| maps.contains(&name));
         let is_delimited = own.message_encoding.or(defaults.message_encoding) == Some(DELIMITED);
-        // If the type name turns out to be an enum, the descriptor pool corrects the field's type.
+        // A field with delimited encoding is a group in proto2. If its type turns out to be an enum, the descriptor
+        // pool later corrects the field's type.
         if is_delimited && field.type_name.is_some() && !is_map {
             field.set_type(Type::Group);
         }
@@ -73,8 +74,8 @@ struct Features {
 }
 
 impl Features {
-    /// Overrides `self` with the features that `options` set in text form. A search for the value's name suffices,
-    /// because no two features share a value name.
+    /// Overrides `self` with the edition features that `options` set in `.proto` text. It only searches the text for
+    /// value names such as `DELIMITED`, because no two features share a value name.
     fn with(self, options: Option<&Vec<UninterpretedOption>>) -> Self {
         let values: String = options
             .into_iter()

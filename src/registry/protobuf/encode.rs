@@ -16,7 +16,8 @@ pub(super) fn encode(descriptor: &MessageDescriptor, value: &RawValue, out: &mut
     message.encode(out).map_err(|e| e.to_string())
 }
 
-/// Converts decimal strings into their message form. Also checks required fields, which `prost-reflect` does not.
+/// Prepares JSON for `prost-reflect`: converts decimal strings into decimal messages, and renames fields to their JSON
+/// names. Also checks required fields, which `prost-reflect` does not.
 fn make_canonical(descriptor: &MessageDescriptor, value: &mut Value) -> Result<(), String> {
     if let Some(text) = value.as_str().filter(|_| is_decimal(descriptor)) {
         let (unscaled, scale) = decimal::parse(text)?;
@@ -29,7 +30,8 @@ fn make_canonical(descriptor: &MessageDescriptor, value: &mut Value) -> Result<(
         return Ok(());
     };
     for field in descriptor.fields() {
-        // Input may use the declared name, unless JSON has that name for another field.
+        // The input may name a field as the `.proto` file declares it, unless that name is the JSON name of another
+        // field.
         let declared = declared_name(field.name());
         if descriptor.get_field_by_json_name(declared).is_none()
             && !members.contains_key(field.json_name())

@@ -32,7 +32,8 @@ impl Writer {
             None if is_decimal(&descriptor) => self.decimal(message)?,
             None => None,
         };
-        // A value that its special JSON form cannot express is written field by field, like an ordinary message.
+        // Well-known types such as `Timestamp` have a special JSON form. If that form cannot express the value, write
+        // it field by field, like an ordinary message.
         let value = match special {
             Some(value) => value,
             None => self.fields(message)?.into(),
@@ -190,7 +191,8 @@ fn enum_name(descriptor: &EnumDescriptor, number: i32) -> Option<&str> {
     Some(values.iter().find(|value| value.number() == number)?.name())
 }
 
-/// Whether converters of Kafka Connect write decimals as this message: an unscaled `value` and its `scale`.
+/// Whether `message` is the type in which Kafka Connect's converters write decimals: an unscaled `value` and its
+/// `scale`.
 pub(super) fn is_decimal(message: &MessageDescriptor) -> bool {
     message.full_name() == "confluent.type.Decimal"
         || (message.full_name().rsplit('.').next() == Some("VariableScaleDecimal") && message.fields().len() == 2)

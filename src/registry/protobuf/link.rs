@@ -15,7 +15,7 @@ use prost_reflect::prost_types::{
 };
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-/// The only enum whose full name matters to JSON.
+/// The enum that JSON writes as `null`. It is recognised by its full name, which matters for no other enum.
 const NULL_VALUE: &str = "google.protobuf.NullValue";
 
 /// A pool with the types of `root`, of its references, and of the built-in files that they import or use.
@@ -38,8 +38,8 @@ pub(super) fn pool(root: &FileDescriptorProto, references: &[FileDescriptorProto
         return Err(format!("type {name} is not defined by the schema or its references"));
     }
 
-    // Types that the root file does not use can occur only in an `Any` or an extension, so they may refer to undefined
-    // types.
+    // Also link the visible types that the root file does not use, because an `Any` or an extension may contain them.
+    // Unlike the root file's types, they may refer to undefined types.
     let used: HashSet<_> = symbols.visible[known::FILES.len()..].iter().flatten().collect();
     linker
         .pending
@@ -127,7 +127,8 @@ impl Linker<'_> {
         let mut taken = HashSet::new();
         let mut unique = |name: &str| {
             let mut name = name.to_owned();
-            // In proto3, names must differ in more than case and underscores.
+            // Add a suffix until the name clashes with no nested type and no name already taken. In proto3, names must
+            // differ in more than case and underscores.
             while symbols.last(&full_name(&symbol.full_name, &name)).is_some()
                 || !taken.insert(name.replace('_', "").to_ascii_lowercase())
             {
@@ -159,8 +160,8 @@ impl Linker<'_> {
         message
     }
 
-    /// Builds the pool's descriptor of a field, leaving its name and JSON name unset. The field's type is resolved in
-    /// the scope of `user`.
+    /// Builds the pool's descriptor of a field, leaving its name and JSON name unset. The field's type name is resolved
+    /// in the scope of `user`, the message or extension that declares the field.
     fn field<T>(&mut self, declared: &FieldDescriptorProto, user: &Symbol<T>) -> FieldDescriptorProto {
         let packed = declared.options.as_ref().and_then(|options| options.packed);
         let mut field = FieldDescriptorProto {
@@ -256,7 +257,8 @@ fn json_names(fields: &[FieldDescriptorProto]) -> Vec<String> {
         let name = names[index].clone();
         let owner = *owners.entry(name).or_insert(index);
         for renamed in [owner, index] {
-            // The declared name may clash in turn, with the `json_name` of a third field.
+            // Two fields with the same JSON name both fall back to their declared names. Check those names again,
+            // because they may clash with the `json_name` of a third field.
             if owner != index && names[renamed] != fields[renamed].name() {
                 names[renamed] = fields[renamed].name().to_owned();
                 pending.push(renamed);

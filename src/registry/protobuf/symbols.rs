@@ -105,8 +105,8 @@ impl<'a> Symbols<'a> {
         self.by_name.get(full_name)?.last().copied()
     }
 
-    /// Resolves a type name in the scope of `user`. Prefers types that the file of `user` can see, and then the
-    /// innermost scope. Falls back to the types of any other file.
+    /// Resolves a type name that occurs in the declaration `user`. Prefers types from the same file or its imports, and
+    /// among those the innermost scope. Falls back to the types of any other file.
     pub fn resolve<T>(&self, name: &str, user: &Symbol<T>) -> Option<SymbolId> {
         let (scope, name) = match name.strip_prefix('.') {
             Some(absolute) => ("", absolute),
@@ -121,8 +121,8 @@ impl<'a> Symbols<'a> {
             let file = self.types[*id].file;
             (!self.visible[user.file].contains(&file), *level, file != user.file)
         })?;
-        // Well-known types get their JSON form by their full name, and in the pool only the last declaration keeps that
-        // name.
+        // If several files declare a well-known type, use the last declaration. Only that one keeps its full name in
+        // the descriptor pool, and the full name selects the type's special JSON form.
         match self.types[id].full_name.as_str() {
             known if known.starts_with("google.protobuf.") || known.starts_with("confluent.type.") => self.last(known),
             _ => Some(id),

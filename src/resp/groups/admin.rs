@@ -58,7 +58,7 @@ async fn delete_consumer(group: &StreamGroup<'_>, command: &Command) -> Result<R
     removed.map(Reply::Int)
 }
 
-/// The id and the options of CREATE and SETID.
+/// Where a group starts reading: the id and the options of XGROUP CREATE and XGROUP SETID.
 struct GroupStart {
     /// The group starts after this id. `None` stands for `$`, the end of the stream.
     after: Option<EntryId>,
@@ -94,7 +94,8 @@ impl GroupStart {
         })
     }
 
-    /// The group's next offset, and its cursor.
+    /// Returns the next offset that the group will read, and the same point in Redis's terms: the last delivered id and
+    /// the number of entries read.
     async fn resolve(&self, call: &RespCall<'_>, stream: &StreamPartition) -> Result<(i64, GroupCursor), RespError> {
         let (next, last_id, offsets) = match self.after {
             Some(id) => {
@@ -130,8 +131,8 @@ async fn create(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespErr
     if StreamGroup::find(call, Action::Read, key, group.as_bytes())?.is_some() {
         return Err(ErrorKind::GroupExists(group.to_owned()).into());
     }
-    // The new group would replace a reader of the same name, whose clients could then skip messages. That requires the
-    // permission to move the group's offsets.
+    // If a reader has the same name, the new group replaces it, and the reader's clients could skip messages. The
+    // caller then needs the permission to move the group's offsets.
     if has_reader(call, &stream, group).await? {
         find_stream(call, Action::Move, key, group)?;
     }

@@ -70,8 +70,8 @@ impl StreamGroup<'_> {
     async fn claim(&self, worker: &Worker, mut claim: Claim) -> Result<Claimed, RespError> {
         let mut loaded = self.load(&claim.ids, 0).await?;
         let left_out = claim.ids.iter().copied().find(|id| !loaded.contains_key(id));
-        // An id with time 0 means that the entry's append time was lost. Such an id matches no stored id, although the
-        // entry may still exist.
+        // Find the entries that were deleted from the stream. Leave out ids with time 0, which means that the append
+        // time was lost: a lookup never finds such an id, although its entry may still exist.
         let deleted = loaded
             .iter()
             .filter(|(id, entry)| entry.is_none() && id.ms > 0)
@@ -104,7 +104,7 @@ fn begin<'c>(call: &'c RespCall<'c>, command: &Command) -> Result<(StreamGroup<'
     Ok((group, consumer(command.argument(3))?, claim))
 }
 
-/// XCLAIM .. id .., with the options IDLE, TIME, RETRYCOUNT, FORCE and JUSTID.
+/// `XCLAIM key group consumer min-idle-time id ..`, with the options IDLE, TIME, RETRYCOUNT, FORCE and JUSTID.
 pub(crate) async fn xclaim(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
     let (group, worker, mut claim) = begin(call, command)?;
     let ids = command.from(5).map_while(|id| id::parse(id).ok()).collect_vec();
@@ -148,7 +148,7 @@ pub(crate) async fn xclaim(call: &RespCall<'_>, command: &Command) -> Result<Rep
     Ok(Reply::Array(claimed?.entries))
 }
 
-/// XAUTOCLAIM .. start, with the options COUNT and JUSTID.
+/// `XAUTOCLAIM key group consumer min-idle-time start`, with the options COUNT and JUSTID.
 pub(crate) async fn xautoclaim(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
     let (group, worker, mut claim) = begin(call, command)?;
     let from = id::parse_start(command.argument(5))?;

@@ -57,8 +57,8 @@ pub(crate) async fn xinfo_groups(call: &RespCall<'_>, command: &Command) -> Resu
             Some(id) => id,
             None => stream.id_before(call, Offset(summary.next)).await?.0,
         };
-        // A group with acknowledgement deadlines redelivers entries. Redis's estimate of the lag does not account for
-        // that.
+        // A group with acknowledgement deadlines redelivers entries, which Redis's estimate of the lag ignores. For
+        // such a group, report the number of entries that wait for delivery.
         let lag = match call.shared.view().queue_rules(queue).lock_ms {
             Some(_) => Some(summary.waiting),
             None => estimate_lag(&summary, last_id, offsets, [oldest_id, newest_id]),
@@ -89,7 +89,8 @@ fn estimate_lag(
     let length = offsets.high_watermark - offsets.log_start;
     match summary.cursor.entries_read {
         _ if length == 0 || last_id < oldest_id => Some(length),
-        // The group may have read further since the offsets were taken.
+        // The group may have read beyond this high watermark since it was fetched. `max` keeps the lag from becoming
+        // negative.
         Some(count) => Some(offsets.high_watermark.0.max(summary.next) - count),
         None if last_id == newest_id => Some(0),
         None => (last_id == oldest_id).then_some(length - 1),

@@ -65,7 +65,7 @@ pub(crate) async fn xreadgroup(
         let targets: Vec<_> = groups.iter().map(StreamGroup::target).collect();
         permit = tokio::select! {
             permit = shared.broker.queues.wait(worker, &targets, requested.count, deadline - Instant::now()) => permit,
-            // Topics or permissions may have changed.
+            // The catalog has changed. Look up the streams and check the permissions again.
             _ = changes.changed() => WakePermit::default(),
             () = shared.stopping.cancelled() => return Ok(Reply::NullArray),
         };
@@ -82,8 +82,8 @@ impl<'r> GroupRead<'r> {
     /// receive every entry that it has acquired.
     async fn run(mut self, groups: &[StreamGroup<'_>]) -> Result<Vec<(&'r [u8], EncodedEntries)>, RespError> {
         let mut found = BTreeMap::new();
-        // Entries that have failed repeatedly are delivered only into an empty reply. Start at a random stream, so that
-        // each stream is sometimes the first.
+        // If a group limits deliveries, an entry whose delivery has failed repeatedly is added only to a reply that is
+        // still empty. Start at a random stream, so that such entries of every stream get their turn.
         let first = if groups.iter().any(limits_deliveries) {
             rand::random_range(0..groups.len())
         } else {

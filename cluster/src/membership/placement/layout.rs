@@ -11,11 +11,11 @@ use storage::machine::RangeUsage;
 
 /// If a member's stored bytes differ from its even share by no more than this, a reassignment is not worth its cost.
 const BYTES_SLACK: u64 = 32 << 20;
-/// A member is relieved if its traffic is 1.5 times the average, and at least this many bytes per second above the
-/// average.
+/// Leaderships are moved away from a member if its traffic exceeds 1.5 times the average, and also exceeds the average
+/// by this many bytes per second.
 const TRAFFIC_SLACK: u64 = 1_000_000;
-/// The maximum number of leader transfers in a chain. Transfers are cheap, so a member may pass on one leadership in
-/// order to take another.
+/// The maximum number of leader transfers that the planner combines into one improvement, such as from member A to B
+/// and then from B to C. Transfers are cheap, so a member may pass on one leadership in order to take another.
 const MAX_CHAIN_LENGTH: usize = 4;
 
 /// A member in the placement model. Only members that are bound to a node are included.
@@ -57,13 +57,14 @@ pub(super) struct Layout<'s> {
     state: &'s CatalogState,
     sites: Vec<Site<'s>>,
     pub ranges: Vec<Placed<'s>>,
-    /// Whether the usage of all ranges is known.
+    /// Whether the stored bytes of all ranges are known from their leaders' reports. Empty ranges and ranges without a
+    /// live majority are ignored.
     pub knows_bytes: bool,
     knows_traffic: bool,
 }
 
 impl Placed<'_> {
-    /// The weight of the range, and the weight of its heaviest partition.
+    /// The load of the range and of its largest partition, in the unit of `measure`: bytes, partitions or traffic.
     pub fn weight(&self, measure: Measure) -> (u64, u64) {
         match measure {
             Measure::Bytes => (self.usage.bytes, self.usage.largest_bytes),
@@ -112,8 +113,8 @@ impl<'s> Layout<'s> {
             may_reassign: seen.range(row.id).is_some() && !state.is_splitting(row) && !state.reassignments().is_paused,
         };
         let ranges: Vec<Placed> = state.ranges().map(|row| placed(row)).collect();
-        // Ignore empty ranges and ranges without a live majority, which may have no leader to report on them for a long
-        // time.
+        // When checking that all sizes are known, ignore empty ranges and ranges without a live majority. They may have
+        // no leader to report on them for a long time.
         let working = || {
             state
                 .ranges()
@@ -146,8 +147,9 @@ impl<'s> Layout<'s> {
         replicas / self.state.data_members().count().max(1)
     }
 
-    /// Builds a spread with even shares for the members that `counts` selects. The load of all other members is left
-    /// out of the totals.
+    /// Builds the input of the balancing search. For each range, `members` gives the members that carry it, and
+    /// `weights` its load in each dimension. The members that `counts` selects should divide their total load evenly;
+    /// the others may carry any load. `shares` can adjust these targets for each member.
     fn spread<const D: usize>(
         &self,
         members: impl Fn(&Placed) -> Vec<usize>,
@@ -174,7 +176,8 @@ impl<'s> Layout<'s> {
         Spread::new(members, weights, shares.collect())
     }
 
-    /// The spread of the replicas. Its dimensions are bytes, partitions and ranges.
+    /// How the replicas are distributed over the members. A member's load is measured in bytes, partitions and ranges,
+    /// in this order of priority.
     fn replicas(&self) -> Spread<3> {
         self.spread(
             |range| range.voters.clone(),
@@ -189,8 +192,9 @@ impl<'s> Layout<'s> {
         )
     }
 
-    /// The spread of the leaderships. Its dimensions are the number that `LEADS` declares, partitions, coordinated
-    /// namespaces, traffic and ranges.
+    /// How the leaderships are distributed over the members. A member's load is measured in five ways, in order of
+    /// priority: ranges led compared with its `LEADS` setting, partitions, namespaces whose groups it coordinates,
+    /// traffic, and ranges.
     fn leaders(&self) -> Spread<5> {
         self.spread(
             |range| Vec::from_iter(range.leader),
@@ -220,8 +224,8 @@ impl<'s> Layout<'s> {
         )
     }
 
-    /// Whether a member has the disk space for a replica of `range`, in addition to the replicas that `now` has added
-    /// since `before`.
+    /// Whether the member `site` has the disk space for a replica of `range`, on top of the replicas already planned
+    /// for it. `before` is the placement at the start of the planning, and `now` the plan so far.
     fn has_capacity(&self, site: usize, range: usize, before: &Spread<3>, now: &Spread<3>) -> bool {
         let added = now.loads[site][0].saturating_sub(before.loads[site][0]);
         self.sites[site]
@@ -256,8 +260,8 @@ impl<'s> Layout<'s> {
                 } else {
                     site.row.holds_data()
                 };
-                // If a range needs fewer voters, its incomplete replicas are removed first. That cancels their
-                // reassignments.
+                // Prefer replicas that already vote. If a range needs fewer voters, this drops the replicas that are
+                // still being copied first, and so cancels their reassignments.
                 let votes = seen
                     .replica(placed.row.id, site.node)
                     .is_some_and(|replica| replica.voter);
@@ -292,8 +296,8 @@ impl<'s> Layout<'s> {
         self.reassign_replicas(replicas);
     }
 
-    /// Reassigns replicas to improve the spread `before`. No reassignment puts more replicas of a range into one rack,
-    /// or begins while a voter of the range is silent.
+    /// Plans reassignments that balance the replicas, starting from the placement `before`. No reassignment
+    /// concentrates a range's replicas further in one rack, or begins while a voter of the range is silent.
     fn reassign_replicas(&mut self, before: Spread<3>) {
         let targets = |now: &Spread<3>, range: usize, from: usize| {
             let voters = &now.members[range];
@@ -356,13 +360,15 @@ impl<'s> Layout<'s> {
         }
     }
 
-    /// How far the members are from an even share, in the order of [`Measure`].
+    /// How unevenly the members are loaded: by stored bytes, by led partitions, and by traffic. 0 means balanced within
+    /// the tolerance.
     pub fn imbalance(&self) -> [u128; 3] {
         let leaders = self.leaders().cost();
         [self.replicas().cost()[0], leaders[1], leaders[3]]
     }
 
-    /// The load of each member in `measure`; `None` for a member that has no share to carry.
+    /// The load of each member in `measure`; `None` for a member that is left out of the balancing, for example because
+    /// of its roles.
     fn loads(&self, measure: Measure) -> Vec<Option<u64>> {
         match measure {
             Measure::Bytes => self.replicas().shared_loads(0),
@@ -371,9 +377,9 @@ impl<'s> Layout<'s> {
         }
     }
 
-    /// The ranges whose splits are most likely to help. These are the `count` largest ranges of the busiest members,
-    /// and `count` ranges that have a replica on the least busy members. Each range has more than `percent` percent of
-    /// a member's share.
+    /// The ranges whose splits are most likely to improve the balance. These are the `count` largest ranges of the
+    /// busiest members, and `count` ranges that have a replica on the least busy members. Only ranges with more than
+    /// `percent` percent of the average member's load qualify.
     pub fn split_candidates(
         &self,
         measure: Measure,

@@ -5,17 +5,18 @@
 
 /// A store is balanced while each member is within this percentage of its even share.
 const TOLERANCE_PERCENT: u64 = 20;
-/// Once a store is unbalanced, the search aims at this tighter percentage. A small change then does not start the
-/// search again.
+/// Once a store is unbalanced, rebalancing tries to bring each member within this percentage of its even share. It is
+/// tighter than `TOLERANCE_PERCENT`, so that a small change in load does not trigger rebalancing again.
 const TARGET_PERCENT: u64 = 10;
-/// The maximum number of shifts that one search for a chain tries.
+/// The maximum number of range moves that are tried when searching for a sequence of moves that improves the balance.
+/// It bounds the search's CPU time.
 const CHAIN_BUDGET: usize = 10_000;
 
-/// For each dimension, the sum of the squared amounts by which the members' loads lie outside their bounds. Less is
-/// better.
+/// How unbalanced the members are in each dimension of load, such as bytes or partitions. Each value is the sum of the
+/// squared amounts by which the members' loads lie outside their allowed bounds. Less is better.
 pub(super) type Cost<const D: usize> = [u128; D];
 
-/// What a member should carry in one dimension.
+/// The target for a member's load in one dimension, such as bytes or partitions.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Share {
     Any,
@@ -54,7 +55,8 @@ pub(super) struct Shift {
     pub to: usize,
 }
 
-/// Given the spread, a range and one of its members, lists the members that the range may be shifted to.
+/// A function that lists the members to which a range may move. Its arguments are the current assignment, the range,
+/// and the member that the range would leave.
 pub(super) type Targets<'t, const D: usize> = &'t dyn Fn(&Spread<D>, usize, usize) -> Vec<usize>;
 
 /// An assignment of weighted ranges to members, and the resulting loads.
@@ -63,14 +65,15 @@ pub(super) struct Spread<const D: usize> {
     /// The members of each range, indexed by range.
     pub members: Vec<Vec<usize>>,
     pub weights: Vec<[u64; D]>,
-    /// The load in each dimension, indexed by member.
+    /// The load of each member in each dimension (such as bytes or partitions): the sum of the weights of its ranges.
     pub loads: Vec<[u64; D]>,
     shares: Vec<[Share; D]>,
     bounds: Vec<[(u64, u64); D]>,
 }
 
 impl<const D: usize> Spread<D> {
-    /// `members` and `weights` have an entry for each range, and `shares` has an entry for each member.
+    /// Creates an assignment. For each range, `members` has the members that carry it, and `weights` the load that it
+    /// adds to each of them. For each member, `shares` has its target load.
     pub fn new(members: Vec<Vec<usize>>, weights: Vec<[u64; D]>, shares: Vec<[Share; D]>) -> Self {
         let mut spread = Self {
             members: vec![Vec::new(); weights.len()],
@@ -94,7 +97,8 @@ impl<const D: usize> Spread<D> {
             .collect();
     }
 
-    /// Allows no tolerance in one dimension.
+    /// Requires an exactly even load in one dimension, apart from rounding and the share's `slack`, instead of
+    /// tolerating a deviation of some percent.
     pub fn tighten(&mut self, dimension: usize) {
         for shares in &mut self.shares {
             let (least, most) = shares[dimension].bounds(0);
@@ -113,7 +117,7 @@ impl<const D: usize> Spread<D> {
         (0..D).for_each(|d| self.loads[member][d] -= self.weights[range][d]);
     }
 
-    /// The load of each member in one dimension; `None` if it has no share there.
+    /// The load of each member in one dimension; `None` for a member that has no target there (`Share::Any`).
     pub fn shared_loads(&self, dimension: usize) -> Vec<Option<u64>> {
         let members = self.loads.iter().zip(&self.shares);
         members
@@ -131,7 +135,8 @@ impl<const D: usize> Spread<D> {
         std::array::from_fn(|d| (0..self.loads.len()).map(|member| self.cost_of(member, d)).sum())
     }
 
-    /// Applies a shift, and returns the new cost. `cost` is the cost before the shift.
+    /// Moves a range from one member to another, and returns the resulting imbalance. `cost` is the imbalance before
+    /// the move.
     fn shift(&mut self, Shift { range, from, to }: Shift, cost: Cost<D>) -> Cost<D> {
         let others: Cost<D> = std::array::from_fn(|d| cost[d] - self.cost_of(from, d) - self.cost_of(to, d));
         self.remove(range, from);
@@ -144,7 +149,7 @@ impl<const D: usize> Spread<D> {
         self.add(range, from);
     }
 
-    /// The possible shifts away from `source`, or from any member.
+    /// All allowed moves of a range away from the member `source`, or away from any member if `source` is `None`.
     fn shifts(&self, source: Option<usize>, targets: Targets<'_, D>) -> Vec<Shift> {
         let mut shifts = Vec::new();
         for (range, members) in self.members.iter().enumerate() {
@@ -156,8 +161,8 @@ impl<const D: usize> Spread<D> {
         shifts
     }
 
-    /// Shifts ranges if the members are unbalanced and the shifts lower the cost. The search also tries chains of up to
-    /// `longest_chain` shifts, in which each shift starts at the target of the previous shift.
+    /// Moves ranges between members as long as that reduces the imbalance. It also tries sequences of up to
+    /// `longest_chain` moves, in which the member that has just received a range passes on another one.
     pub fn balance(&mut self, targets: Targets<'_, D>, longest_chain: usize) {
         if self.cost() == [0; D] {
             return;
@@ -173,14 +178,15 @@ impl<const D: usize> Spread<D> {
         }
     }
 
-    /// Applies the single shift that lowers the cost most. If no single shift helps, applies a shortest chain that
-    /// does. Returns false if nothing lowers the cost.
+    /// Makes the one move of a range that reduces the imbalance most. If no single move helps, makes a shortest
+    /// sequence of moves that does. Returns false if nothing helps.
     fn improve(&mut self, targets: Targets<'_, D>, longest_chain: usize) -> bool {
         let cost = self.cost();
         let outcomes = self.shifts(None, targets).into_iter().map(|shift| {
             let after = self.shift(shift, cost);
             self.undo(shift);
-            // Among shifts of equal cost, prefer the lightest range, and then the least loaded target.
+            // Among moves that balance equally well, prefer the smallest range, and then the least loaded target
+            // member.
             let Shift { range, from, to } = shift;
             ((after, self.weights[range], self.loads[to], range, from), shift)
         });
@@ -204,7 +210,8 @@ struct ChainSearch<'t, const D: usize> {
 }
 
 impl<const D: usize> ChainSearch<'_, D> {
-    /// Makes `length` more shifts after `last`, if they lower the cost. Otherwise changes nothing, and returns false.
+    /// Searches for `length` more moves, each starting at the member where the previous one (`last`) ended. Keeps them
+    /// if the whole sequence reduces the imbalance. Otherwise changes nothing, and returns false.
     fn extend(&mut self, spread: &mut Spread<D>, last: Option<Shift>, cost: Cost<D>, length: usize) -> bool {
         if length == 0 {
             return cost < self.to_beat;

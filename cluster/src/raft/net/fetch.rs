@@ -21,10 +21,10 @@ use tokio::time::{sleep, timeout};
 
 /// Time limit for one chunk.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
-/// The first and the longest pause after a round in which no member had the chunk.
+/// The first and the longest pause after all members have failed to deliver a chunk of a snapshot's records.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 
-/// Fetches chunks of one range.
+/// Fetches the records that a range's snapshot leaves out from other members, in chunks.
 #[derive(Clone)]
 pub(in crate::raft) struct Fetcher {
     range: RangeId,
@@ -34,9 +34,11 @@ pub(in crate::raft) struct Fetcher {
     wal: Arc<Wal>,
     state: Arc<ReplicaState>,
     runtime: Handle,
-    /// The last entry of the snapshot.
+    /// The last entry that the snapshot covers. It is sent with each fetch, so that the serving member can apply its
+    /// log up to there.
     committed: Option<LogId>,
-    /// The vote of the leader that sent the snapshot, or a later vote.
+    /// The vote of the leader that sent the snapshot, or a later vote. Its term tells the serving member by which term
+    /// the snapshot's entries were committed.
     leader: Option<Vote>,
     /// Whether the records are fetched for a reassignment, so that the reassignment rate limits them.
     is_reassignment: bool,
@@ -72,16 +74,18 @@ impl Fetcher {
         }
     }
 
-    /// A fetcher for a snapshot. It tries the snapshot's members first. Use it on a thread that may block.
+    /// Creates a fetcher for the records of one snapshot. It first tries the members in the snapshot's membership. Use
+    /// it on a thread that may block.
     ///
-    /// Only the first snapshot of a learner counts as a reassignment. Later snapshots bring what was written meanwhile.
-    /// If the reassignment rate limited them, too, a replica of a busy range would never catch up.
+    /// The rate limit for reassignments applies only to a learner's first snapshot (`is_first`). Later snapshots bring
+    /// what was written meanwhile. If they were limited, too, a replica of a busy range would never catch up.
     pub fn of(&self, snapshot: &SnapshotMeta, saved_vote: Option<wal::Vote>, is_first: bool) -> Box<dyn BulkFetcher> {
         let mut fetcher = self.clone();
         let me = self.peers.as_ref().map(Peers::node);
         fetcher.is_reassignment = is_first && snapshot.last_membership.voter_ids().all(|voter| Some(voter) != me);
         fetcher.committed = snapshot.last_log_id;
-        // Raft saves the sender's vote before it installs the snapshot.
+        // `saved_vote` is the vote of the leader that sent the snapshot, or a later one: Raft saves that vote before it
+        // installs the snapshot.
         fetcher.leader = saved_vote.map(|saved| vote(saved.term, saved.node, saved.committed));
         fetcher.add(snapshot.last_membership.nodes().map(|(node, _)| *node));
         Box::new(fetcher)
@@ -107,7 +111,8 @@ impl Fetcher {
             committed: convert::log_id_to(self.committed),
             leader: self.leader.as_ref().map(convert::vote_to),
         };
-        // A member that is down gets a request only after all others have failed: it may have the only replica.
+        // A member that counts as down is skipped while there are others to try. It is still tried as a last resort,
+        // because it may have the only replica.
         let has_alternative = self.failures + 1 < self.members.len();
         let response = tokio::select! {
             biased;
@@ -148,7 +153,8 @@ impl Fetcher {
 
 impl BulkFetcher for Fetcher {
     fn fetch(&mut self, chunk: Bytes) -> io::Result<Option<Bytes>> {
-        // The write-ahead log does not see these bytes, so it would not notice that they fill the disk.
+        // Pauses while the disk is full. Fetched records bypass the write-ahead log, so its check for free space does
+        // not stop them.
         let for_space = self.wal.space().full.then_some(BACKOFF.0);
         if let Some(delay) = for_space.or_else(|| self.throttle.delay(self.is_reassignment)) {
             self.wait(sleep(delay))?;
@@ -174,7 +180,8 @@ impl BulkFetcher for Fetcher {
     fn refuse(&mut self, why: &io::Error) -> io::Result<()> {
         let node = self.members.front();
         tracing::warn!(range = %self.range, ?node, error = %why, "bad snapshot data; trying another member");
-        // The chunk's arrival has reset the failures, so bad chunks alone never complete a round.
+        // Pauses after every invalid chunk. The backoff in `next_member` would not slow the retries, because each
+        // received chunk resets the failure count, even an invalid one.
         self.wait(sleep(BACKOFF.0))?;
         self.next_member()
     }

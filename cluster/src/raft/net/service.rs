@@ -95,8 +95,8 @@ fn requests(
             if request.prev_log_id.is_none() && !request.entries.is_empty() && host.needs_snapshot(RangeId(range)) {
                 return Err(predates_split());
             }
-            // A new leader resends old entries while it looks for the end of this log. Such entries take no space, so
-            // only unapplied entries are checked.
+            // Only entries that are not applied yet are checked against the free disk space. A new leader resends old
+            // entries while it searches for the end of this follower's log, and those take no new space.
             let applied = running(&host, range)?.state().next.load(Relaxed);
             let new = request.entries.iter().filter(|entry| entry.log_id.index >= applied);
             if !host.admit_as_follower(RangeId(range), new.filter_map(command)) {
@@ -133,7 +133,8 @@ impl RaftRpc for Service {
     ) -> Result<Response<Self::AppendStreamStream>, Status> {
         let host = self.host.clone();
         let mut input = request.into_inner();
-        // The caller waits for this response before it sends its first request.
+        // The first request is read inside the response stream, so that the gRPC call opens without waiting for that
+        // request.
         let responses = stream::once(async move {
             let Some(first) = input.message().await? else {
                 return Ok(stream::empty().boxed());
@@ -232,14 +233,16 @@ impl RaftRpc for Service {
             leader,
         } = request.into_inner();
         let missing = || Status::not_found(format!("this node has no data of range {range}"));
-        // After a split, the records may be in another range.
+        // If the requested range does not run here, another range's source is tried: a split may have moved the records
+        // to another range.
         let bulk = self.host.bulk(RangeId(range)).or_else(|| self.host.any_bulk());
         let bulk = bulk.ok_or_else(missing)?;
         let mut read = self.read_chunk(bulk.clone(), chunk.clone()).await;
         if read.is_err()
             && let (Some(committed), Ok(range)) = (convert::log_id_from(committed), running(&self.host, range))
         {
-            // The records may be in entries that are not applied yet.
+            // The read may have failed because the records are in log entries that this replica has not applied yet. So
+            // it applies them and reads again.
             let term = convert::vote_from(leader)?.leader_id.term;
             let applied = range.apply_without_leader(from_raft(committed), term).await;
             applied.map_err(stopped)?;

@@ -32,21 +32,24 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Session<S> {
     range: RangeId,
-    /// The session ends if the follower lacks an entry up to this index, because the log must be purged.
+    /// The index up to which the leader must purge its log, even if a follower still needs the entries. The session
+    /// ends if its follower lacks any of them, and the follower then gets a snapshot.
     floor: watch::Receiver<u64>,
     /// Index up to which the follower holds the log. Before its first response: the index that the first request
     /// assumes.
     match_index: u64,
-    /// `None` once the input has ended.
+    /// The requests that openraft wants to send to the follower. `None` once that stream has ended.
     input: Option<S>,
     out: mpsc::Sender<AppendRequest>,
     responses: Streaming<AppendResponse>,
     /// The size in bytes of each request in flight, oldest first.
     in_flight: VecDeque<usize>,
-    /// The most requests in flight. It is 1 until the first response, because only a response ends openraft's backoff.
-    /// A second request that was taken before that would be delayed by up to a second, and so would all later requests.
+    /// The limit on requests in flight. It is 1 until the first response arrives. Until then openraft may still be
+    /// backing off from an earlier failure, so asking it for a second request could delay that request and all later
+    /// ones by up to a second.
     max_in_flight: usize,
-    /// Time of the last response, or of the first request after a pause.
+    /// The start of the response timeout: when the last response arrived, or when a request was sent while none was in
+    /// flight, whichever is later.
     last_response: Instant,
 }
 
@@ -119,7 +122,8 @@ where
             // lost.
             let request = async {
                 let input = input.as_mut()?;
-                // If the connection is closed, its error arrives with the responses.
+                // An error of `reserve` means that the connection is closed. It is ignored here, because the response
+                // stream reports the failure.
                 let permit = out.reserve().await.ok()?;
                 Some((permit, input.next().await))
             };
@@ -148,11 +152,11 @@ where
                     }
                     None => *input = None,
                 },
-                // `wait_for` fails once the range has stopped. The floor then never changes again, so the error is
-                // ignored.
+                // `wait_for` fails once the range has stopped. Nothing is purged after that, so the error is ignored.
                 Ok(_) = floor.wait_for(|floor| *match_index < *floor) => {
                     let why = "the entries that the follower lacks were purged; it needs a snapshot";
-                    // `Unreachable` would start the backoff, during which the follower falls behind again.
+                    // Returns `NetworkError`, so that openraft retries at once. `RPCError::Unreachable` would start a
+                    // backoff, during which the follower would fall further behind.
                     return Err(NetworkError::new(&PeerError::Unreachable(why.into())).into());
                 }
                 () = sleep_until(*last_response + RESPONSE_TIMEOUT), if !in_flight.is_empty() => {

@@ -65,7 +65,7 @@ impl FetchThrottle {
         fetches.recent += bytes / RECENT_SECONDS;
     }
 
-    /// How long a fetch must wait before it calls this again. `None` if the fetch may begin.
+    /// How long to wait because of the rate limits before calling `delay` again. `None` if the fetch may begin now.
     pub fn delay(&self, is_reassignment: bool) -> Option<Duration> {
         let mut fetches = self.0.lock();
         let fetches = fetches.update();

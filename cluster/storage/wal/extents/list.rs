@@ -16,13 +16,13 @@ use std::sync::Arc;
 /// new.
 const ROW_LEN: usize = 32;
 
-/// The first row: the magic, and zeros.
+/// The first row of an extent list file: the magic bytes, padded with zeros.
 const HEADER: &[u8; ROW_LEN] = b"TSDB-EXT\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
 
-/// The size limit of a list, in bytes. A longer file counts as damaged.
+/// The size limit of an extent list file, in bytes. A longer file counts as damaged.
 const MAX_LEN: u64 = 64 << 20;
 
-/// An extent, and the batch that it holds.
+/// One row of a segment's extent list: where the extent is, and which partition's batch it holds.
 #[derive(Clone, Copy, Debug)]
 pub struct Claim {
     pub partition: PartitionId,
@@ -34,7 +34,8 @@ pub struct Claim {
     pub len: u32,
 }
 
-/// The number of claims in a list, and the sum of their checksums.
+/// The number of rows in a segment's extent list, and the sum of their checksums. Stored outside the list, to detect
+/// missing rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct ListSum {
     pub rows: u32,
@@ -52,8 +53,10 @@ impl ListSum {
     }
 }
 
-/// Writes claims after the rows that `sum` counts, and adds them to `sum`. The list is created if it is missing. The
-/// caller syncs the returned file. A replay of the log adds its claims a second time, which does no harm.
+/// Appends `claims` to a segment's extent list, after the rows that `sum` counts, and updates `sum`. Creates the list
+/// file if it is missing. The caller syncs the returned file.
+///
+/// A WAL replay after a restart can append the same claims again. Such duplicates are harmless.
 pub(super) fn append(
     fs: &dyn FileSystem,
     path: &Path,
@@ -84,7 +87,8 @@ pub(super) fn append(
     Ok(file)
 }
 
-/// Reads the claims that `expected` counts, and any valid claims after them. A missing list counts as empty.
+/// Reads a segment's extent list: the rows that `expected` counts, and any valid rows after them. A missing file counts
+/// as an empty list.
 ///
 /// # Errors
 /// `Damaged` if the list does not match `expected`.

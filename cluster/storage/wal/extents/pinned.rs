@@ -5,27 +5,30 @@ use super::Extents;
 use crate::ids::PartitionId;
 use std::collections::BTreeMap;
 
-/// If there are more files than this, the oldest files are to be deleted. With segments of 16 MiB, this many files hold
-/// 512 GiB.
+/// If more segment files than this are kept for their extents, the oldest files should be emptied by copying their
+/// batches out. With segments of 16 MiB, this many files hold 512 GiB.
 const MAX_FILES: usize = 32_768;
 
-/// The most lists that one call reads of sparse files, and the most that it reads of surplus files.
+/// Limits the extent lists that one call of `Extents::pinned` reads: this many for files that are mostly holes, and
+/// this many again for files beyond `MAX_FILES`.
 const LISTS_PER_CALL: usize = 256;
 
 /// The extents of one partition in files that should be deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pinned {
-    /// The partition's last offset in these files.
+    /// The highest offset that the partition has in the WAL files that should be deleted.
     pub last_offset: i64,
-    /// The partition's share of the lengths of these files. `u64::MAX` if there are too many files, so that they must
-    /// go at any cost.
+    /// The partition's share of the total length of the WAL files that should be deleted, in proportion to its extents
+    /// in them. `u64::MAX` if a file must go at any cost, because the node has too many files.
     pub bytes: u64,
 }
 
 impl Extents {
-    /// Returns the partitions that pin sparse or surplus files. Each call examines only some of these files, and the
-    /// next call continues with others. `first_needed` returns the offset below which a partition needs no extents.
-    /// Blocks.
+    /// Returns the partitions whose extents keep unwanted files from being deleted: files that are mostly holes, and
+    /// the oldest files beyond `MAX_FILES`. Each call examines only some of these files, and the next call continues
+    /// with others.
+    ///
+    /// `first_needed` returns the offset below which a partition needs no extents. Blocks.
     pub fn pinned(&self, first_needed: &dyn Fn(PartitionId) -> i64) -> BTreeMap<PartitionId, Pinned> {
         let files: BTreeMap<u64, Option<u64>> = {
             let state = &mut *self.state.lock();

@@ -1,4 +1,4 @@
-//! Finds damaged lists, and replaces them by the claims that the partition logs still have.
+//! Finds damaged extent lists, and rebuilds them from the extents that the partition logs still refer to.
 
 use super::list::{self, Claim, ListSum};
 use super::{Extents, sums};
@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::io;
 
 impl Extents {
-    /// Reads the lists of all segments, and returns the error of each damaged list by its segment. Blocks.
+    /// Verifies the extent list of every WAL segment. Returns the error of each damaged list, by the segment's sequence
+    /// number. Blocks.
     pub fn verify_lists(&self) -> BTreeMap<u64, io::Error> {
         let segments: Vec<u64> = self.state.lock().files.keys().copied().collect();
         self.damaged_among(segments)
@@ -21,14 +22,16 @@ impl Extents {
             .collect()
     }
 
-    /// Whether the file with the lists' sums is damaged. The next [`Self::sync`] then writes it again. Blocks.
+    /// Whether the file `sums`, which holds the checksums of the extent lists, is damaged. If so, the next
+    /// [`Self::sync`] rewrites it. Blocks.
     pub fn has_damaged_sums(&self) -> bool {
         let is_damaged = sums::read(&*self.fs, &self.dir).is_err();
         self.state.lock().sums_changed |= is_damaged;
         is_damaged
     }
 
-    /// Verifies the lists that may still grow, and returns the error of each damaged list by its segment. Blocks.
+    /// Verifies the extent lists of the segments that are still in the WAL directory. Returns the error of each damaged
+    /// list, by the segment's sequence number. Blocks.
     pub(in crate::wal) fn verify_open_lists(&self) -> BTreeMap<u64, io::Error> {
         let open = self
             .state
@@ -39,7 +42,8 @@ impl Extents {
         self.damaged_among(open.collect())
     }
 
-    /// The segments whose lists are damaged and get no more claims. Blocks.
+    /// The segments whose extent lists are damaged, and can be rebuilt now because no extent can be added to them any
+    /// more. Blocks.
     pub fn lists_to_rebuild(&self) -> Vec<u64> {
         let closed: Vec<u64> = {
             let state = self.state.lock();
@@ -67,8 +71,8 @@ impl Extents {
         }
     }
 
-    /// Writes the new list of a released file, and then renames the file, because its name contains the list's sum.
-    /// Only the sweeper may call this.
+    /// Writes the rebuilt extent list of a segment that Raft has released. Then renames the segment's file, because its
+    /// name contains the list's checksum. Only the sweeper thread may call this.
     pub(super) fn write_rebuilt(&self, seq: u64, claims: &[Claim]) -> io::Result<()> {
         let path = self.list_path(seq);
         let mut sum = ListSum::default();

@@ -1,5 +1,6 @@
-//! Stores the [`ListSum`] of each list. The sum is in the file `sums` while the segment is in the log's directory and
-//! its list may grow. Afterwards it is in the name of the segment's file. docs/internals/formats.md shows the layout.
+//! Stores the row count and checksum ([`ListSum`]) of each segment's extent list. While the segment is in the WAL
+//! directory, its list may grow, and the sum is in the file `sums`. Once the segment has moved to the extents
+//! directory, the sum is part of its file name. docs/internals/formats.md shows the layout.
 
 use super::ExtentError;
 use super::list::ListSum;
@@ -17,12 +18,12 @@ const ROW_LEN: usize = 16;
 /// The size limit of the file `sums`, in bytes. A longer file counts as damaged.
 const MAX_LEN: u64 = 64 << 20;
 
-/// The sum of each segment's list, by sequence number. `None` means that the list is damaged, so the whole segment is
-/// kept.
+/// The row count and checksum of each segment's extent list, by sequence number. `None` means that the list is damaged,
+/// so the whole segment is kept.
 pub(super) type Sums = BTreeMap<u64, Option<ListSum>>;
 
-/// Decodes a stored sum: zero rows stand for a damaged list. That is unambiguous, because a list without claims is
-/// never stored.
+/// Interprets the stored sum of an extent list: a count of zero rows marks the list as damaged, and gives `None`. That
+/// is unambiguous, because the sum of an empty list is never stored.
 fn known(sum: ListSum) -> Option<ListSum> {
     (sum.rows > 0).then_some(sum)
 }
@@ -61,7 +62,8 @@ pub(super) fn read(fs: &dyn FileSystem, dir: &Path) -> Result<Sums, ExtentError>
     Ok(rows.chunks_exact(ROW_LEN).map(decode).collect())
 }
 
-/// The name of a segment's file once it has left the log's directory.
+/// The name of a segment's file in the extents directory. It encodes the sequence number, and the sum of the segment's
+/// extent list.
 pub(super) fn data_name(seq: u64, sum: Option<ListSum>) -> String {
     let ListSum { rows, checksums } = sum.unwrap_or_default();
     format!("{seq:012}-{rows}-{checksums:08x}.data")

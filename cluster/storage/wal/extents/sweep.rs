@@ -15,10 +15,11 @@ use std::io::{self, ErrorKind};
 use std::ops::{Range, RangeInclusive};
 use std::time::{Duration, Instant};
 
-/// Pause between two rounds.
+/// The minimum pause between two rounds of freeing unneeded extents.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Holes are punched once a file wastes more than the size of its needed pages divided by this number.
+/// Limits wasted space: holes are punched into a file once its unneeded bytes on disk exceed its needed bytes divided
+/// by this number.
 const WASTE_DIVISOR: u64 = 16;
 
 /// A file is sparse if it is more than this many times as long as its needed pages.
@@ -29,7 +30,7 @@ struct Sweeper<'a> {
     first_needed: &'a dyn Fn(PartitionId) -> i64,
     /// For each partition, the first and the last file with needed extents.
     spans: BTreeMap<PartitionId, RangeInclusive<u64>>,
-    /// Files that the next round sweeps even if none of their partitions was trimmed.
+    /// The files that the next round must check for space to free, even if no partition has given up extents in them.
     unswept: BTreeSet<u64>,
     can_punch: bool,
 }
@@ -68,7 +69,8 @@ impl ExtentState {
         files.filter(|(_, file)| file.wal_name.is_none()).map(|(seq, _)| *seq)
     }
 
-    /// The released segments whose lists are complete.
+    /// The segments that can be moved to the extents directory, with their file names: Raft has released them, and all
+    /// their extents are durably listed.
     fn movable(&self) -> Vec<(u64, String)> {
         let listed = self.released.iter().filter(|(seq, _)| !self.unlisted.contains_key(seq));
         listed.map(|(seq, name)| (*seq, name.clone())).collect()
@@ -76,7 +78,8 @@ impl ExtentState {
 }
 
 impl Sweeper<'_> {
-    /// Waits for work, and returns the trimmed partitions. `None` once stopped.
+    /// Waits until there is work. Returns the partitions that have given up extents since the last call, or `None` once
+    /// the sweeper is stopped.
     fn wait(&self) -> Option<BTreeSet<PartitionId>> {
         let Extents { state, changed, .. } = self.extents;
         let mut state = state.lock();
@@ -90,7 +93,8 @@ impl Sweeper<'_> {
         (!state.stopped).then(|| std::mem::take(&mut state.trimmed))
     }
 
-    /// Sweeps the unswept files, and those of each trimmed partition up to its first needed extent.
+    /// Frees unneeded space in the files in `unswept`, and in the files of the `trimmed` partitions, which have given
+    /// up extents. A partition's files are visited oldest first, up to the first one that it still needs.
     fn round(&mut self, trimmed: BTreeSet<PartitionId>) -> io::Result<()> {
         let mut due: BTreeMap<_, _> = trimmed.iter().filter_map(|id| self.spans.remove_entry(id)).collect();
         self.move_released()?;
@@ -143,7 +147,8 @@ impl Sweeper<'_> {
         Ok(())
     }
 
-    /// Writes the rebuilt lists of released files. After an error, a list stays damaged, and is rebuilt again later.
+    /// Writes the replacements for damaged extent lists of segments that Raft has released. After an error, a list
+    /// stays damaged, and is rebuilt again later.
     fn write_rebuilt_lists(&mut self) {
         let extents = self.extents;
         let rebuilt = std::mem::take(&mut extents.state.lock().rebuilt);
@@ -205,7 +210,7 @@ impl Sweeper<'_> {
             state.sparse.remove(&seq);
             handle
         };
-        // If this removal fails, the next start deletes the list.
+        // If this removal fails, the leftover extent list is deleted when the node next starts.
         let _ = extents.fs.remove(&extents.list_path(seq));
         Ok(())
     }

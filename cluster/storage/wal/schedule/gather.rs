@@ -6,15 +6,17 @@
 
 use std::time::{Duration, Instant};
 
-/// The minimum time from the start of one write to the start of the next, while gathering is on.
+/// The minimum time between the starts of two WAL writes, while small writes are delayed to gather more appends.
 const INTERVAL: Duration = Duration::from_micros(1500);
-/// Gathering pauses after this many useless waits. Each useful wait cancels two useless ones.
+/// Small writes are no longer delayed, for a while, after this many useless waits. A wait is useless if no job arrives
+/// in its second half. Each useful wait cancels two useless ones.
 const MAX_USELESS_WAITS: u32 = 8;
 const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Gather {
-    /// How many more waits may be useless before gathering pauses. 0 while gathering is off.
+    /// How many more waits may gather no further jobs before the writer stops delaying small writes. 0 while writes are
+    /// not delayed.
     credit: u32,
     paused_until: Option<Instant>,
     last_begun: Option<Instant>,
@@ -29,8 +31,9 @@ impl Gather {
         self.credit = 0;
     }
 
-    /// Notes a small write, and turns gathering on if writes are frequent and have several entries. A lone producer
-    /// that waits for its responses never has two entries in a write, so it never turns gathering on.
+    /// Notes a small write. If writes are frequent and have several entries, starts delaying them, so that each gathers
+    /// more appends. A lone producer that waits for its responses never has two entries in a write, so it is never
+    /// delayed.
     pub fn note_small_write(&mut self, entries: usize, begun: Instant) {
         let is_frequent = self
             .last_begun

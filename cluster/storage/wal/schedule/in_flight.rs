@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 /// After waiting this long, a command proceeds without a permit, because the disk may hang.
 const MAX_WAIT: Duration = Duration::from_millis(500);
 
-/// The time at which a permit expires, and a unique number.
+/// Identifies a permit: its expiry time, so that permits sort by expiry, and a unique number that breaks ties.
 type PermitKey = (Instant, u64);
 
 pub(super) struct InFlightLimit {
@@ -58,7 +58,8 @@ impl InFlightLimit {
         let entered = async {
             let _first = self.wait_queue.acquire().await;
             while let Some(next_end) = self.next_end_if_above(limit.saturating_sub(bytes)) {
-                // Whether this is notified or times out, a permit has ended.
+                // The result does not matter: a notification means that a permit was dropped, and a timeout means that
+                // one has expired.
                 let _ = timeout_at(next_end, self.ended.notified()).await;
             }
             let key = (Instant::now() + lasts, self.next_number.fetch_add(1, Relaxed));

@@ -7,16 +7,16 @@ use crate::wal::memory_log::{EntryRecord, MemoryLog};
 use crate::wal::read::{StoredEntry, read_bodies};
 use std::io;
 
-/// Entries are not copied if the idle groups have more bytes than this in the oldest segment. Such groups were busy a
-/// moment ago, so their next checkpoints will purge these entries.
+/// Idle Raft groups' entries are not copied out of the oldest segment if they total more bytes than this. Groups with
+/// that much data were busy recently, so their next checkpoints will purge these entries anyway.
 const MAX_COPY_BYTES: u64 = 1 << 20;
-/// Once the log has this many times its `live_segments`, entries are copied whatever their size. Their groups may lack
-/// a majority, and so be unable to purge them.
+/// Once the log has more than this many times `live_segments` segments, the entries of idle Raft groups are copied out
+/// of the oldest segment whatever their size. Such groups may lack a quorum, and so be unable to purge their entries.
 const OVERLONG: usize = 4;
 
 impl Writer {
-    /// If the log is long, copies the entries of idle groups out of the oldest segment, so that it can be released.
-    /// Does nothing until a new segment was begun.
+    /// If more than `live_segments` segments are in use, copies the entries of idle Raft groups out of the oldest
+    /// segment, so that it can be released. Runs at most once for each new segment.
     pub(super) fn copy_idle_groups(&mut self) -> io::Result<()> {
         let before = std::mem::replace(&mut self.last_copy, self.tail.seq);
         if before == self.tail.seq || self.shared.segments.live_count() <= self.shared.config.live_segments {
@@ -39,8 +39,8 @@ impl Writer {
                 let log = log.lock();
                 let is_same = (log.state.first, log.state.last) == (on_disk.first, on_disk.last);
                 if !is_same || log.records_from(0).any(|record| !record.is_written()) {
-                    // This group has queued jobs. Until they are written, the log on disk may need entries that the log
-                    // in memory has dropped.
+                    // Skip this group, because it has queued jobs. Until they are written, its log on disk may need
+                    // entries that its log in memory has already dropped.
                     continue;
                 }
                 let records = log.records_from(0).filter(|record| record.seq == oldest);

@@ -1,4 +1,4 @@
-//! Adds records to the writer's batch.
+//! Adds WAL records to the current write batch, and begins a new segment when one is full.
 
 use super::{WalTail, Writer};
 use crate::fs;
@@ -14,12 +14,12 @@ use std::time::{Duration, Instant};
 /// limited by bandwidth, not by the file system's journal, and zero-filling would write every byte twice.
 const FAST_SEGMENT: Duration = Duration::from_secs(1);
 
-/// Large parts are written in steps that end at multiples of this. Linux allocates page cache in units as large as the
-/// write, and units of 2 MiB are expensive in virtual machines.
+/// A large payload is written in several calls, each of which ends at a multiple of this many bytes in the file. Linux
+/// allocates page cache in units as large as the write, and units of 2 MiB are expensive in virtual machines.
 const LARGE_STEP: u64 = 256 << 10;
 
-/// Large parts below this size are copied into the buffer, so that they share a system call. A call for each part costs
-/// more than the copy.
+/// A payload part that can become an extent is normally written without a copy. Below this size it is copied into the
+/// write buffer instead, because a system call for each part costs more than the copy.
 const MIN_UNCOPIED: usize = 32 << 10;
 
 static ZEROS: [u8; PAGE as usize] = [0; PAGE as usize];
@@ -43,8 +43,8 @@ impl Writer {
         })
     }
 
-    /// Adds a record to the batch, in the next segment if the current one is full. Returns the record's offset in its
-    /// segment.
+    /// Adds a WAL record to the current write batch, in the next segment if the current one is full. Returns the
+    /// record's byte position in its segment.
     pub(super) fn add_record(&mut self, group: RangeId, kind: RecordKind, body: &[u8]) -> io::Result<u32> {
         self.roll_if_full(body.len())?;
         self.put_record(group, kind, body)
@@ -86,7 +86,8 @@ impl Writer {
     fn continue_in(&mut self, next: WalTail) -> io::Result<()> {
         self.tail = next;
         self.pages_at = 0;
-        // A segment with extents is never reused, so zero-filling each new segment would write every byte twice.
+        // If large payloads filled most of the last segment, the next one is not zero-filled in advance. Segments with
+        // extents are never reused, so zero-filling each new one would write every byte twice.
         let was_large = std::mem::take(&mut self.large_bytes) > self.shared.config.segment_bytes / 2;
         self.put_beginning()?;
         let lasted = std::mem::replace(&mut self.segment_begun, Instant::now()).elapsed();
@@ -142,13 +143,14 @@ impl Writer {
         Ok(offset)
     }
 
-    /// Adds zeros up to the offset `to`, which must be less than a page away.
+    /// Adds zeros up to the byte position `to` in the segment, which must be less than a page away.
     pub(super) fn pad(&mut self, to: u64) -> io::Result<()> {
         self.put(&ZEROS[..(to - self.end()) as usize])
     }
 
-    /// Adds a large part to the batch. Only the bytes in its last page are copied into the buffer, and the rest is
-    /// written directly. Parts below [`MIN_UNCOPIED`] are mostly copied.
+    /// Adds a payload part that is large enough to become an extent. It is written straight from `bytes`, except for
+    /// its last, incomplete page, which is copied into the write buffer. A part below [`MIN_UNCOPIED`] is usually
+    /// copied whole.
     fn put_large(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         self.large_bytes += bytes.len() as u64;
         let unit = if bytes.len() < MIN_UNCOPIED { LARGE_STEP } else { PAGE };
@@ -158,7 +160,8 @@ impl Writer {
             let (step, rest) = bytes.split_at((to - self.end()) as usize);
             self.write_pages(step)?;
             if to.is_multiple_of(LARGE_STEP) {
-                // The disk works while the next step is copied.
+                // Starts writing this chunk to the disk now, so that the disk works while the next chunk is copied into
+                // the page cache.
                 self.tail.segment.file.write_back(to - LARGE_STEP, LARGE_STEP);
             }
             bytes = rest;
@@ -166,7 +169,7 @@ impl Writer {
         self.put(bytes)
     }
 
-    /// Adds bytes to the batch.
+    /// Copies bytes into the write buffer, and writes the buffer to the segment whenever it is full.
     fn put(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             bytes = &bytes[self.pages.fill(bytes)..];

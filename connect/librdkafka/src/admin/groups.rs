@@ -16,7 +16,8 @@ pub struct GroupList {
 
 /// A consumer group as its coordinator describes it.
 pub struct GroupDescription {
-    /// `Refused` holds the error code if the group could not be described.
+    /// What the client's user may do with the group. `Refused` holds the error code if the group could not be
+    /// described.
     pub access: ReportedAccess,
     pub members: Vec<GroupMember>,
     /// Whether the group has members, and no rebalance is in progress.

@@ -41,10 +41,11 @@ impl ReportedAccess {
         needed.iter().copied().filter(lacks).collect()
     }
 
-    /// Reads the access to `resource`, whose description has this `error`.
+    /// Reads what the user may do with `resource` from the response to a describe request. `error` is the error that
+    /// the response has for this resource.
     ///
     /// # Safety
-    /// `error` is null or an error, and `resource` is what `operations` expects.
+    /// `error` is null or points to a valid error, and `resource` is a valid argument for `operations`.
     pub(super) unsafe fn read<R>(
         error: *const rd_kafka_error_t,
         operations: unsafe extern "C" fn(*const R, *mut usize) -> *const rd_kafka_AclOperation_t,

@@ -92,7 +92,8 @@ impl<'c> Admin<'c> {
         }
     }
 
-    /// Requests the start or the end of each partition, as its offset in `partitions` says.
+    /// Requests the start or end offset of each partition. The offset field of each entry in `partitions` selects which
+    /// of the two.
     pub fn list_offsets(
         self,
         partitions: &TopicPartitionList,

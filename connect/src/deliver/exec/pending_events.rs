@@ -16,7 +16,7 @@ pub(super) type Reply = oneshot::Sender<Result<Verdict, Interrupted>>;
 /// The events that a process has received and not yet responded to. It reads no clock: the caller passes the time.
 #[derive(Default)]
 pub(super) struct PendingEvents {
-    /// Oldest first.
+    /// The events that await a response from the command, oldest first.
     events: VecDeque<Sent>,
     received: u64,
     last_response: Option<Instant>,
@@ -91,8 +91,8 @@ impl PendingEvents {
         if is_cancelled { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Completes all pending events after the process has exited. An event is blamed only if the process had received
-    /// no other event.
+    /// Completes all pending events after the command's process has exited. If the process only ever received one
+    /// event, that event fails with `reason`. Otherwise the cause is unknown, and all get `Interrupted`.
     pub fn end(self, reason: &str) {
         for event in self.events {
             let blamed = (self.received == 1).then(|| Verdict::no_response(reason));

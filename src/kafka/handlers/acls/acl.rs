@@ -1,4 +1,5 @@
-//! Converts between grants and ACLs. An ACL names topics as its user's clients do.
+//! Converts between the store's grants and Kafka's ACLs. An ACL gives each topic the name (plain, short or full) that
+//! the clients of the ACL's user would use.
 
 use auth::topic_names::TopicNames;
 use cluster::catalog::{CatalogCommand, CatalogState, Grant, Operation, Resource, ResourceKind, User};
@@ -54,6 +55,8 @@ impl<'s> Acl<'s> {
         })
     }
 
+    /// Converts an entry of CreateAcls to an ACL of `user`.
+    ///
     /// # Errors
     /// Says why no grant can express the ACL.
     pub fn of_creation(
@@ -117,8 +120,8 @@ impl<'s> Acl<'s> {
     }
 }
 
-/// Expands a client's topic name or prefix to the full form. Returns true if the client could have used either form,
-/// and chose the short form.
+/// Expands a topic name or prefix to a full name, by prepending the default database if necessary. Returns true if it
+/// was a short name; false for a full name or a plain name.
 fn complete(topics: &mut Resource, state: &CatalogState, names: &TopicNames) -> Result<bool, String> {
     if !topics.is_prefix {
         names.parse(state, &topics.name).map_err(|error| error.to_string())?;

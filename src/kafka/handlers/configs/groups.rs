@@ -148,7 +148,8 @@ fn check_dead_letter_copies(
     ) {
         return Err(access.refused(Action::Write, &chosen.name, ResponseError::TopicAuthorizationFailed));
     }
-    // Only a role, or a grant on all topics of the database, covers the empty name.
+    // Test for read access to the whole database with an empty topic name. Only a role, or a grant on all topics of the
+    // database, matches that name.
     let all = TopicPath {
         namespace,
         database,

@@ -17,17 +17,19 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage::ids::{PartitionId, RangeId};
 
-/// The state of one fetch. A partition has the same index in `wants`, in `routes` and in the responses of a pass.
+/// The state of one fetch. A partition has the same index in `wants` (the partitions to read), in `routes` (where to
+/// read them) and in the results of each read.
 pub(super) struct Fetcher<'c> {
     pub call: &'c KafkaCall,
     pub wants: RequestedPartitions,
-    /// The idle partitions of the session, which are not in `wants`.
+    /// The session's partitions that the client has read to the end. The fetch skips them until they change.
     pub idle: IdlePartitions,
     pub rack: ClientRack,
     /// The catalog version at which `topics` were resolved.
     catalog_version: u64,
     pub topics: Vec<Result<Arc<Topic>, ResponseError>>,
-    /// Where each partition of `wants` is read. `None`: the partition gets an error.
+    /// The range and the serving replica of each partition to read, in the order of `wants`. `None`: the partition gets
+    /// an error.
     pub routes: Vec<Option<ReadRoute>>,
     /// The ranges whose follower replica on this member has all records that were acknowledged before this fetch.
     pub caught_up: BTreeSet<RangeId>,
@@ -67,7 +69,8 @@ impl<'c> Fetcher<'c> {
         }
     }
 
-    /// Wakes the idle partitions that have changed, and finds routes for the partitions that have none yet.
+    /// Adds the session's idle partitions that have changed to the fetch. Then chooses the serving replica for each
+    /// partition that has none yet.
     pub fn plan(&mut self) {
         self.wake_changed();
         self.look_up();
@@ -119,8 +122,8 @@ impl<'c> Fetcher<'c> {
             .collect()
     }
 
-    /// Makes the first pass over all partitions. If the pass would redirect the client to a replica in its rack, pauses
-    /// and reads again, in case that replica has just failed.
+    /// Reads all partitions for the first time in this fetch. If the result would redirect the client to a replica in
+    /// its rack, pauses and reads again, in case that replica has just failed.
     pub async fn read_first(&mut self, bounds: &FetchLimits, rack: &str) -> FetchPass {
         self.plan();
         let pass = self.read(bounds).await;
@@ -168,8 +171,8 @@ impl<'c> Fetcher<'c> {
         local.read_pass(limit, |reads| self.pass(reads)).await
     }
 
-    /// Reserves response memory for a pass that [`Self::read`] returned for the same `bounds`. If too little is free,
-    /// reads a small pass instead, which is sent even without a reservation.
+    /// Reserves response memory for `pass`, the results that [`Self::read`] returned for the same `bounds`. If too
+    /// little is free, reads again with a small byte limit. These smaller results are sent even without a reservation.
     pub async fn reserve_memory(&mut self, bounds: &FetchLimits, pass: FetchPass) -> (FetchPass, BytePermit) {
         let memory = self.call.fetch_memory();
         if let Some(permit) = memory.try_take(pass.in_memory()) {
@@ -180,8 +183,8 @@ impl<'c> Fetcher<'c> {
             max_bytes: SCARCE_MEMORY_LIMIT.min(bounds.max_bytes),
             ..*bounds
         };
-        // This read may need the disk again: if the next batch of a partition does not fit the smaller limit, it
-        // reaches partitions that the first pass did not read.
+        // This second read may need the disk, too. If a partition's next batch does not fit the smaller limit, the read
+        // goes on to partitions that the first read never reached.
         let pass = self.read(&scarce).await;
         let permit = memory.try_take(pass.in_memory()).unwrap_or_default();
         (pass, permit)
@@ -239,7 +242,8 @@ impl<'c> Fetcher<'c> {
             let Some(range) = followed else {
                 return broker.local.fetch(topic, index, &wanted.from, limit, disk);
             };
-            // A split may have moved the partition to a range that has not caught up.
+            // Refuse to read as a follower if the replica has failed during this fetch, or if a split has moved the
+            // partition to another range, whose local replica may be behind.
             if self.failed_replicas.contains(&range) || topic.partitions[index as usize] != range {
                 return Err(AccessError::NotLeader);
             }

@@ -17,18 +17,20 @@ const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Default)]
 pub(super) struct RemoteLeader {
     pub node: NodeId,
-    /// The indexes of this leader's partitions in the fetch's pass.
+    /// The indexes of this leader's partitions in the list of all partitions that the fetch reads.
     pub indexes: Vec<usize>,
-    /// The request for each partition. Idle partitions that the leader has woken come last.
+    /// The partitions to read at this leader, with their fetch parameters. If the leader reports changes in idle
+    /// partitions of the fetch session, these are appended.
     pub parts: Vec<(PartitionId, FetchFrom)>,
-    /// The number of `parts` that the leader has woken.
+    /// How many entries at the end of `parts` were idle partitions of the fetch session, until the leader reported
+    /// changes in them.
     woken_count: usize,
-    /// The number of the session's idle partitions that the leader tracks.
+    /// The number of the fetch session's idle partitions (read to their end) that this leader watches for changes.
     pub idle_count: usize,
     /// Whether the leader has failed the fetch, does not respond, or no longer leads.
     pub is_lost: bool,
     has_responded: bool,
-    /// The response stream, while more may follow.
+    /// The stream of the leader's messages for this fetch. `None` once no more are expected.
     pub stream: Option<RemoteFetch>,
     pub results: Vec<Result<Fetched, AccessError>>,
     /// Bytes of the responses that count towards `min_bytes`.
@@ -40,13 +42,13 @@ pub(super) struct RemoteLeader {
     pub is_released: bool,
     /// Memory for the bytes in `results`.
     pub permit: BytePermit,
-    /// Memory for the pass that is arriving.
+    /// The memory permit for results that the leader has announced, but that have not arrived yet.
     taken: BytePermit,
 }
 
 impl RemoteLeader {
-    /// The number of the fetch's partitions that this member leads, including idle partitions. Valid before the request
-    /// is sent.
+    /// The number of the fetch's partitions that this remote leader leads, including the session's idle partitions.
+    /// Only valid before the request is sent to the leader.
     pub fn partition_count(&self) -> usize {
         self.indexes.len() + self.idle_count
     }
@@ -65,7 +67,8 @@ impl RemoteLeader {
         self.permit = std::mem::take(&mut self.taken);
     }
 
-    /// Releases the records and their memory. They must be requested again.
+    /// Drops the records received from this leader, to free their memory. The fetch must request them again before it
+    /// responds.
     pub fn release(&mut self) {
         for fetched in self.results.iter_mut().flatten() {
             self.is_released |= fetched.slice.bytes > 0;
@@ -84,8 +87,8 @@ impl RemoteLeader {
         self.stream = None;
     }
 
-    /// Requests the records that the leader has now, and receives its first pass. Marks the leader as lost if it does
-    /// not respond.
+    /// Sends the fetch request to the leader, and receives its first results: the records that it has now. Marks the
+    /// leader as lost if it does not respond.
     pub async fn request_now(
         mut self,
         call: &KafkaCall,
@@ -116,7 +119,8 @@ impl RemoteLeader {
         }
     }
 
-    /// Receives the leader's first pass, or the end of the stream. Returns false if there is no memory for the pass.
+    /// Receives the leader's first results, or the end of the stream. Returns false if there is no memory for the
+    /// results and `may_exceed_memory` is not set.
     async fn first_pass(&mut self, memory: &BytePool, may_exceed_memory: bool) -> bool {
         let first = timeout(FIRST_RESPONSE_TIMEOUT, next(&mut self.stream)).await;
         let mut message = first.unwrap_or(Err(LeaderLost));
@@ -144,8 +148,9 @@ impl RemoteLeader {
             Ok(Some(RemoteFetchPart::More(bytes))) => self.bytes_at_leader = bytes,
             Ok(Some(RemoteFetchPart::Begins(bytes))) => match memory.try_take(bytes) {
                 Some(taken) => self.taken = taken,
-                // No memory for the new pass: keep the previous pass, and count the new bytes as ready. A leader ends
-                // its wait only when it has enough bytes, so the next round requests them again.
+                // There is no memory for the results that the leader announces. Keep its previous results, and close
+                // the stream. The leader sends new results only when it has enough bytes, so count it as having all
+                // that was requested. The fetch then stops waiting, and requests the records again.
                 None => {
                     let woken = self.stream.as_ref().map(RemoteFetch::woken).unwrap_or_default();
                     let most = self.parts.iter().chain(woken).map(|(_, from)| from.max_bytes).sum();

@@ -8,7 +8,8 @@ use std::time::Duration;
 use storage::ids::RangeId;
 use tokio::time::{Instant, sleep_until};
 
-/// The time within which a member learns that the process of another member has ended.
+/// How long to pause before redirecting a client to a replica in its rack. If that replica's process has just ended,
+/// this member learns of it within this time.
 const CONFIRM_AFTER: Duration = Duration::from_millis(300);
 
 /// Where this member is in relation to the rack of a client.

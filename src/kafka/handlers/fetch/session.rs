@@ -9,7 +9,8 @@ use auth::Action;
 use storage::ids::PartitionId;
 
 impl Fetcher<'_> {
-    /// Wakes the idle partitions whose responses may have changed. The caller must still find routes for them.
+    /// Adds those idle partitions of the session to the fetch whose topic, serving replica or log may have changed. The
+    /// caller must still choose the replicas to read them from.
     pub fn wake_changed(&mut self) {
         if self.idle.is_empty() {
             return;
@@ -30,16 +31,17 @@ impl Fetcher<'_> {
         self.wake(changed);
     }
 
-    /// Adds idle partitions to the end of the pass. Returns the routes that they had.
+    /// Appends the idle partitions in `ids` to the partitions that this fetch reads. Returns the route (range and
+    /// serving replica) that each had.
     pub fn wake(&mut self, ids: Vec<PartitionId>) -> Vec<ReadRoute> {
         let routes = self.idle.wake(ids, &mut self.wants);
         self.look_up();
         routes
     }
 
-    /// Records the offsets that the client receives, and makes the partitions idle that are at their end. Returns the
-    /// partitions that stay active, rotated to begin at index `first`. With `changed_only`, removes the responses that
-    /// contain nothing new for the client.
+    /// Updates the fetch session for a response: saves the high watermark and log start sent for each partition, and
+    /// marks the partitions that were read to their end as idle. Returns the remaining partitions, rotated to begin at
+    /// index `first`. With `changed_only`, removes the responses that contain nothing new for the client.
     pub fn record_sent(
         &mut self,
         responses: &mut Vec<FetchPartitionResponse>,
@@ -54,7 +56,8 @@ impl Fetcher<'_> {
             let has_new_offsets =
                 response.high_watermark != wanted.sent_high_watermark || response.log_start != wanted.sent_log_start;
             let is_at_end = !has_content && response.high_watermark == wanted.from.offset.0;
-            // A response with an error has the offsets -1, so the end of the error counts as a change.
+            // After an error, -1 is saved here. So once the partition recovers, its offsets differ from the saved ones,
+            // and the client gets them.
             wanted.sent_high_watermark = response.high_watermark;
             wanted.sent_log_start = response.log_start;
             if has_content || has_new_offsets || !changed_only {
@@ -77,7 +80,7 @@ impl Fetcher<'_> {
             }
         }
         early.append(&mut late);
-        // A merge leaves out the topics without partitions.
+        // Merge into an empty list, in order to drop the topics that have no active partitions left.
         let mut active = RequestedPartitions::default();
         active.merge(RequestedPartitions {
             topics: self.wants.topics.clone(),

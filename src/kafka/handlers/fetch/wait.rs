@@ -49,11 +49,13 @@ struct Round {
     /// Signals appends to the local partitions. `None` if the round does not wait.
     appends: Option<Subscription>,
     idle_changes: Option<watch::Receiver<()>>,
-    /// The ranges that are read here as a follower.
+    /// The ranges that this fetch reads from this member's follower replicas.
     followed: BTreeSet<RangeId>,
-    /// Makes the leaders of the followed ranges report each commit at once.
+    /// While it is held, the leaders of the ranges that this fetch reads as a follower report each commit to this
+    /// member at once.
     _commits: Option<FollowerWatch>,
-    /// Whether a new round is needed, because a partition needs a request that this round has not sent.
+    /// Whether the fetch must choose replicas and send its requests to the leaders again, because the current requests
+    /// don't cover one of its partitions.
     must_reroute: bool,
     routes: watch::Receiver<u64>,
     permissions: watch::Receiver<()>,
@@ -64,8 +66,9 @@ enum WaitEnd {
     /// Read again without waiting: the leaders have enough bytes together, or their records were released during the
     /// wait.
     ReadAgain,
-    /// Begin a new round: a replica has failed, or an idle partition has woken with another route. Each replica or
-    /// partition causes this at most once in a fetch.
+    /// Choose the serving replicas again, and send new requests. A replica has failed, or an idle partition has changed
+    /// and needs a replica that the fetch is not reading from. Each replica or partition causes this at most once in a
+    /// fetch.
     Reroute,
 }
 
@@ -89,8 +92,8 @@ impl Round {
         let followed = fetcher.followed_ranges();
         let commits = (may_wait && !followed.is_empty()).then(|| call.broker().follower_reads.watch(&followed));
         let behind = &followed - &fetcher.caught_up;
-        // Replicas that must catch up are read afterwards. A read before the catch-up is needed only to size the
-        // requests to the leaders.
+        // If a local follower replica is behind, the local partitions are read later, once it has caught up. Read them
+        // now as well only if there are remote leaders, whose byte limits depend on the local result.
         let local = if behind.is_empty() || !leaders.is_empty() {
             fetcher.read(&bounds).await
         } else {
@@ -161,7 +164,8 @@ impl Round {
         self.must_reroute = !self.local.failed_replicas.is_empty();
     }
 
-    /// Wakes the idle partitions for which leaders have returned results, and all idle partitions of a lost leader.
+    /// Makes idle partitions of the session active again: those for which a remote leader has returned results, and all
+    /// those of a leader that has failed or changed.
     fn wake_remote(&mut self, fetcher: &mut Fetcher<'_>) {
         for leader in &mut self.leaders {
             if leader.is_lost && leader.idle_count > 0 {
@@ -175,7 +179,8 @@ impl Round {
                     fetcher.routes.push(Some(route));
                     self.local.responses.push(Default::default());
                 }
-                // The counts differ if this member has meanwhile woken one of these partitions itself.
+                // Each partition that the leader returns needs an index in the fetch. One is missing if this member has
+                // meanwhile made that idle partition active itself. In that case, send new requests.
                 self.must_reroute |= leader.parts.len() != leader.indexes.len();
             }
         }
@@ -266,7 +271,8 @@ impl Round {
         }
     }
 
-    /// Merges all responses in pass order, within the limits.
+    /// Merges the local results and those of the remote leaders, in the order of the fetch's partitions. Leaves out
+    /// records that would exceed `max_bytes`.
     async fn merge(self, fetcher: &mut Fetcher<'_>, bounds: &FetchLimits) -> (FetchPass, BytePermit) {
         // Permissions that were revoked during the wait also apply to the results that were already received.
         fetcher.look_up();

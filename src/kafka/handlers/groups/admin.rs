@@ -100,7 +100,7 @@ async fn describe(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress)
 /// would reveal their names in subscriptions and assignments.
 async fn may_see(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress) -> bool {
     let Ok(Some(topics)) = call.shared.groups.subscribed(address).await else {
-        // No such group, or its topics are unknown.
+        // The group does not exist, or its topics are unknown. There are then no topic names to hide from the caller.
         return true;
     };
     may_describe_all(access, &topics)

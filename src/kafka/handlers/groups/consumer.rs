@@ -218,7 +218,7 @@ pub(super) async fn visible_group(
     Ok((group, access.group_operations(address.group_scope, &address.group)))
 }
 
-/// The id of a member's topic, and the name under which the caller sees it.
+/// The id of a topic that is assigned to a group member, and the topic name to show to the caller.
 pub(super) fn id_and_name(access: &Access<'_>, partitions: &NamedPartitions) -> Option<(Uuid, TopicName)> {
     let topic = access.state().topic_by_id(partitions.topic)?;
     let name = partitions.name.as_deref().map(|name| TopicName(string(name)));

@@ -38,8 +38,8 @@ pub(super) fn partition(
     Ok(PartitionId { topic: topic.id, index })
 }
 
-/// True if the topic exists and the caller may read it. If a request names a topic without any partitions, the response
-/// omits the topic if it exists, and repeats it otherwise.
+/// True if the topic exists and the caller may read it. Used for a topic that a request lists without partitions: the
+/// response leaves such a topic out if this is true.
 pub(super) fn exists(access: &Access<'_>, topic: &str) -> bool {
     access.topic(Action::Read, topic).is_ok()
 }
@@ -91,8 +91,9 @@ pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest
         Ok(address) if verdicts.iter().any(is_valid) => {
             let generation = request.generation_id_or_member_epoch;
             let claim = claim(&request.member_id, &request.group_instance_id, generation);
-            // Audit a commit without membership as an offset reset. A consumer that assigns its own partitions commits
-            // in the same way as a tool, so a connection's later commits are audited only if they look like a reset.
+            // Log a commit from outside the group's membership (generation below 0) to the audit log as an offset
+            // reset. Consumers that assign their own partitions commit in this way too, and often. So after a
+            // connection's first such commit, log only those that look like a reset.
             let is_reset = generation < 0
                 && (call.shared.committers.is_new((&address.name, call.peer.remote))
                     || call.shared.groups.is_reset(address, &commits));

@@ -1,6 +1,6 @@
 //! Decides which valid batches are submitted. It refuses unknown producers, and redirects clients that must connect to
-//! the leader. It lets a producer continue its sequence if it wrote to a dropped topic of the same name, or to an
-//! earlier store.
+//! the leader. It lets a producer continue its sequence numbers if it wrote to a dropped topic of the same name, or to
+//! a store that this one has replaced at the same address.
 
 use super::results::{BatchError, name_leaders, refuse};
 use super::{ReceivedBatch, Target};
@@ -16,8 +16,9 @@ use record::BatchHeader;
 pub(super) struct SubmittedBatch {
     pub target: Target,
     pub sequenced: Option<Sequenced>,
-    /// Whether a sequence gap before this batch gets a retriable error. Set if the producer wrote to an earlier topic
-    /// of this name or to an earlier store, and its preceding batches may still be in flight to other members.
+    /// Whether a sequence gap before this batch gets a retriable error. Set if the producer's preceding batches may
+    /// still be in flight to other members, and it continues its sequence from a dropped topic of this name or from a
+    /// replaced store.
     pub is_gap_retriable: bool,
 }
 
@@ -88,8 +89,9 @@ fn must_redirect(call: &KafkaCall, acks: i16, target: &Target, batch: &AppendBat
     })
 }
 
-/// Lets the batch continue its producer's sequence (`resumes`) if the producer wrote to an earlier topic of this name
-/// or to an earlier store, and the batch may be its first in this partition.
+/// Lets the batch start at a sequence other than 0 (sets `resumes`), if it may be its producer's first batch in this
+/// partition. This applies only if the producer wrote to a dropped topic of this name, or to a store that this one has
+/// replaced.
 fn resume_earlier_producer(
     call: &KafkaCall,
     state: &CatalogState,

@@ -163,8 +163,8 @@ fn error_code(call: &KafkaCall, batch: &SubmittedBatch, error: &AppendError) -> 
         // only OUT_OF_ORDER_SEQUENCE_NUMBER makes it continue with a new epoch.
         let is_java = call.peer.library.get() == Some(&ClientLibrary::Java);
         let may_close = || known.may_gap_close(sequenced, *expected, call.broker().forward().has_peers());
-        // Also use `is_gap_retriable`, which was decided when the batch arrived: the time in which a gap is retriable
-        // may have run out since.
+        // `is_gap_retriable` was decided when the batch arrived. Honour that decision: a gap is retriable only for a
+        // limited time, which may have run out during the append.
         let awaits_first = batch.is_gap_retriable && (!is_java || *expected == 0);
         if awaits_first || !is_java && may_close() {
             return ResponseError::NotLeaderOrFollower;

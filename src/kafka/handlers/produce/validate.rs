@@ -11,8 +11,9 @@ use record::{BatchHeader, BatchLimits, Compression, RecordBatchError, RecordFaul
 
 /// Maximum decompressed size of a batch, as a protection against decompression bombs.
 const MAX_DECOMPRESSED: u64 = BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES;
-/// Decompressed size up to which batches are validated in parallel. Larger batches are validated again, one request at
-/// a time, because a decoder may need as much memory as its output.
+/// Batches that decompress to at most this size are validated in parallel. A batch that turns out larger is validated
+/// again with the full limit, but only for one request at a time, because a decoder may need as much memory as its
+/// output.
 const USUAL_DECOMPRESSED: u64 = 8 << 20;
 /// Maximum decompressed size for a validation on the async worker, where a small but highly compressed batch would
 /// delay other connections.
@@ -28,8 +29,8 @@ pub(super) async fn validate(
 ) -> Vec<(ReceivedBatch, Result<AppendBatch, BatchError>)> {
     let version = call.version;
     let walk = call.shared.config.walk_records;
-    // Use the time that other members confirm, so that a member with a wrong clock does not refuse the records that it
-    // forwards.
+    // Check timestamps against the store's clock, which the other members confirm. Otherwise a member with a wrong
+    // clock would refuse valid records.
     let now_ms = call.broker().confirmed_now_ms().await;
     let work = move |items: Vec<ReceivedBatch>, cap: u64| -> Vec<_> {
         items
@@ -61,7 +62,7 @@ pub(super) async fn validate(
     outcomes
 }
 
-/// True if the decompressed size exceeds the limit of this validation.
+/// True if validation stopped because the batch decompresses to more than the size allowed for that attempt.
 fn exceeds_cap(outcome: &Result<AppendBatch, BatchError>) -> bool {
     let fault = match outcome.as_ref().map_err(|error| &error.invalid) {
         Err(Some(RecordBatchError::Record { fault, .. })) => Some(fault),
@@ -73,7 +74,8 @@ fn exceeds_cap(outcome: &Result<AppendBatch, BatchError>) -> bool {
 async fn on_blocking_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match storage::threads::blocking(work).await {
         Ok(done) => done,
-        // The runtime is stopping, or the validation panicked: the connection ends with it.
+        // If the validation panicked, pass the panic on, which ends the connection. Any other error means that the
+        // runtime is stopping.
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
         Err(_) => std::future::pending().await,
     }
@@ -139,7 +141,8 @@ fn check(item: &ReceivedBatch, version: i16, walk: bool, now_ms: i64, cap: u64) 
         return Err(BatchError::new(ResponseError::InvalidTimestamp, why));
     }
     if max_timestamp != header.max_timestamp && !topic.log_append_time {
-        // As in Kafka, the header is corrected, because lookups by time rely on it.
+        // The header's maximum timestamp does not match the records. Correct it, as Kafka does, because lookups by time
+        // rely on it.
         (bytes, header) = create_time(&bytes, max_timestamp)?;
     }
     Ok(AppendBatch {

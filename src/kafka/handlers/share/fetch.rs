@@ -121,8 +121,8 @@ async fn acquire(call: &KafkaCall, request: &ShareFetchRequest, session: &mut Sh
         }
         let (acquired, empty) = acquire_once(call, session, limits).await;
         drop(permit);
-        // Release the reservation. The encoding reserves the real size later, and it can wait for memory only while it
-        // holds none.
+        // Release the memory that was reserved for the largest possible response. Encoding later reserves the real
+        // size, and may wait for memory only if the request holds none.
         call.reservation.shrink_to(0);
         if acquired.values().any(Result::is_ok) || Instant::now() >= deadline {
             return acquired;

@@ -19,7 +19,8 @@ use std::time::Duration;
 use storage::ids::{NodeId, SYSTEM_RANGE};
 use storage::meta::{Change, MetaError, MetaStore};
 
-/// The table name and the key of the row that lists the lost nodes' ids, 16 bytes each.
+/// Names both the table and the row in the metadata store that list the nodes which `unsafe-recover` has declared lost.
+/// Each node id takes 16 bytes.
 const LOST: &str = "lost";
 /// The pause between attempts while the catalog has no leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -30,8 +31,8 @@ pub(super) fn set(meta: &MetaStore, lost: &BTreeSet<NodeId>) -> Result<(), MetaE
     meta.write(vec![Change::put(LOST, LOST, ids)])
 }
 
-/// Completes or cancels the recorded recovery, if there is one. Call this before the data ranges start. It waits until
-/// the catalog has a majority, as any start does.
+/// Completes the forced recovery that `unsafe-recover` has prepared, if any, or cancels it if a supposedly lost node
+/// responds. Call this before the data ranges start. It waits until the catalog has a majority, as any start does.
 pub(crate) async fn finish_pending(
     store: &StoreHandles,
     meta: &MetaStore,
@@ -74,7 +75,8 @@ pub(crate) async fn finish_pending(
                     .surviving_replica(range, range_marker(meta, range)?.as_deref())?,
             );
         }
-        // `unsafe-recover` has checked that no other voter survives, and the ranges have not run since.
+        // `alone` fails only if another voter survives. `unsafe-recover` has ruled that out, and the ranges have not
+        // run since.
         let ranges = alone(store.peers.node(), &ranges, &lost).unwrap_or_default();
         tracing::warn!(?ranges, "a forced recovery continues these ranges with this node alone");
         force_data_ranges(&store.host, meta, &state, &ranges).await?;

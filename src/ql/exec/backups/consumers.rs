@@ -16,8 +16,8 @@ pub(super) async fn check_stopped(
     plan: &RestorePlan,
     permissions: &StatementPermissions<'_>,
 ) -> Result<(), ErrorKind> {
-    // If a name is taken, let the catalog refuse the restore, because its error is more useful. Use a fresh view: the
-    // statement's view is older than the plan, and may have a topic that was dropped since.
+    // If a topic to restore already exists, skip this check: the catalog refuses the restore with a more useful error.
+    // Look in the current catalog, because the topic may have been dropped since the statement began.
     let catalog = engine.broker.catalog().view();
     if catalog.topics().any(|topic| plan.topics.contains(&topic.full_name())) {
         return Ok(());
@@ -46,9 +46,9 @@ fn is_affected(group: &GroupSummary, plan: &RestorePlan, permissions: &Statement
     }
     let group_scope = group_scope_of(group);
     let names = member_names(group, permissions);
-    // Count only subscriptions within the group's scope: a tenant may subscribe to any name, and must not block the
-    // restores of other tenants. Groups in the default database are the exception, because they belong to users of the
-    // whole store.
+    // Count only subscriptions to topics within the group's scope. Otherwise a tenant could block another tenant's
+    // restore by subscribing to that topic's name. For groups in the default database, all subscriptions count, because
+    // these groups belong to users of the whole store.
     let reads_everywhere = group_scope == permissions.names.group_scope_for(permissions.state, Scope::Store);
     let own_prefix = permissions
         .state

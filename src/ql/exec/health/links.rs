@@ -1,4 +1,4 @@
-//! The links between members that are broken.
+//! Reports broken network connections between members.
 
 use super::{Problem, WARNING};
 use cluster::catalog::CatalogState;
@@ -6,7 +6,8 @@ use cluster::routes::{BrokenLink, MemberStatus};
 
 const ADVICE: &str = "Check the firewall, the routes and the MTU between the two. Until then, keep the relay running.";
 
-/// Reports each broken link. A link that is broken in both directions is reported once.
+/// Reports each broken network connection between two members. A connection that is broken in both directions is
+/// reported once.
 pub(super) fn link_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
     let links = &members.broken_links;
     let problem = |link: &BrokenLink| {

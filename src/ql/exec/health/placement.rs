@@ -22,7 +22,8 @@ fn rack_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
     if racks.len() < 2 {
         return Vec::new();
     }
-    // For each rack: how many partitions, and how many namespaces' groups, would lose their majority with it.
+    // For each rack: how many partitions, and how many namespaces' coordinator ranges, would lose their quorum if that
+    // rack failed.
     let mut crowded: BTreeMap<&str, (u32, u32)> = BTreeMap::new();
     for row in state.ranges().filter(|row| !row.is_empty()) {
         let voters = members.actual_voters(row.id, &row.voters);

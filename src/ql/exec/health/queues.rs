@@ -26,7 +26,8 @@ pub(super) async fn queue_problems(broker: &Broker, permissions: &StatementPermi
         .filter_map(|queue| Some((state.topic_by_id(queue.topic)?, queue)))
         .filter(|(topic, queue)| may_see(permissions, topic, queue))
         .collect();
-    // There may be too many queues to inspect, so sort the queues with a known fault first.
+    // Only a limited number of queues is inspected, so begin with those whose dead-letter topic is known to be
+    // unusable.
     queues.sort_by_cached_key(|(_, queue)| fault(state, queue).is_none());
     let mut partitions = 0;
     queues.retain(|(topic, queue)| {

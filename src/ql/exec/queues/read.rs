@@ -19,19 +19,20 @@ use std::time::Duration;
 /// A statement acquires no further batch once it has acquired this many stored bytes.
 const MAX_BYTES: usize = 1 << 20;
 
-/// Whether the consumer of a statement is a message group, or was one. If the worker of a dropped group read as a plain
-/// reader, it would advance the committed offsets at which the next group of this name begins.
+/// Whether the name in `FOR CONSUMER` is a message group, or a dropped one. A dropped group's worker must not be
+/// treated as a named reader: its reads would advance committed offsets, and a new group with this name begins at those
+/// offsets.
 pub(in crate::exec) fn is_of_group(read: &Read, topic: &Topic, state: &CatalogState) -> bool {
     read.consumer.as_ref().is_some_and(|name| {
         state.message_queues(topic.id, name).next().is_some() || state.was_message_group(topic.id, name)
     })
 }
 
-/// The memory that a READ has reserved before it acquires messages. Decoded messages use this memory first, because no
-/// further memory is free while other READs wait for memory.
+/// The memory that a READ reserves before it acquires messages from a queue. The messages are decoded into this memory
+/// first, because more memory can't be reserved while other READs are waiting for the response pool.
 #[derive(Clone, Copy)]
 struct ReservedMemory {
-    /// The bytes that neither batches nor messages use.
+    /// The reserved bytes that are not yet used for acquired batches or decoded messages.
     spare: usize,
     /// Whether a message was refused because no memory was free.
     is_too_small: bool,
@@ -114,7 +115,8 @@ impl<'r> QueueRead<'r> {
         let mut changes = catalog.changed();
         while catalog.view().topic_by_id(self.topic.id) == Some(self.topic) {
             if changes.changed().await.is_err() {
-                // The node is stopping, and the caller ends the wait for that reason.
+                // The catalog's watch channel closes only when the node stops. Never resolve here: the caller notices
+                // the shutdown itself and ends the wait.
                 std::future::pending::<()>().await;
             }
         }
@@ -150,8 +152,8 @@ impl<'r> QueueRead<'r> {
             self.memory.release(batch_bytes.min(reserved) + headroom.spare);
             match failure {
                 Some(_) if !records.is_empty() => return Ok(records),
-                // The messages were given back, so retry with twice the memory. The memory limit of one response ends
-                // the doubling.
+                // The messages did not fit into the reserved memory and were released to the queue. Retry with twice
+                // the memory. This ends at the latest when the reservation exceeds the limit for one response.
                 Some(_) if headroom.is_too_small => reserved *= 2,
                 Some(error) if retry.wait_for_retry(&error).await => {}
                 Some(error) => return Err(error),
@@ -207,8 +209,8 @@ impl<'r> QueueRead<'r> {
         *budget = left;
         *headroom = unused;
         let mut rest = rest?;
-        // A message that is too large for any response is not given back, so it uses up its deliveries. Otherwise it
-        // would block the group.
+        // A message that is too large for any response is not released to the queue, so this attempt counts towards its
+        // delivery limit. Otherwise the message would block the group forever.
         if is_first && let (Err(ErrorKind::InvalidValue(_)), [first, ..]) = (&records, &mut rest[..]) {
             first.start += 1;
         }
