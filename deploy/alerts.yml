@@ -208,7 +208,7 @@ groups:
           description: Find clients that open too many connections, or raise the limit.
           runbook: docs/operate/operations.md#respond-to-an-alert
 
-      - alert: TessaridbSignInsFail
+      - alert: TessaridbAuthenticationsFail
         expr: sum by (job, instance, outcome) (rate(tessaridb_authentications_total{outcome!~"good|old_password"}[5m])) > 0.2
         for: 10m
         labels: {severity: warning}

@@ -11,7 +11,7 @@
 //! ```
 //!
 //! A generation is one pass through CompletingRebalance. Generation numbers grow by one, and are never reused. A
-//! waiting request is identified by a [`Ticket`]. Each ticket gets exactly one response, through a [`GroupEffect`].
+//! waiting request is identified by a [`WaiterId`]. Each waiter gets exactly one response, through a [`GroupEffect`].
 
 mod join;
 mod member;
@@ -23,7 +23,7 @@ pub(crate) use member::ClassicMember;
 
 use crate::consumer_protocol;
 use crate::group::GroupLimits;
-use crate::member::{LeavingMember, MEMBER_BYTES, MemberClaim, Millis, NEVER, RemovedMember, Ticket};
+use crate::member::{LeavingMember, MEMBER_BYTES, MemberClaim, Millis, NEVER, RemovedMember, WaiterId};
 use crate::results::{
     DescribedMember, GroupDescription, GroupEffect, GroupError, GroupState, GroupType, JoinResult, SyncResult,
 };
@@ -365,11 +365,11 @@ impl ClassicGroup {
             client_host: member.client.host.clone(),
             reason,
         });
-        if let Some(ticket) = member.joining.take() {
-            self.refuse_join(ticket, GroupError::UnknownMember, Arc::default());
+        if let Some(waiter) = member.joining.take() {
+            self.refuse_join(waiter, GroupError::UnknownMember, Arc::default());
         }
-        if let Some(ticket) = member.syncing.take() {
-            self.refuse_sync(ticket, GroupError::UnknownMember);
+        if let Some(waiter) = member.syncing.take() {
+            self.refuse_sync(waiter, GroupError::UnknownMember);
         }
         if let Some(instance) = &member.instance {
             self.instances.remove(instance);
@@ -382,20 +382,20 @@ impl ClassicGroup {
 
     /// Responds to the member's waiting JoinGroup, if any.
     pub(crate) fn respond_to_join(&mut self, member_id: &str, response: JoinResult) {
-        if let Some(ticket) = self.members.get_mut(member_id).and_then(|m| m.joining.take()) {
+        if let Some(waiter) = self.members.get_mut(member_id).and_then(|m| m.joining.take()) {
             self.joining -= 1;
-            self.effects.push(GroupEffect::Joined(ticket, response));
+            self.effects.push(GroupEffect::Joined(waiter, response));
         }
     }
 
-    pub(crate) fn refuse_join(&mut self, ticket: Ticket, refusal: GroupError, member_id: Arc<str>) {
+    pub(crate) fn refuse_join(&mut self, waiter: WaiterId, refusal: GroupError, member_id: Arc<str>) {
         let response = JoinResult::refused(refusal, member_id);
-        self.effects.push(GroupEffect::Joined(ticket, response));
+        self.effects.push(GroupEffect::Joined(waiter, response));
     }
 
-    pub(crate) fn refuse_sync(&mut self, ticket: Ticket, refusal: GroupError) {
+    pub(crate) fn refuse_sync(&mut self, waiter: WaiterId, refusal: GroupError) {
         let response = SyncResult::refused(refusal);
-        self.effects.push(GroupEffect::Synced(ticket, response));
+        self.effects.push(GroupEffect::Synced(waiter, response));
     }
 
     pub(crate) fn supported_by_all(&self, protocol: &str) -> bool {

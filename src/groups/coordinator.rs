@@ -19,7 +19,7 @@ use super::config::GroupConfig;
 use super::consumer::ResolveJob;
 use super::expiry;
 use super::group::{Group, GroupLimits};
-use super::member::{Millis, NEVER, RemovedMember, Ticket};
+use super::member::{Millis, NEVER, RemovedMember, WaiterId};
 use super::placement::{CoordinatorTerm, GroupAddress, GroupPlacement};
 use super::results::{GroupEffect, GroupError, GroupState, GroupType};
 use super::takeover::{self, Confirmation};
@@ -100,8 +100,8 @@ pub(super) struct LiveGroup {
     account: Account,
     /// The senders for the responses to waiting requests. Dropping a sender makes its request fail with
     /// `NotCoordinator`.
-    waiting: HashMap<Ticket, oneshot::Sender<(GroupEffect, Durable)>>,
-    last_ticket: u64,
+    waiting: HashMap<WaiterId, oneshot::Sender<(GroupEffect, Durable)>>,
+    last_waiter: u64,
     /// Stores the group's changes. `None` in a store without namespaces, where groups exist only in memory.
     writer: Option<GroupWriter>,
     /// The term of the coordinator range's leadership in which this state was created.
@@ -141,14 +141,14 @@ impl LiveGroups {
 }
 
 impl LiveGroup {
-    /// Registers a JoinGroup or SyncGroup request that waits for its response. Returns the `Ticket` that identifies the
-    /// request, and a future that yields the response once the group's changes are stored.
-    pub(super) fn wait(&mut self) -> (Ticket, impl Future<Output = Result<GroupEffect, GroupError>> + use<>) {
+    /// Registers a JoinGroup or SyncGroup request that waits for its response. Returns the `WaiterId` that identifies
+    /// the request, and a future that yields the response once the group's changes are stored.
+    pub(super) fn wait(&mut self) -> (WaiterId, impl Future<Output = Result<GroupEffect, GroupError>> + use<>) {
         let (sender, receiver) = oneshot::channel();
-        self.last_ticket += 1;
-        let ticket = Ticket(self.last_ticket);
-        self.waiting.insert(ticket, sender);
-        (ticket, async {
+        self.last_waiter += 1;
+        let waiter = WaiterId(self.last_waiter);
+        self.waiting.insert(waiter, sender);
+        (waiter, async {
             let (effect, durable) = receiver.await.map_err(|_| GroupError::NotCoordinator)?;
             Durable::wait(durable).await.map(|()| effect)
         })
@@ -344,8 +344,8 @@ impl Coordinator {
         let durable = live.writer.as_ref().map(GroupWriter::durable).unwrap_or_default();
         let (responses, removed) = live.group.take_effects();
         for response in responses {
-            let (GroupEffect::Joined(ticket, _) | GroupEffect::Synced(ticket, _)) = &response;
-            if let Some(waiting) = live.waiting.remove(ticket) {
+            let (GroupEffect::Joined(waiter, _) | GroupEffect::Synced(waiter, _)) = &response;
+            if let Some(waiting) = live.waiting.remove(waiter) {
                 // An error means that the client has closed its connection.
                 let _ = waiting.send((response, durable.clone()));
             }

@@ -4,7 +4,7 @@
 use super::classic::ClassicGroup;
 use super::consumer::{ConsumerDescription, ConsumerGroup};
 use super::consumer_protocol::{self, CONSUMER};
-use super::member::{JoinRequest, LeavingMember, MemberClaim, Millis, RemovedMember, SyncRequest, Ticket};
+use super::member::{JoinRequest, LeavingMember, MemberClaim, Millis, RemovedMember, SyncRequest, WaiterId};
 use super::results::{GroupDescription, GroupEffect, GroupError, GroupState, GroupType, JoinResult, SyncResult};
 use super::topics::TopicView;
 use super::writer::GroupWrite;
@@ -115,28 +115,28 @@ impl Group {
     }
 
     /// Handles a JoinGroup request. An empty KIP-848 group is converted to a classic group first.
-    pub(crate) fn join(&mut self, join: JoinRequest, ticket: Ticket, view: &TopicView, now: Millis) {
+    pub(crate) fn join(&mut self, join: JoinRequest, waiter: WaiterId, view: &TopicView, now: Millis) {
         match self {
-            Self::Consumer(group) if group.size() > 0 => group.join(join, ticket, view, now),
+            Self::Consumer(group) if group.size() > 0 => group.join(join, waiter, view, now),
             Self::Consumer(group) => {
                 *self = Self::Classic(group.downgrade(view, now));
-                self.join(join, ticket, view, now);
+                self.join(join, waiter, view, now);
             }
-            Self::Classic(group) => group.join(join, ticket, now),
+            Self::Classic(group) => group.join(join, waiter, now),
             Self::Share(group) => {
                 let refusal = JoinResult::refused(GroupError::InconsistentProtocol, join.member_id);
-                group.effects.push(GroupEffect::Joined(ticket, refusal));
+                group.effects.push(GroupEffect::Joined(waiter, refusal));
             }
         }
     }
 
-    pub(crate) fn sync(&mut self, sync: SyncRequest, ticket: Ticket, view: &TopicView, now: Millis) {
+    pub(crate) fn sync(&mut self, sync: SyncRequest, waiter: WaiterId, view: &TopicView, now: Millis) {
         match self {
-            Self::Classic(group) => group.sync(sync, ticket, now),
-            Self::Consumer(group) => group.sync(&sync, ticket, view, now),
+            Self::Classic(group) => group.sync(sync, waiter, now),
+            Self::Consumer(group) => group.sync(&sync, waiter, view, now),
             Self::Share(group) => {
                 let refusal = SyncResult::refused(GroupError::UnknownMember);
-                group.effects.push(GroupEffect::Synced(ticket, refusal));
+                group.effects.push(GroupEffect::Synced(waiter, refusal));
             }
         }
     }

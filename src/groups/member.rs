@@ -7,10 +7,9 @@ use proto::{MemberRow, member_row};
 use std::sync::Arc;
 use storage::ids::UserId;
 
-/// Identifies a JoinGroup or SyncGroup request that waits for its response. It is unique within the group, and
-/// unrelated to the tickets of forwarded changes.
+/// Identifies a JoinGroup or SyncGroup request that waits for its response. It is unique within the group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Ticket(pub u64);
+pub struct WaiterId(pub u64);
 
 /// Milliseconds on a monotonic clock. The caller defines its zero.
 pub type Millis = u64;

@@ -31,8 +31,8 @@ impl Coordinator {
         }
         let topics = self.topics();
         let step = |live: &mut LiveGroup, now: Millis| {
-            let (ticket, response) = live.wait();
-            live.group.join(join.clone(), ticket, &topics, now);
+            let (waiter, response) = live.wait();
+            live.group.join(join.clone(), waiter, &topics, now);
             Ok(response)
         };
         // Only a join without a member id may create the group, because a group without members knows no member id.
@@ -58,8 +58,8 @@ impl Coordinator {
     async fn try_sync(&self, address: &GroupAddress, sync: SyncRequest) -> Result<SyncResult, GroupError> {
         let topics = self.topics();
         let response = self.on_member(address, |live, now| {
-            let (ticket, response) = live.wait();
-            live.group.sync(sync, ticket, &topics, now);
+            let (waiter, response) = live.wait();
+            live.group.sync(sync, waiter, &topics, now);
             Ok(response)
         });
         match response.await?.await? {

@@ -1,6 +1,6 @@
 //! Responses and errors of a consumer group.
 
-use super::member::Ticket;
+use super::member::WaiterId;
 use broker::{GroupMetadata, OffsetStoreError};
 use bytes::Bytes;
 use cluster::raft::ProposeError;
@@ -183,9 +183,9 @@ impl SyncResult {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupEffect {
     /// The response to a JoinGroup request.
-    Joined(Ticket, JoinResult),
+    Joined(WaiterId, JoinResult),
     /// The response to a SyncGroup request.
-    Synced(Ticket, SyncResult),
+    Synced(WaiterId, SyncResult),
 }
 
 /// The protocol of a group.

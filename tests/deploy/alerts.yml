@@ -58,7 +58,7 @@ tests:
           - {labels: '{alertname="TessaridbNoMajority"}', value: 1}
           - {labels: '{alertname="TessaridbProduceSlow"}', value: 1}
           - {labels: '{alertname="TessaridbReplicationLagGrows"}', value: 1}
-          - {labels: '{alertname="TessaridbSignInsFail"}', value: 1}
+          - {labels: '{alertname="TessaridbAuthenticationsFail"}', value: 1}
           - {labels: '{alertname="TessaridbUnderReplicatedPartitions"}', value: 1}
 
   - name: a healthy store raises no alert, nor does a restart of one member

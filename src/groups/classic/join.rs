@@ -2,7 +2,7 @@
 
 use super::{ClassicGroup, ClassicMember};
 use crate::consumer_protocol;
-use crate::member::{AssignmentProtocol, JoinRequest, MEMBER_BYTES, Millis, Ticket, member_bytes};
+use crate::member::{AssignmentProtocol, JoinRequest, MEMBER_BYTES, Millis, WaiterId, member_bytes};
 use crate::results::{GroupEffect, GroupError, GroupState, JoinResult};
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -11,32 +11,32 @@ use std::sync::Arc;
 const NEW_MEMBER_TIMEOUT: Millis = 5 * 60 * 1000;
 
 impl ClassicGroup {
-    /// Handles a JoinGroup request. `ticket` gets its response through [`GroupEffect::Joined`], now or when the next
+    /// Handles a JoinGroup request. `waiter` gets its response through [`GroupEffect::Joined`], now or when the next
     /// generation begins.
-    pub(crate) fn join(&mut self, mut join: JoinRequest, ticket: Ticket, now: Millis) {
+    pub(crate) fn join(&mut self, mut join: JoinRequest, waiter: WaiterId, now: Millis) {
         let mut seen = HashSet::new();
         join.protocols.retain(|p| seen.insert(p.name.clone()));
         let id = join.member_id.clone();
         let more = self.bytes_to_add(&join);
         if !self.has_capacity_for(&id) || more > 0 && self.bytes + more > self.limits.max_bytes {
-            self.refuse_full(&id, ticket, now);
+            self.refuse_full(&id, waiter, now);
         } else if more > self.free_bytes() {
-            self.refuse_join(ticket, GroupError::CoordinatorNotAvailable, id);
+            self.refuse_join(waiter, GroupError::CoordinatorNotAvailable, id);
         } else if !self.agrees_with(&join.protocol_type, &join.protocols) {
-            self.refuse_join(ticket, GroupError::InconsistentProtocol, id);
+            self.refuse_join(waiter, GroupError::InconsistentProtocol, id);
         } else if id.is_empty() {
-            self.join_new(join, ticket, now);
+            self.join_new(join, waiter, now);
         } else if self.pending.contains_key(&id) {
             if join.instance.is_some() {
                 // Only dynamic members get an id through MEMBER_ID_REQUIRED, so a static member can't join with such an
                 // id.
-                return self.refuse_join(ticket, GroupError::UnknownMember, id);
+                return self.refuse_join(waiter, GroupError::UnknownMember, id);
             }
-            self.admit(id, join, ticket, now);
+            self.admit(id, join, waiter, now);
         } else if let Err(refusal) = self.check_member(&id, join.instance.as_deref()) {
-            self.refuse_join(ticket, refusal, id);
+            self.refuse_join(waiter, refusal, id);
         } else {
-            self.rejoin(join, ticket, now);
+            self.rejoin(join, waiter, now);
         }
     }
 
@@ -72,8 +72,8 @@ impl ClassicGroup {
         after.saturating_sub(before + self.protocol_type.as_deref().map_or(0, str::len))
     }
 
-    fn refuse_full(&mut self, id: &str, ticket: Ticket, now: Millis) {
-        self.refuse_join(ticket, GroupError::GroupFull, Arc::default());
+    fn refuse_full(&mut self, id: &str, waiter: WaiterId, now: Millis) {
+        self.refuse_join(waiter, GroupError::GroupFull, Arc::default());
         let was_pending = self.pending.remove(id).is_some();
         if self.remove(id, "the group is full").is_some() || was_pending {
             self.rebalance_or_complete(now);
@@ -88,24 +88,24 @@ impl ClassicGroup {
         self.protocol_type.as_deref() == Some(protocol_type) && protocols.iter().any(|p| self.supported_by_all(&p.name))
     }
 
-    fn join_new(&mut self, join: JoinRequest, ticket: Ticket, now: Millis) {
+    fn join_new(&mut self, join: JoinRequest, waiter: WaiterId, now: Millis) {
         let id = join.fresh_id.clone();
         let replaced = join.instance.as_ref().and_then(|i| self.instances.get(i)).cloned();
         if let Some(old) = replaced {
-            self.replace_static(&old, join, ticket, now);
+            self.replace_static(&old, join, waiter, now);
         } else if join.instance.is_none() && join.requires_known_id {
             if MEMBER_BYTES + id.len() > self.limits.free_bytes {
-                return self.refuse_join(ticket, GroupError::CoordinatorNotAvailable, join.member_id);
+                return self.refuse_join(waiter, GroupError::CoordinatorNotAvailable, join.member_id);
             }
             // Return the id without adding a member yet. If the client never receives the id, no member is left behind.
             self.add_pending(id.clone(), join.session_timeout, now);
-            self.refuse_join(ticket, GroupError::MemberIdRequired, id);
+            self.refuse_join(waiter, GroupError::MemberIdRequired, id);
         } else {
-            self.admit(id, join, ticket, now);
+            self.admit(id, join, waiter, now);
         }
     }
 
-    fn admit(&mut self, id: Arc<str>, join: JoinRequest, ticket: Ticket, now: Millis) {
+    fn admit(&mut self, id: Arc<str>, join: JoinRequest, waiter: WaiterId, now: Millis) {
         self.pending.remove(&id);
         if self.members.is_empty() {
             self.protocol_type = Some(join.protocol_type.clone());
@@ -113,13 +113,13 @@ impl ClassicGroup {
         if let Some(initial) = &mut self.initial_rebalance {
             initial.joined = true;
         }
-        let mut member = ClassicMember::new(id, join, ticket);
+        let mut member = ClassicMember::new(id, join, waiter);
         member.deadline = now + NEW_MEMBER_TIMEOUT;
         self.add(member);
         self.rebalance_or_complete(now);
     }
 
-    fn rejoin(&mut self, join: JoinRequest, ticket: Ticket, now: Millis) {
+    fn rejoin(&mut self, join: JoinRequest, waiter: WaiterId, now: Millis) {
         let id = join.member_id;
         let unchanged = self.members.get(&id).is_some_and(|m| m.protocols == join.protocols);
         let respond_at_once = match self.state {
@@ -132,23 +132,23 @@ impl ClassicGroup {
         if respond_at_once {
             self.renew(&id, now);
             let response = self.joined(&id);
-            return self.effects.push(GroupEffect::Joined(ticket, response));
+            return self.effects.push(GroupEffect::Joined(waiter, response));
         }
         let earlier = JoinResult::refused(GroupError::RebalanceInProgress, id.clone());
         self.respond_to_join(&id, earlier);
         let Some(mut member) = self.take(&id) else {
-            return self.refuse_join(ticket, GroupError::UnknownMember, id);
+            return self.refuse_join(waiter, GroupError::UnknownMember, id);
         };
         member.protocols = join.protocols;
         member.session_timeout = join.session_timeout;
         member.rebalance_timeout = join.rebalance_timeout;
-        member.joining = Some(ticket);
+        member.joining = Some(waiter);
         self.add(member);
         self.rebalance_or_complete(now);
     }
 
     /// KIP-345: a restarted static member replaces its predecessor and inherits its assignment.
-    fn replace_static(&mut self, old_id: &Arc<str>, join: JoinRequest, ticket: Ticket, now: Millis) {
+    fn replace_static(&mut self, old_id: &Arc<str>, join: JoinRequest, waiter: WaiterId, now: Millis) {
         let id = join.fresh_id.clone();
         let old_leader = self.leader.clone().unwrap_or_default();
         let was_leader = self.is_leader(old_id);
@@ -158,7 +158,7 @@ impl ClassicGroup {
             self.refuse_sync(sync, GroupError::FencedInstance);
         }
         let Some(old) = self.remove(old_id, "a new member has its instance id") else {
-            return self.admit(id, join, ticket, now);
+            return self.admit(id, join, waiter, now);
         };
         let same_topics = same_topics(&old, &join, self.protocol.as_deref());
         let can_skip_assignment = join.can_skip_assignment;
@@ -166,7 +166,7 @@ impl ClassicGroup {
             assignment: old.assignment,
             synced: old.synced,
             new: false,
-            ..ClassicMember::new(id.clone(), join, ticket)
+            ..ClassicMember::new(id.clone(), join, waiter)
         });
         if was_leader {
             self.leader = Some(id.clone());

@@ -1,6 +1,6 @@
 //! A member of a classic group.
 
-use crate::member::{AssignmentProtocol, Client, JoinRequest, Millis, NEVER, Ticket, member_bytes};
+use crate::member::{AssignmentProtocol, Client, JoinRequest, Millis, NEVER, WaiterId, member_bytes};
 use bytes::Bytes;
 use proto::MemberRow;
 use std::sync::Arc;
@@ -20,9 +20,9 @@ pub(crate) struct ClassicMember {
     /// failover, it is the previous generation.
     pub(crate) epoch: Option<i32>,
     /// The member's waiting JoinGroup request, if any.
-    pub(crate) joining: Option<Ticket>,
+    pub(crate) joining: Option<WaiterId>,
     /// The member's waiting SyncGroup request, if any.
-    pub(crate) syncing: Option<Ticket>,
+    pub(crate) syncing: Option<WaiterId>,
     /// Whether the member has sent SyncGroup in this generation.
     pub(crate) synced: bool,
     /// Whether the member's JoinGroup response may have been lost: this coordinator has not yet seen a request from the
@@ -36,7 +36,7 @@ pub(crate) struct ClassicMember {
 }
 
 impl ClassicMember {
-    pub(crate) fn new(id: Arc<str>, join: JoinRequest, ticket: Ticket) -> Self {
+    pub(crate) fn new(id: Arc<str>, join: JoinRequest, waiter: WaiterId) -> Self {
         Self {
             id,
             instance: join.instance,
@@ -46,7 +46,7 @@ impl ClassicMember {
             protocols: join.protocols,
             assignment: Bytes::new(),
             epoch: None,
-            joining: Some(ticket),
+            joining: Some(waiter),
             syncing: None,
             synced: false,
             may_lack_generation: false,

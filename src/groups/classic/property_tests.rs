@@ -40,9 +40,9 @@ const CLIENTS: usize = 8;
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Phase {
     Out,
-    Joining(Ticket),
+    Joining(WaiterId),
     Joined,
-    Syncing(Ticket),
+    Syncing(WaiterId),
     Member,
 }
 
@@ -60,7 +60,7 @@ struct World {
     now: Millis,
     next: u64,
     clients: Vec<Client>,
-    open: HashSet<Ticket>,
+    open: HashSet<WaiterId>,
     leaders: HashMap<i32, Arc<str>>,
     /// The members that got a JoinGroup response for each generation.
     responded: HashMap<i32, HashSet<Arc<str>>>,
@@ -105,11 +105,11 @@ impl World {
         }
     }
 
-    fn ticket(&mut self) -> Ticket {
+    fn waiter(&mut self) -> WaiterId {
         self.next += 1;
-        let ticket = Ticket(self.next);
-        self.open.insert(ticket);
-        ticket
+        let waiter = WaiterId(self.next);
+        self.open.insert(waiter);
+        waiter
     }
 
     fn act(&mut self, act: Act) {
@@ -166,12 +166,12 @@ impl World {
     }
 
     fn join(&mut self, n: usize) {
-        let ticket = self.ticket();
+        let waiter = self.waiter();
         let client = &mut self.clients[n];
-        client.phase = Phase::Joining(ticket);
+        client.phase = Phase::Joining(waiter);
         let join = JoinRequest {
             member_id: client.id.clone(),
-            fresh_id: Arc::from(format!("client-{n}-{}", ticket.0)),
+            fresh_id: Arc::from(format!("client-{n}-{}", waiter.0)),
             instance: client.instance.clone(),
             client: crate::Client {
                 id: "c".into(),
@@ -188,14 +188,14 @@ impl World {
             requires_known_id: client.modern,
             can_skip_assignment: client.modern,
         };
-        self.group.join(join, ticket, self.now);
+        self.group.join(join, waiter, self.now);
         self.take();
     }
 
     fn sync(&mut self, n: usize) {
-        let ticket = self.ticket();
+        let waiter = self.waiter();
         let client = &mut self.clients[n];
-        client.phase = Phase::Syncing(ticket);
+        client.phase = Phase::Syncing(waiter);
         let members = client.leads.take().unwrap_or_default();
         let assignments = members
             .iter()
@@ -214,7 +214,7 @@ impl World {
             protocol: Some(Arc::from("range")),
             assignments,
         };
-        self.group.sync(sync, ticket, self.now);
+        self.group.sync(sync, waiter, self.now);
         self.take();
     }
 
@@ -241,19 +241,19 @@ impl World {
         }
         for effect in std::mem::take(&mut self.group.effects) {
             match effect {
-                GroupEffect::Joined(ticket, response) => {
-                    assert!(self.open.remove(&ticket), "{ticket:?} got two responses");
-                    self.joined(ticket, response);
+                GroupEffect::Joined(waiter, response) => {
+                    assert!(self.open.remove(&waiter), "{waiter:?} got two responses");
+                    self.joined(waiter, response);
                 }
-                GroupEffect::Synced(ticket, response) => {
-                    assert!(self.open.remove(&ticket), "{ticket:?} got two responses");
-                    self.synced(ticket, response);
+                GroupEffect::Synced(waiter, response) => {
+                    assert!(self.open.remove(&waiter), "{waiter:?} got two responses");
+                    self.synced(waiter, response);
                 }
             }
         }
     }
 
-    fn joined(&mut self, ticket: Ticket, response: JoinResult) {
+    fn joined(&mut self, waiter: WaiterId, response: JoinResult) {
         if response.error.is_none() {
             assert!(response.generation >= self.newest, "a generation came back");
             self.newest = response.generation;
@@ -268,7 +268,7 @@ impl World {
             let responded = self.responded.entry(response.generation).or_default();
             responded.insert(response.member_id.clone());
         }
-        let waiting = self.clients.iter_mut().find(|c| c.phase == Phase::Joining(ticket));
+        let waiting = self.clients.iter_mut().find(|c| c.phase == Phase::Joining(waiter));
         let Some(client) = waiting else { return };
         match response.error {
             None => {
@@ -290,8 +290,8 @@ impl World {
         }
     }
 
-    fn synced(&mut self, ticket: Ticket, response: SyncResult) {
-        let waiting = self.clients.iter_mut().find(|c| c.phase == Phase::Syncing(ticket));
+    fn synced(&mut self, waiter: WaiterId, response: SyncResult) {
+        let waiting = self.clients.iter_mut().find(|c| c.phase == Phase::Syncing(waiter));
         let Some(client) = waiting else { return };
         match response.error {
             None => {

@@ -1,7 +1,7 @@
 //! SyncGroup: the leader sends the assignment, and each member gets its part.
 
 use super::ClassicGroup;
-use crate::member::{Millis, NEVER, SyncRequest, Ticket};
+use crate::member::{Millis, NEVER, SyncRequest, WaiterId};
 use crate::results::{GroupEffect, GroupError, GroupState, SyncResult};
 use bytes::Bytes;
 use std::collections::HashMap;
@@ -9,24 +9,24 @@ use std::sync::Arc;
 
 impl ClassicGroup {
     /// Handles a SyncGroup request. The leader sends all assignments, and each member receives its own.
-    pub(crate) fn sync(&mut self, sync: SyncRequest, ticket: Ticket, now: Millis) {
+    pub(crate) fn sync(&mut self, sync: SyncRequest, waiter: WaiterId, now: Millis) {
         if let Err(refusal) = self.check_sync(&sync) {
-            return self.refuse_sync(ticket, refusal);
+            return self.refuse_sync(waiter, refusal);
         }
         self.confirm_generation(&sync.claim);
         let id = &*sync.claim.member_id;
         let is_leader = self.is_leader(id);
         let Some(member) = self.members.get_mut(id) else {
-            return self.refuse_sync(ticket, GroupError::UnknownMember);
+            return self.refuse_sync(waiter, GroupError::UnknownMember);
         };
         member.synced = true;
         if self.state == GroupState::Stable {
             let assignment = member.assignment.clone();
             self.renew(id, now);
             let response = self.synced(assignment);
-            self.effects.push(GroupEffect::Synced(ticket, response));
+            self.effects.push(GroupEffect::Synced(waiter, response));
         } else {
-            if let Some(earlier) = member.syncing.replace(ticket) {
+            if let Some(earlier) = member.syncing.replace(waiter) {
                 self.refuse_sync(earlier, GroupError::RebalanceInProgress);
             }
             if is_leader {
@@ -89,7 +89,7 @@ impl ClassicGroup {
                 self.bytes -= member.assignment.len();
                 member.assignment = Bytes::new();
             }
-            let Some(ticket) = member.syncing.take() else { continue };
+            let Some(waiter) = member.syncing.take() else { continue };
             let response = match refusal {
                 Some(refusal) => SyncResult::refused(refusal),
                 None => SyncResult {
@@ -97,7 +97,7 @@ impl ClassicGroup {
                     ..good.clone()
                 },
             };
-            self.effects.push(GroupEffect::Synced(ticket, response));
+            self.effects.push(GroupEffect::Synced(waiter, response));
             // A member cannot expire while it waits for its SyncGroup response, so its session timeout restarts now.
             member.deadline = now + Millis::from(member.session_timeout);
             self.wake = self.wake.min(member.deadline);

@@ -29,9 +29,9 @@ pub(super) fn claim(id: &str, instance: Option<&str>, generation: i32) -> Member
 struct Rig {
     group: ClassicGroup,
     now: Millis,
-    tickets: u64,
-    joins: HashMap<Ticket, JoinResult>,
-    syncs: HashMap<Ticket, SyncResult>,
+    waiters: u64,
+    joins: HashMap<WaiterId, JoinResult>,
+    syncs: HashMap<WaiterId, SyncResult>,
     /// The group as last stored.
     stored: GroupWrite,
 }
@@ -41,16 +41,16 @@ impl Rig {
         Self {
             group: ClassicGroup::new(limits, 0, None),
             now: 1_000,
-            tickets: 0,
+            waiters: 0,
             joins: HashMap::new(),
             syncs: HashMap::new(),
             stored: GroupWrite::default(),
         }
     }
 
-    fn ticket(&mut self) -> Ticket {
-        self.tickets += 1;
-        Ticket(self.tickets)
+    fn waiter(&mut self) -> WaiterId {
+        self.waiters += 1;
+        WaiterId(self.waiters)
     }
 
     fn take(&mut self) {
@@ -73,15 +73,15 @@ impl Rig {
         self.group = group;
     }
 
-    fn join(&mut self, join: JoinRequest) -> Ticket {
-        let ticket = self.ticket();
-        self.group.join(join, ticket, self.now);
+    fn join(&mut self, join: JoinRequest) -> WaiterId {
+        let waiter = self.waiter();
+        self.group.join(join, waiter, self.now);
         self.take();
-        ticket
+        waiter
     }
 
-    fn sync(&mut self, id: &str, assign: &[(&str, &str)]) -> Ticket {
-        let ticket = self.ticket();
+    fn sync(&mut self, id: &str, assign: &[(&str, &str)]) -> WaiterId {
+        let waiter = self.waiter();
         let assignments = assign
             .iter()
             .map(|(m, a)| (Arc::from(*m), Bytes::copy_from_slice(a.as_bytes())))
@@ -92,9 +92,9 @@ impl Rig {
             protocol: None,
             assignments,
         };
-        self.group.sync(sync, ticket, self.now);
+        self.group.sync(sync, waiter, self.now);
         self.take();
-        ticket
+        waiter
     }
 
     fn leave(&mut self, id: &str, instance: Option<&str>) -> Result<(), GroupError> {
@@ -121,11 +121,11 @@ impl Rig {
         self.group.heartbeat(&claim(id, None, self.group.generation), self.now)
     }
 
-    fn joined(&self, t: Ticket) -> &JoinResult {
+    fn joined(&self, t: WaiterId) -> &JoinResult {
         self.joins.get(&t).expect("the join should have a response")
     }
 
-    fn synced(&self, t: Ticket) -> &SyncResult {
+    fn synced(&self, t: WaiterId) -> &SyncResult {
         self.syncs.get(&t).expect("the sync should have a response")
     }
 
@@ -300,12 +300,12 @@ fn an_unused_member_id_delays_a_rebalance_only_briefly() {
     rig.join(modern(fresh("lost")));
     rig.join(modern(fresh("c")));
     let waiting = [known("c"), known("a"), known("b")].map(|join| rig.join(join));
-    assert!(waiting.iter().all(|ticket| !rig.joins.contains_key(ticket)));
+    assert!(waiting.iter().all(|waiter| !rig.joins.contains_key(waiter)));
     assert!(rig.group.wake <= rig.now + PENDING_TIMEOUT);
     rig.advance(PENDING_TIMEOUT);
     let generation = rig.group.generation;
-    for ticket in waiting {
-        assert_eq!(rig.joined(ticket).generation, generation);
+    for waiter in waiting {
+        assert_eq!(rig.joined(waiter).generation, generation);
     }
     // A slow client can still join.
     let late = rig.join(modern(known("lost")));
@@ -420,8 +420,8 @@ fn protocols_must_agree() {
         protocol: protocol.map(Arc::from),
         assignments: vec![],
     };
-    rig.group.sync(sync(Some("connect"), None), Ticket(90), 0);
-    rig.group.sync(sync(None, Some("sticky")), Ticket(91), 0);
+    rig.group.sync(sync(Some("connect"), None), WaiterId(90), 0);
+    rig.group.sync(sync(None, Some("sticky")), WaiterId(91), 0);
     assert_eq!(rig.group.effects.len(), 2);
     assert!(rig.group.effects.iter().all(|o| matches!(
         o,

@@ -8,7 +8,7 @@ use super::ConsumerGroup;
 use super::member::ConsumerMember;
 use crate::consumer_protocol::{self, CONSUMER};
 use crate::member::Client;
-use crate::member::{AssignmentProtocol, JoinRequest, MemberClaim, Millis, NEVER, SyncRequest, Ticket};
+use crate::member::{AssignmentProtocol, JoinRequest, MemberClaim, Millis, NEVER, SyncRequest, WaiterId};
 use crate::results::{GroupEffect, GroupError, JoinResult, SyncResult};
 use crate::topics::{Subscription, TopicView};
 use std::collections::BTreeSet;
@@ -38,7 +38,7 @@ pub(super) fn partition_ids(
 
 impl ConsumerGroup {
     /// Handles a JoinGroup request. The response never waits for other members.
-    pub(crate) fn join(&mut self, join: JoinRequest, ticket: Ticket, view: &TopicView, now: Millis) {
+    pub(crate) fn join(&mut self, join: JoinRequest, waiter: WaiterId, view: &TopicView, now: Millis) {
         let is_new = join.member_id.is_empty();
         let id = if is_new { &join.fresh_id } else { &join.member_id }.clone();
         let response = if is_new && join.instance.is_none() && join.requires_known_id {
@@ -48,7 +48,7 @@ impl ConsumerGroup {
             let joined = self.try_join(id, join, view, now);
             joined.unwrap_or_else(|refusal| JoinResult::refused(refusal, sent_id))
         };
-        self.effects.push(GroupEffect::Joined(ticket, response));
+        self.effects.push(GroupEffect::Joined(waiter, response));
     }
 
     fn try_join(
@@ -108,7 +108,7 @@ impl ConsumerGroup {
     }
 
     /// Handles a SyncGroup request, which returns the member's assigned partitions.
-    pub(crate) fn sync(&mut self, sync: &SyncRequest, ticket: Ticket, view: &TopicView, now: Millis) {
+    pub(crate) fn sync(&mut self, sync: &SyncRequest, waiter: WaiterId, view: &TopicView, now: Millis) {
         self.refresh_topics(view);
         let response = self.classic_member(&sync.claim).and_then(|member| {
             let topics = self.subscriptions.topics(member.subscription);
@@ -124,7 +124,7 @@ impl ConsumerGroup {
             self.renew(&sync.claim.member_id, now);
         }
         let response = response.unwrap_or_else(SyncResult::refused);
-        self.effects.push(GroupEffect::Synced(ticket, response));
+        self.effects.push(GroupEffect::Synced(waiter, response));
     }
 
     /// Handles a classic member's Heartbeat. Returns `RebalanceInProgress` if the member must rejoin to gain or lose

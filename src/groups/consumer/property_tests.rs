@@ -3,7 +3,7 @@
 use super::tests::{Rig, claim, joining};
 use super::*;
 use crate::consumer_protocol::{assigned, encode_assignment};
-use crate::member::{AssignmentProtocol, Client, JoinRequest, SyncRequest, Ticket};
+use crate::member::{AssignmentProtocol, Client, JoinRequest, SyncRequest, WaiterId};
 use crate::results::GroupEffect;
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -148,7 +148,7 @@ impl World {
                 client.owned.clear();
                 group.join(
                     classic_join(&client.id, &fresh_id, "range", &[]),
-                    Ticket(n as u64),
+                    WaiterId(n as u64),
                     view,
                     *now,
                 );
@@ -164,7 +164,7 @@ impl World {
                     shares.map(|(at, id)| (id.clone(), encode_assignment([("t", &share(at)[..])].into_iter())));
                 group.sync(
                     classic_sync(&client.id, client.epoch, shares.collect()),
-                    Ticket(n as u64),
+                    WaiterId(n as u64),
                     view,
                     *now,
                 );
@@ -183,8 +183,8 @@ impl World {
     fn finish_step(&mut self) {
         self.rig.finish_step();
         for effect in self.rig.group.take_effects().0 {
-            let (GroupEffect::Joined(ticket, _) | GroupEffect::Synced(ticket, _)) = &effect;
-            let client = &mut self.clients[ticket.0 as usize];
+            let (GroupEffect::Joined(waiter, _) | GroupEffect::Synced(waiter, _)) = &effect;
+            let client = &mut self.clients[waiter.0 as usize];
             client.phase = Phase::MustJoin;
             match effect {
                 GroupEffect::Joined(_, response) if response.error.is_none() => {

@@ -93,7 +93,7 @@ impl Coordinator {
             group,
             account,
             waiting: HashMap::new(),
-            last_ticket: 0,
+            last_waiter: 0,
             writer: self.writer(key, term),
             term,
             scheduled: NEVER,

@@ -3,13 +3,13 @@
 use super::*;
 use crate::consumer::property_tests::{classic_join, classic_sync};
 use crate::consumer_protocol::{assigned, encode_assignment};
-use crate::member::{JoinRequest, Ticket};
+use crate::member::{JoinRequest, WaiterId};
 use crate::results::{GroupEffect, GroupType, JoinResult};
 use bytes::Bytes;
 
 impl Rig {
     fn join(&mut self, join: JoinRequest) -> Option<JoinResult> {
-        self.group.join(join, Ticket(0), &self.view, self.now);
+        self.group.join(join, WaiterId(0), &self.view, self.now);
         self.finish_step();
         match self.group.take_effects().0.pop()? {
             GroupEffect::Joined(_, response) => Some(response),
@@ -20,7 +20,7 @@ impl Rig {
     /// Sends a SyncGroup request, and returns the assigned partition indexes.
     fn sync(&mut self, generation: i32, assignment: Bytes) -> Vec<i32> {
         let sync = classic_sync("old", generation, vec![("old".into(), assignment)]);
-        self.group.sync(sync, Ticket(0), &self.view, self.now);
+        self.group.sync(sync, WaiterId(0), &self.view, self.now);
         self.finish_step();
         let Some(GroupEffect::Synced(_, response)) = self.group.take_effects().0.pop() else {
             panic!("SyncGroup should not wait");
