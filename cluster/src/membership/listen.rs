@@ -70,16 +70,20 @@ async fn follow_leaders(store: StoreHandles, gossip: Gossip, node: NodeId) {
                 tracing::info!(peer = %node, "a peer responds again");
             }
             routes.member_responds(node);
-            host.member_responds(node).await;
-            while let Some(leaders) = reports.next().await {
-                for LeaderReport { range, term, leader } in leaders? {
-                    routes.hear(range, term, leader);
-                    if let (Some(range), Some(leader)) = (host.range(range), leader) {
-                        range.note_new_leader(term, leader);
+            let hear = async {
+                while let Some(leaders) = reports.next().await {
+                    for LeaderReport { range, term, leader } in leaders? {
+                        routes.hear(range, term, leader);
+                        if let (Some(range), Some(leader)) = (host.range(range), leader) {
+                            range.note_new_leader(term, leader);
+                        }
                     }
                 }
-            }
-            Ok::<_, PeerError>(())
+                Ok::<_, PeerError>(())
+            };
+            // `member_responds` may wait for elections, and the reports must be heard meanwhile.
+            let ((), heard) = tokio::join!(host.member_responds(node), hear);
+            heard
         };
         let ended = reports.await;
         if !std::mem::replace(&mut silent, true) {
@@ -106,7 +110,7 @@ async fn follow_lease(store: StoreHandles, node: NodeId) {
             // The wait can't fail, because `store` keeps the sender alive.
             let _ = silent.wait_for(|silent| !silent.contains(&node)).await;
             store.routes.member_responds(node);
-            store.host.member_is_up(node);
+            store.host.member_responds(node).await;
         };
         tokio::join!(store.host.member_is_down(node), returned);
     }

@@ -190,7 +190,7 @@ impl RangeHost {
             () = self.inner.down.until_down(to) => {}
             () = tokio::time::sleep(self.inner.log.config.lease) => {}
         }
-        resign(local.raft(), progress.term).await?;
+        resign(local.raft(), progress.term, "leader transfer failed").await?;
         self.campaign(&local, ElectionOrder::ALONE).await?;
         Err(ChangeError::Unknown("no new leader was elected in time"))
     }

@@ -86,6 +86,8 @@ impl HostConfig {
             enable_leader_restore: Some(false),
             // If a follower has lost entries that it had acknowledged, the leader sends them again.
             allow_log_reversion: Some(true),
+            // A leader without a quorum falls silent for this long, so that the followers that it still reaches can
+            // vote for another. `RangeHost::member_responds` ends the silence early.
             quorum_loss_probe_interval: Some(election_timeout_max.saturating_mul(3)),
             ..Config::default()
         };

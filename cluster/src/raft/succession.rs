@@ -13,8 +13,9 @@
 use super::Types;
 use super::host::RangeHost;
 use super::range::Range;
-use super::synthetic::end_lease;
+use super::synthetic::{end_lease, resign};
 use futures::future::join_all;
+use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
 use std::collections::BTreeSet;
@@ -83,18 +84,37 @@ impl RangeHost {
         self.inner.down.contains(node)
     }
 
-    /// Reports that a member that was silent has a lease again.
-    pub fn member_is_up(&self, node: NodeId) {
+    /// Reports that a member responds again. Ends the backoff of all ranges that send to it, and starts an election in
+    /// those that had lost their quorum. Returns when they have a leader, or after one lease duration.
+    pub async fn member_responds(&self, node: NodeId) {
         self.inner.down.remove(node);
+        join_all(self.running_ranges().into_iter().map(|range| async move {
+            // An error means that the range is stopping.
+            let _ = self.resume_replication(&range, node).await;
+        }))
+        .await;
     }
 
-    /// Reports that a member responds again, and ends the backoff of all ranges that send to it.
-    pub async fn member_responds(&self, node: NodeId) {
-        self.member_is_up(node);
-        for range in self.running_ranges() {
-            // An error means that the range is stopping.
-            let _ = range.raft().trigger().reset_backoff([node]).await;
+    /// A leader that no quorum has acknowledged for one lease sends nothing for the next three, so that its followers
+    /// can elect another (`quorum_loss_probe_interval`). A voter that returns with a shorter log cannot win that
+    /// election. So the leader resigns and stands itself, which ends its silence.
+    async fn resume_replication(&self, range: &Range, node: NodeId) -> Result<(), Fatal<Types>> {
+        let raft = range.raft();
+        raft.trigger().reset_backoff([node]).await?;
+        let acknowledged = raft.data_metrics().borrow_watched().last_quorum_acked;
+        let has_lost_quorum = acknowledged.is_some_and(|at| at.into_inner().elapsed() >= self.inner.log.config.lease);
+        let now = raft.server_metrics().borrow_watched().clone();
+        let is_voter = now.membership_config.voter_ids().any(|voter| voter == node);
+        if has_lost_quorum && is_voter && now.current_leader == Some(now.id) {
+            resign(
+                raft,
+                now.vote.leader_id.term,
+                "a voter returned after the quorum was lost",
+            )
+            .await?;
+            self.campaign(range, ElectionOrder::ALONE).await?;
         }
+        Ok(())
     }
 
     async fn replace_leader(&self, range: &Range, ended: NodeId) -> Result<(), Fatal<Types>> {
@@ -144,9 +164,9 @@ impl RangeHost {
 
 #[cfg(test)]
 mod tests {
-    use super::super::HostConfig;
     use super::super::synthetic::elect_above;
     use super::super::tests::cluster::{RANGE, RaftCluster, Way, config, until};
+    use super::super::{HostConfig, Start};
     use super::*;
     use storage::machine::Payload;
 
@@ -297,6 +317,40 @@ mod tests {
         let ended = cluster.host(2).member_is_down(NodeId(1));
         // Member 2 may stand for election several times during this wait.
         let _ = timeout(Duration::from_millis(1500), ended).await;
+        takes(&cluster, 1).await;
+        assert_eq!(cluster.led().await, led);
+    }
+
+    /// Regression test: the leader stayed silent for three more leases, and the follower could not replace it.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_leader_without_a_quorum_stands_again_when_a_voter_returns() {
+        let mut cluster = RaftCluster::formed(2, config(), None).await;
+        cluster.write(1, 0).await;
+        let (leader, _) = cluster.led().await;
+        let follower = 3 - leader;
+        cluster.kill(follower).await;
+        let range = cluster.range(leader);
+        let term = || range.raft().server_metrics().borrow_watched().vote.leader_id.term;
+        until("the quorum is lost", || {
+            let acknowledged = range.raft().data_metrics().borrow_watched().last_quorum_acked;
+            acknowledged.is_some_and(|at| at.into_inner().elapsed() >= config().lease)
+        })
+        .await;
+        let before = term();
+
+        cluster.host(leader).member_responds(NodeId(9)).await;
+        assert_eq!(term(), before, "a member without a vote changes nothing");
+        cluster.host(leader).member_responds(NodeId(follower)).await;
+        until("the leader has resigned", || term() > before).await;
+        cluster.start(follower, Start::Restart).await;
+        cluster.write(1, 0).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_leader_with_a_quorum_stays_when_a_voter_returns() {
+        let cluster = slow_cluster().await;
+        let led = cluster.led().await;
+        cluster.host(1).member_responds(NodeId(2)).await;
         takes(&cluster, 1).await;
         assert_eq!(cluster.led().await, led);
     }

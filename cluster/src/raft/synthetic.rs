@@ -33,12 +33,14 @@ pub(super) async fn end_lease(raft: &Raft, vote: Vote) -> Result<(), Fatal<Types
     raft.handle_transfer_leader(transfer).await.map(drop)
 }
 
-/// Resigns as leader of `term` after a failed leader transfer. Once openraft's leader has begun a transfer, it accepts
-/// no commands until it is deposed. It campaigns by itself only after an election timeout, even if its successor is
-/// down.
+/// Resigns as leader of `term`, and logs `reason`. Does nothing if this node no longer leads in that term.
 ///
-/// Test: `writes_continue_after_a_failed_leader_transfer`.
-pub(super) async fn resign(raft: &Raft, term: u64) -> Result<(), Fatal<Types>> {
+/// openraft has no call that ends a failed leader transfer, or the silence of a leader that has lost its quorum. In
+/// both states, the leader accepts no commands until a timeout or until it is deposed.
+///
+/// Tests: `writes_continue_after_a_failed_leader_transfer`,
+/// `a_leader_without_a_quorum_stands_again_when_a_voter_returns`.
+pub(super) async fn resign(raft: &Raft, term: u64, reason: &str) -> Result<(), Fatal<Types>> {
     let me = *raft.node_id();
     let leads = move |state: &RaftState<Types>| {
         let leader = state.vote_ref().leader_id;
@@ -47,10 +49,7 @@ pub(super) async fn resign(raft: &Raft, term: u64) -> Result<(), Fatal<Types>> {
     if !raft.with_raft_state(leads).await? {
         return Ok(());
     }
-    tracing::warn!(
-        term,
-        "leader transfer failed: this node resigns and a new election starts"
-    );
+    tracing::warn!(term, "{reason}: this node resigns and a new election starts");
     skip_to_term(raft, term + 1).await
 }
 
