@@ -45,8 +45,8 @@ fn main() -> Result<(), Box<dyn Error>> {
             &[&PEER_FILES[..], &["tessaridb/log/v1/transfer.proto"]].concat(),
         )?)?;
 
-    // Wrap the generated code of the backup and queue types in macros. The crates that add methods to these types
-    // expand the macros, because Rust allows inherent methods only in the defining crate.
+    // Other crates add methods to the backup and queue types, and Rust allows inherent methods only in the crate that
+    // defines a type. So wrap the generated code in macros, which those crates expand to define the types themselves.
     let out = std::env::var("OUT_DIR")?;
     let mut macros = String::new();
     for package in ["backup", "queues"] {

@@ -1,8 +1,8 @@
 //! The types and services that are generated from the `.proto` files in this directory.
 //!
-//! The root of the crate has the messages between members, from `tessaridb/peer`. The broker and the backup give
-//! their types methods, which only the defining crate may do. So they define those types themselves, by calling
-//! [`define_queues_types`] and [`define_backup_types`].
+//! The root of the crate has the messages between members, from `tessaridb/peer`. The types of the queues and the
+//! backup are exported as macros instead: [`define_queues_types`] and [`define_backup_types`]. The crates that use
+//! these types expand the macros, because only the crate that defines a type may add methods to it.
 #![allow(clippy::large_enum_variant, clippy::doc_markdown)]
 
 use bytes::Bytes;

@@ -208,7 +208,8 @@ impl Write for OneLine {
             .replace('\n', r"\n")
             .replace('\r', r"\r")
             + "\n";
-        // Ignore errors, such as a full disk or a closed terminal. The logger would panic while it reports them.
+        // Ignore write errors, such as from a full disk or a closed terminal. The logger would try to report them on
+        // standard error, and panic.
         let _ = std::io::stderr().write_all(line.as_bytes());
         Ok(event.len())
     }

@@ -5,8 +5,8 @@
 //! of a namespace among its databases, and the share of a database among its users. A tenant therefore gains nothing by
 //! declaring more databases or users.
 //!
-//! Connections and waiting requests end soon, or the node can end them. So a tenant may take a larger share of their
-//! limits: see [`Charges::transient_capacity`].
+//! The limits on connections and waiting requests are divided more generously. Unlike stored state, these end soon, or
+//! the node can end them to make room for another tenant. See [`Charges::transient_capacity`].
 
 use super::error::CatalogError;
 use super::model::{Scope, User};
@@ -28,7 +28,7 @@ pub struct Account {
     pub is_for_readers: bool,
 }
 
-/// The top level at which a limit is divided into shares: a namespace, a store-wide user, or the store itself.
+/// The namespace, store-wide user or store that an account belongs to. Each limit is first divided among these tenants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Tenant {
     /// The store itself, and the clients of a store without users.
@@ -45,12 +45,12 @@ pub enum Tenant {
 enum Holder {
     Namespace(NamespaceId),
     Database(DatabaseId),
-    /// A user has a separate share in each database where it is charged.
+    /// A user in one database. A user that stores state in several databases has a separate share in each.
     User(Account),
 }
 
 impl Account {
-    /// The same user's account for readers of TessariQL.
+    /// The account that is charged for the stored positions of this user's TessariQL named readers.
     pub fn for_readers(self) -> Self {
         Self {
             is_for_readers: true,
@@ -76,8 +76,8 @@ impl Account {
         }
     }
 
-    /// The namespace, database and user, where present, whose nested shares a charge to this account counts against.
-    /// The outermost comes first.
+    /// The namespace, database and user of this account, in that order, without those that it lacks. A charge to the
+    /// account counts against the share of each.
     fn path(self) -> impl Iterator<Item = Holder> {
         let user = (self.user.is_some() || self.namespace.is_none()).then_some(Holder::User(self));
         [
@@ -132,10 +132,11 @@ impl Charges {
     }
 
     /// Like [`Self::remaining_capacity`], but for limits on connections and waiting requests. A tenant's share is 15/16
-    /// of what all other tenants leave free, and at least 1. The clients of a store without users may take the whole
-    /// limit.
+    /// of the capacity that all other tenants leave free, and at least 1 if any is free. The clients of a store without
+    /// users may take the whole limit.
     ///
-    /// Returns `None` if the account already exceeds its share, which shrinks when other tenants use more.
+    /// Returns `None` if the account already exceeds its share. That can happen because a share shrinks when other
+    /// tenants use more.
     pub fn transient_capacity(&self, account: Account, limit: u64) -> Option<u64> {
         if account == Account::default() {
             return limit.checked_sub(self.total);
@@ -183,8 +184,8 @@ impl CatalogState {
         }
     }
 
-    /// The account of a new queue: its creator's share in the database of its topic. So the queues of one database
-    /// can't use up the capacity of another database, even if one user has created all of them.
+    /// The account to charge for a new queue: that of the queue's creator, in the database of the queue's topic. So the
+    /// queues of one database can't use up the capacity of another database, even if one user has created all of them.
     pub(super) fn queue_account(&self, queue: &Queue) -> Account {
         self.topic_by_id(queue.topic).map_or(queue.account, |topic| Account {
             user: queue.account.user,

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
 /// The maximum number of user names whose wrong passwords are counted. Beyond it, the name with the lowest count is
-/// evicted. So to reset the count of one name, an attacker must first send more wrong passwords for each of the other
-/// names.
+/// evicted. This makes it expensive for an attacker to reset a count by eviction: all other names would first need a
+/// higher count.
 pub const MAX_NAMES: usize = 10_000;
 /// The maximum number of remembered pairs of a user and an address that it has authenticated from. Beyond it, the pair
 /// that authenticated longest ago is evicted.
@@ -22,8 +22,8 @@ const EXPIRY_MS: i64 = 24 * 60 * 60 * 1000;
 /// The number of recent wrong passwords that are remembered, so that a repetition is not counted again.
 const MAX_GUESSES: usize = 8;
 
-/// The fingerprint of a wrong password: 32 bits of a salted Argon2id hash. A wrong password is thus protected as well
-/// as the correct password.
+/// The fingerprint of a wrong password: 32 bits of a salted Argon2id hash. The slow hash makes a mistyped password as
+/// hard to recover as the correct password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Guess(pub u32);
 
@@ -99,8 +99,8 @@ impl AuthenticationHistory {
 
     pub(super) fn count_from(&mut self, name: &str, address: IpAddr, guess: Guess, now_ms: i64) {
         let key = client_key(name, address);
-        // The proposer saw this user authenticate from this address, but the command that records the authentication
-        // may have been lost. So the entry may be missing.
+        // The entry may be missing although the user has authenticated from this address, because the command that
+        // records the authentication may have been lost.
         let before = self.clients.get(&key);
         let client = KnownClient {
             authenticated_ms: before.map_or(now_ms, |before| before.authenticated_ms),

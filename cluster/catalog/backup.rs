@@ -40,21 +40,22 @@ impl Default for BackupSchedule {
 pub struct RestoreSpec {
     /// The id of the restore, chosen by the proposer. A repeated command with the same id does nothing.
     pub id: Uuid,
-    /// Kafka's cluster id, if the restore is a migration from Kafka. `point_ms` is then the start of the migration, and
-    /// the remaining fields except `id` are unset.
+    /// Kafka's cluster id, if the restore is a migration from Kafka. A migration uses only two other fields: `id`, and
+    /// `point_ms` for the time at which it started.
     pub cluster: Option<String>,
     /// The full name of the topic in the backup. `None` for the whole store.
     pub topic: Option<String>,
     /// The number of the restore point's manifest.
     pub manifest: u64,
-    /// The checksum of the restore point's manifest. A new backup leader that continues the restore may be configured
-    /// with another bucket, where the same manifest number means another restore point. The checksum detects that.
+    /// The checksum of the restore point's manifest. After a failover, the new backup leader continues the restore, but
+    /// may be configured with a different bucket. The checksum detects that the manifest number means another restore
+    /// point there.
     pub checksum: u32,
     /// The time of the restore point, in milliseconds since the epoch.
     pub point_ms: i64,
-    /// Set if the backup round that wrote the restore point saved only a part of the store. It is the time of that
-    /// round, in milliseconds since the epoch. Of the records written between `point_ms` and this time, only some are
-    /// restored.
+    /// Set if the restore point is incomplete, because its backup round saved only a part of the store. The value is
+    /// the time of that round, in milliseconds since the epoch. Records written after the restore point's time
+    /// (`point_ms`) and before that round may be missing.
     pub partial_ms: Option<i64>,
     /// An upper bound on the leader epochs that clients of the backed-up store have seen. Ranges with restored
     /// partitions raise their terms above it, because clients ignore a leader with a lower epoch.
@@ -82,11 +83,11 @@ pub enum RestoreState {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Restore {
     pub spec: RestoreSpec,
-    /// While the restore runs: each topic's id in the backup, and its id in this store. For a migration, both values
-    /// are the id in this store.
+    /// While the restore runs, one pair for each topic: its id in the backup, and its id in this store. A migration
+    /// from Kafka has no backup, and uses the id in this store for both.
     pub topics: Vec<(TopicId, TopicId)>,
     pub state: RestoreState,
-    /// How the restored state differs from the saved state.
+    /// How the restored data differs from the data in the backup.
     pub report: RestoreReport,
 }
 
@@ -117,8 +118,8 @@ pub enum BackupCommand {
         /// The queues of the restored topics. Each queue restarts at the first record that it had not finished when it
         /// was backed up.
         queues: Vec<Queue>,
-        /// The group settings to restore, keyed by group scope and group id. The scopes have this store's ids, not the
-        /// backup's.
+        /// The group settings to restore, keyed by group scope and group id. The namespace and database ids in the
+        /// scopes are already translated from the backup's ids to this store's.
         groups: Vec<((Scope, String), GroupSettings)>,
         report: RestoreReport,
     },

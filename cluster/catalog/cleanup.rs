@@ -47,8 +47,8 @@ impl CleanupPolicy {
 pub struct Cleanup {
     /// `cleanup.policy`.
     pub policy: CleanupPolicy,
-    /// `min.cleanable.dirty.ratio`, 0 to 1: compaction starts once this fraction of the closed segments has not been
-    /// compacted yet.
+    /// `min.cleanable.dirty.ratio`, 0 to 1: compaction starts once the uncompacted data makes up this fraction of the
+    /// closed segments.
     pub min_dirty_ratio: Option<f64>,
     /// `min.compaction.lag.ms`: younger records are not compacted. Default 0.
     pub min_lag_ms: Option<u64>,

@@ -92,7 +92,7 @@ pub enum ScopeName {
 pub struct UserRef {
     pub name: String,
     /// The id of the user, so that the reference does not match a user that is declared again under the same name.
-    /// `None` if the user has no id yet, because the same proposal declares it.
+    /// `None` if the user has no id yet, because it is declared in the same batch of commands.
     pub id: Option<UserId>,
 }
 
@@ -120,7 +120,8 @@ pub enum UserChange {
     DiscardOldPassword,
 }
 
-/// The user who requested a command, as of the moment when the permissions were checked.
+/// The user who requested a command, as seen when the request was authorized. The catalog refuses the command if the
+/// user may have lost a permission since.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Requester {
@@ -140,8 +141,8 @@ impl From<Option<&User>> for Requester {
     }
 }
 
-/// A change of the catalog. The proposer checks the names in a command, and each replica checks them again when it
-/// applies the command.
+/// A change of the catalog. The proposer validates the names in a command, and each replica validates them again when
+/// it applies the command.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "do", content = "with", rename_all = "snake_case", deny_unknown_fields)]
 pub enum CatalogCommand {
@@ -150,7 +151,7 @@ pub enum CatalogCommand {
     /// Gives the store its id, unless the store has one already.
     InitializeStore {
         store: Uuid,
-        /// The first producer id that the new store allocates. A value below the catalog's built-in first producer id
+        /// The first producer id that the new store allocates. This can only raise the default first id: a lower value
         /// is ignored.
         producers_from: Option<i64>,
     },
@@ -228,12 +229,12 @@ pub enum CatalogCommand {
     /// down or have full disks.
     Avoiding {
         members: Vec<NodeId>,
-        /// Ranges that new partitions should avoid, because they currently have too few voters. The catalog can't tell
-        /// this by itself: a range's row lists the intended voters, not the actual ones.
+        /// Ranges that new partitions should avoid, because they currently have too few voters. The proposer must name
+        /// them, because the catalog knows only the intended voters of a range, not the actual ones.
         ranges: Vec<RangeId>,
         command: Box<CatalogCommand>,
     },
-    /// Applies a command, but refuses it if it adds topics to a database that then has more than `max` topics.
+    /// Applies `command`, but refuses it if it adds topics to a database that then has more than `max` topics.
     WithTopicLimit { max: u32, command: Box<CatalogCommand> },
     /// Allocates a block of producer ids. No id is allocated twice.
     AllocateProducerIds { count: u32 },

@@ -51,7 +51,7 @@ pub enum CatalogError {
     )]
     #[serde(rename = "no_room")]
     NoCapacity,
-    /// The store would have users but no owner.
+    /// The command would drop or demote the store's last owner, and leave a store that has users but no owner.
     #[error("{name} is the last owner of the store")]
     LastOwner { name: String },
     /// The topic lies outside the user's scope.
@@ -60,8 +60,8 @@ pub enum CatalogError {
     /// The node was dropped from the store and is banned for ever.
     #[error("node {node} was dropped and cannot come back")]
     NodeTombstoned { node: NodeId },
-    /// Before the command was applied, the store got its first user, or the requesting user was dropped or got another
-    /// role, a new password or fewer permissions.
+    /// The request's authorization is out of date. Either the request was anonymous and the store has users now, or the
+    /// requesting user was dropped or got another role, a new password or fewer permissions.
     #[error("your permissions changed before the command was applied; authenticate again and retry")]
     RequesterChanged,
     /// A value is invalid. The text says why.

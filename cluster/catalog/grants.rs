@@ -149,8 +149,8 @@ impl Grant {
         }
     }
 
-    /// Whether this is a `read` grant on a group name or prefix, rather than on all groups. Such a grant *closes* the
-    /// matching groups: the `viewer` role alone no longer gives access to them.
+    /// Whether this grant allows reading the groups with a given name or prefix, rather than all groups. Such a grant
+    /// *closes* the matching groups: the `viewer` role alone no longer gives access to them.
     pub fn closes_groups(&self) -> bool {
         self.resource.kind == ResourceKind::Group
             && !self.resource.name.is_empty()
@@ -190,7 +190,8 @@ impl Grant {
 #[serde(from = "Vec<Grant>", into = "Vec<Grant>")]
 pub struct Grants(OrdMap<Resource, Operations>);
 
-/// The operations that are granted on one resource. Each maps to its grant's [`Grant::has_short_name`] flag.
+/// The operations that are granted on one resource. The value says whether the grant named its topic without the
+/// database ([`Grant::has_short_name`]).
 type Operations = BTreeMap<Operation, bool>;
 
 fn implies(granted: &Operations, wanted: Operation) -> bool {
@@ -241,7 +242,8 @@ impl Grants {
             .insert(grant.operation, grant.has_short_name);
     }
 
-    /// Removes a grant, whether it was stored with a short or a full name. Returns the stored grant.
+    /// Removes a grant and returns it as it was stored. The lookup ignores `has_short_name`, which only affects how a
+    /// grant is displayed.
     pub(super) fn remove(&mut self, grant: Grant) -> Option<Grant> {
         let operations = self.0.get_mut(&grant.resource)?;
         let has_short_name = operations.remove(&grant.operation)?;
@@ -269,8 +271,8 @@ impl From<Grants> for Vec<Grant> {
     }
 }
 
-/// Whether `map` has an entry that covers the name in `key` and satisfies the predicate `holds`. An entry covers a name
-/// if it has exactly that name, or is a prefix of it.
+/// Whether any entry of `map` covers the name in `key` and satisfies the predicate `holds`. An entry covers a name if
+/// it has exactly that name, or if it is a prefix entry and the name begins with that prefix.
 pub(super) fn any_covering<V>(
     map: &OrdMap<Resource, V>,
     mut key: Resource,
@@ -280,8 +282,8 @@ pub(super) fn any_covering<V>(
         return true;
     }
     key.is_prefix = true;
-    // Search the sorted map backwards for prefixes of the name. `nearest` is the closest entry at or before the name.
-    // Any prefix of the name that sorts before `nearest` is also a prefix of `nearest`, so the search can skip to their
+    // Search the sorted map backwards for prefixes of the name. Each step finds the closest entry at or before the
+    // name. Any remaining match must be a prefix of both the name and that entry, so the search continues at their
     // common prefix.
     while let Some((nearest, value)) = map.get_prev(&key).filter(|(at, _)| at.is_prefix && at.kind == key.kind) {
         let common = key.name.chars().zip(nearest.name.chars()).take_while(|(a, b)| a == b);

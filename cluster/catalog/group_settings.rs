@@ -18,7 +18,7 @@ pub enum GroupSetting {
     ShareHeartbeatInterval,
     /// [`Self::SessionTimeout`] of a share group.
     ShareSessionTimeout,
-    /// Where a share group begins in a topic: `earliest`, `latest` or `by_duration:..`.
+    /// Where a share group starts to consume a topic: `earliest`, `latest` or `by_duration:..`.
     OffsetReset,
     /// See [`QueueRules::lock_ms`].
     LockDuration,
@@ -26,13 +26,13 @@ pub enum GroupSetting {
     DeliveryLimit,
     /// See [`QueueRules::max_unfinished`].
     MaxLocks,
-    /// Whether members may renew their locks.
+    /// Whether the members of a share group may renew their locks on records, to get more time for processing.
     AllowsRenewal,
     /// Kafka's isolation level of a share group. It has no effect, because there are no transactions.
     IsolationLevel,
     /// See [`QueueRules::dead_letters`].
     DeadLetters,
-    /// Whether a dead letter has the key and the value of its record.
+    /// Whether a dead letter includes the key and value of the record that failed.
     CopiesDeadRecords,
 }
 

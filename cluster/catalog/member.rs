@@ -38,7 +38,7 @@ impl Roles {
         coordinating: false,
     };
 
-    /// The names of the roles, in order of declaration.
+    /// The names of the roles that are set, in the order of the struct's fields.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         [
             (self.serving, "serving"),
@@ -63,7 +63,7 @@ pub enum KafkaAddress {
     /// The address that the member itself reports (`--kafka-advertise`).
     #[default]
     Reported,
-    /// `KAFKA AT`: host and port.
+    /// The host and port that were declared with `KAFKA AT`.
     At((String, u16)),
     /// `KAFKA NONE`: the member is left out of Metadata responses.
     Hidden,
@@ -101,14 +101,14 @@ pub struct ReportedAddresses {
 pub struct Member {
     /// The broker id in the Kafka protocol. It is assigned when the row is created, and never reused.
     pub broker: BrokerId,
-    /// The id of the member's node. `None` if the declaration names no node, and the node at `at` has not reported its
-    /// id yet.
+    /// The id of the member's node. `None` if `DEFINE REPLICA` gave no node id, and the node at the member's address
+    /// has not reported its id yet.
     pub node: Option<NodeId>,
     /// Whether the node id in `node` was learned by contacting the member's address, rather than given in `DEFINE
     /// REPLICA`.
     pub was_found: bool,
-    /// Whether a forced recovery has declared the member's node lost. The row stays until it gets a new node or is
-    /// dropped.
+    /// Whether a forced recovery of the catalog has declared the member's node lost. The member stays in the catalog
+    /// until a new node takes it over, or it is dropped.
     pub is_lost: bool,
     /// The peer address that this member had before a forced recovery began a new incarnation. A node of the old
     /// incarnation may still run at that address. Cleared when the operator declares the address again, or when the
@@ -122,7 +122,7 @@ pub struct Member {
     pub clients_at: Option<String>,
     /// The URL for HTTP clients.
     pub http_at: Option<String>,
-    /// The address for Kafka clients of the unnamed listener.
+    /// The address that clients of the default (unnamed) Kafka listener are given for this member.
     pub kafka: KafkaAddress,
     /// The declared addresses of named Kafka listeners, by listener name. At most [`MAX_LISTENERS`].
     pub listeners: BTreeMap<String, KafkaAddress>,
@@ -203,7 +203,7 @@ pub struct MemberSpec {
     pub hidden: bool,
     /// The addresses of named listeners. `None` hides the member from that listener's clients.
     pub listeners: BTreeMap<String, Option<String>>,
-    /// The node id. `None` means the node that is found at `at`.
+    /// The id of the member's node. If `None`, the id is learned by contacting the member's peer address.
     pub node: Option<NodeId>,
     /// The member's roles. `None` means all roles.
     pub roles: Option<Roles>,
@@ -246,15 +246,15 @@ pub enum MemberCommand {
     ReportAddresses { node: NodeId, addresses: ReportedAddresses },
     /// Binds a member's row to the node that was found at the member's address.
     Bind { broker: BrokerId, node: NodeId },
-    /// Unbinds a row from its node, which lost its disk. The node is banned for ever, and the row waits for the new
-    /// node at its address.
+    /// Detaches a member from its node, whose disk was lost. That node id is banned for ever, and the member waits for
+    /// a new node to appear at the same address.
     Unbind {
         broker: BrokerId,
-        /// The node that the row is bound to now.
+        /// The member's current node, whose disk was lost.
         node: NodeId,
     },
-    /// Marks the nodes that a forced recovery leaves behind as lost, and bans them from the store. Their member rows
-    /// stay in the catalog.
+    /// Marks the nodes that did not survive a forced recovery of the catalog as lost, and bans them from the store.
+    /// Their member rows stay in the catalog.
     DeclareLost { nodes: Vec<NodeId> },
     /// Begins a new [incarnation](super::CatalogState::incarnation) of the store. Clears the members' Kafka addresses,
     /// because nodes of the old incarnation may still serve clients at those addresses.
@@ -271,13 +271,15 @@ pub enum MemberCommand {
     },
     /// Marks a range as lost: all its voters were dropped.
     MarkLost { range: RangeId },
-    /// Removes a range that holds nothing, and that has lost its majority for good.
+    /// Removes a range that has permanently lost its quorum. The range must have no partitions and coordinate no
+    /// groups.
     RemoveRange { range: RangeId },
-    /// Removes an empty range that its pool does not need. `term` is the range's last Raft term. A range that later
-    /// takes over the partitions of a recreated topic must exceed that term, so that leader epochs don't fall.
+    /// Removes an empty range that its range pool no longer needs, and remembers its last Raft `term`. A dropped topic
+    /// of this range may later be recreated on another range. That range must then start above `term`, so that clients
+    /// never see the leader epoch fall.
     RetireRange { range: RangeId, term: u64 },
-    /// Creates a child of a range, and chooses `partitions` partitions for the child. `voters` must be the range's
-    /// current voters. Parent and child keep these voters until the split is complete.
+    /// Starts to split a range: creates the child range, and chooses which partitions move to it. `partitions` is how
+    /// many. `voters` must be the parent's current voters. Both ranges keep these voters until the split is complete.
     BeginSplit {
         range: RangeId,
         voters: Vec<NodeId>,
@@ -299,7 +301,8 @@ pub enum MemberCommand {
     /// Raises the store version, unless it is higher already.
     RaiseVersion {
         to: u32,
-        /// The nodes that support version `to`. The command is refused if a member is missing here and is not leaving.
+        /// The nodes that support the new store version. The command is refused unless this list includes every member
+        /// that is not leaving.
         members: Vec<NodeId>,
     },
 }

@@ -22,7 +22,7 @@ pub enum Acknowledge {
     Leader,
 }
 
-/// A namespace: the unit of replication, of acknowledgement and of group coordination.
+/// A namespace: a group of databases that share a replication factor, an acknowledgement mode and a coordinator range.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Namespace {
     pub id: NamespaceId,
@@ -81,14 +81,14 @@ pub struct Topic {
     pub kafka_configs: BTreeMap<String, String>,
     /// When the topic was declared, in milliseconds since the epoch.
     pub created_ms: i64,
-    /// Set if this topic was declared under the name of a dropped topic that the catalog still remembered. Kafka
-    /// clients address topics by name, so clients of the dropped topic may carry on with this one.
+    /// Set if this topic reuses the name of a recently dropped topic. Kafka clients address topics by name, so clients
+    /// of the dropped topic may continue with this topic without noticing the change.
     pub previous: Option<PreviousTopic>,
     /// Set while a restore fills the topic. The topic's name is taken, but the topic can be found only by [`Self::id`].
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_restoring: bool,
-    /// Set if the topic was restored from this store's own backup: the restore point and topic that it came from. The
-    /// backup then reuses the objects in the bucket instead of uploading the restored records again.
+    /// Set if the topic was restored from this store's own backup. It identifies the restore point and the original
+    /// topic. The backup then reuses the objects in the bucket instead of uploading the restored records again.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restored_from: Option<RestoreSource>,
     /// Set if the topic is being migrated from Kafka, or has been.
@@ -96,7 +96,7 @@ pub struct Topic {
     pub migrated_from: Option<Arc<KafkaSource>>,
 }
 
-/// A topic in a restore point.
+/// Where a restored topic came from: the restore point, and the topic's id in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreSource {
     /// The number of the restore point's manifest.
@@ -143,13 +143,13 @@ impl Topic {
     }
 }
 
-/// A data range: one Raft group of the pool.
+/// The catalog's row for a data range: which members should hold it, and how many partitions it has.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RangeRow {
     pub id: RangeId,
-    /// The range's initial voters. Each of them creates its replica with this same list as the Raft configuration. The
-    /// list is emptied once the voters change, and no member may create the range from scratch after that. Otherwise
-    /// initial voters that have lost their replicas could elect a leader with an empty log.
+    /// The range's initial voters. Each of them creates its replica with this list as the Raft configuration. Once the
+    /// voters change, the list is emptied, so that no member can create the range from scratch again. Otherwise former
+    /// voters that no longer have their replicas could recreate them empty, and elect a leader with an empty log.
     pub founders: Vec<NodeId>,
     /// Whether the range's voters have ever changed from its initial voters (`founders`).
     pub moved: bool,
@@ -159,8 +159,8 @@ pub struct RangeRow {
     pub leader: Option<NodeId>,
     /// The replication factor that the range was created for. `None` means the default.
     pub replication: Option<u8>,
-    /// Whether all voters of the range were dropped. A lost range gets no new partitions. The flag is cleared when a
-    /// voter returns and hands the data over.
+    /// Whether all members that held the range were dropped from the store. A lost range gets no new partitions. The
+    /// flag is cleared when one of those members comes back and hands the data over.
     pub lost: bool,
     /// The number of partitions in the range, used to place partitions evenly.
     pub partitions: u32,
@@ -217,7 +217,7 @@ pub struct User {
     pub scope: Scope,
     pub role: Role,
     pub hash: PasswordHash,
-    /// The hash of the previous password, as long as that password is still valid.
+    /// The hash of the previous password during a password rotation, when both the old and the new password are valid.
     pub old_hash: Option<PasswordHash>,
     /// The sequence number of the current password. It grows with each change of the password.
     pub credential: u64,
@@ -279,7 +279,8 @@ impl From<DatabaseId> for ScopeKey {
 }
 
 impl Scope {
-    /// The key under which a coordinator range stores the readers of this scope.
+    /// Encodes this scope as one number. A coordinator range stores the committed offsets of the scope's readers under
+    /// this key.
     pub fn key(self) -> ScopeKey {
         match self {
             Self::Store => ScopeKey::STORE,

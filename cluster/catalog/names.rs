@@ -10,8 +10,8 @@ pub const MAX_TOPIC_NAME: usize = 249;
 pub const MAX_GROUP_ID: usize = 1024;
 
 impl ObjectKind {
-    /// Whether names of this kind may contain the character. Separators are excluded: `.` separates the parts of a
-    /// topic's full name, and `/` and `:` may follow a name.
+    /// Whether names of this kind may contain the character. Characters that serve as separators are excluded: `/` and
+    /// `:` in all names, and `.` in all but the names of topics and users.
     pub fn allows(self, character: char) -> bool {
         match character {
             '_' | '-' => true,

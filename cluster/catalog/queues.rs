@@ -24,11 +24,11 @@ pub struct Queue {
     /// The offset at which the queue starts to consume, by partition number. Partitions beyond the list start at 0, so
     /// the queue skips no records in partitions that are added later (KAFKA-20742).
     pub starts: Vec<i64>,
-    /// Set if a Redis client has created the queue.
+    /// The start position that a Redis client gave in XGROUP CREATE. `None` if the queue was not created through Redis.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stream_start: Option<StreamStart>,
     /// The account that is charged for the queue's declaration and its unfinished records. In a `DefineQueue` command,
-    /// set this to the creator's account. The catalog then stores the same user's account in the topic's database.
+    /// set this to the creator's account. The catalog keeps the user, but charges it in the topic's database.
     pub account: Account,
 }
 
@@ -36,9 +36,9 @@ pub struct Queue {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StreamStart {
-    /// The partition that the arguments apply to.
+    /// The partition that XGROUP CREATE addressed as a Redis stream.
     pub partition: u32,
-    /// The two numbers of the stream entry id after which the group begins.
+    /// The id of the Redis stream entry after which the group starts to read, as (milliseconds, sequence number).
     pub last_id: (u64, u64),
     /// The `ENTRIESREAD` argument: how many entries the group counts as already read. Redis computes the group's lag
     /// from it.
@@ -59,7 +59,7 @@ pub enum QueueKind {
     },
 }
 
-/// How a queue delivers records. `None` means no limit.
+/// How a queue delivers records. A limit that is `None` does not apply.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct QueueRules {
@@ -67,15 +67,16 @@ pub struct QueueRules {
     pub lock_ms: Option<u64>,
     /// The maximum number of deliveries of a record.
     pub max_deliveries: Option<u32>,
-    /// The maximum number of records per partition that are delivered but not finished. A record that waits for a
-    /// delayed redelivery counts only if this limit is 1.
+    /// The maximum number of records per partition that are delivered but not finished. Records that wait for a delayed
+    /// redelivery normally don't count. With a limit of 1 they do, so that records stay in order.
     pub max_unfinished: Option<u32>,
     /// The topic for records that were rejected or have used up their deliveries. With `None`, such records are only
     /// counted.
     pub dead_letters: Option<DeadLetterTopic>,
 }
 
-/// The topic for dead letters. The topic need not exist. Permissions on it are checked only when it is configured.
+/// The topic to which a queue writes its dead letters. The topic need not exist. Permissions on it are checked when a
+/// user configures it, not each time a dead letter is written.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DeadLetterTopic {
@@ -91,8 +92,8 @@ pub enum DeadLetterFault {
     /// The topic was dropped, or never declared.
     #[error("the dead-letter topic does not exist")]
     Missing,
-    /// The topic is compacted, and would lose dead letters. Or it is the topic that the queue consumes, so the dead
-    /// letters would be delivered again.
+    /// The topic is unsuitable for one of two reasons. It is compacted, and would lose dead letters. Or it is the
+    /// queue's own source topic, so the dead letters would be delivered again.
     #[error("the dead-letter topic is compacted, or is the queue's own topic")]
     Unfit,
 }

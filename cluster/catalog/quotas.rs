@@ -30,7 +30,8 @@ pub enum QuotaKind {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum QuotaName {
-    /// Every user or client id that has no quota of its own. Each gets the full rate for itself.
+    /// The default for all users or client ids that have no quota of their own. They don't share the rate: each gets it
+    /// in full.
     Default,
     /// The user or client id with this name, which need not exist.
     Named(String),
@@ -41,9 +42,9 @@ pub enum QuotaName {
 /// rate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct QuotaEntity {
-    /// The database or namespace of the clients. If it is set, the other fields are `None`. The scope is stored by
-    /// name, so the quota survives if the scope is dropped and declared again. This field comes first, so that entities
-    /// with a scope sort after all other entities.
+    /// The database or namespace whose users share the quota. If it is set, the other fields are `None`. The scope is
+    /// stored by name, so the quota survives if the scope is dropped and declared again. Keep this field first: it
+    /// makes entities with a scope sort after all other entities.
     pub scope: Option<ScopeName>,
     pub user: Option<QuotaName>,
     pub client: Option<QuotaName>,
@@ -54,7 +55,7 @@ pub struct QuotaEntity {
 pub type QuotaRates = BTreeMap<QuotaKind, u64>;
 
 impl QuotaEntity {
-    /// The entity for all users of a database or namespace together.
+    /// The quota entity that stands for a whole database or namespace. All users of that scope share its quotas.
     pub fn of_scope(scope: ScopeName) -> Self {
         Self {
             scope: Some(scope),
@@ -85,7 +86,7 @@ impl CatalogState {
         self.quotas.iter()
     }
 
-    /// The quotas of exactly this entity.
+    /// The quotas that are set for this entity itself, without falling back to defaults.
     pub fn quotas_of(&self, entity: &QuotaEntity) -> Option<&QuotaRates> {
         self.quotas.get(entity)
     }
@@ -95,7 +96,8 @@ impl CatalogState {
         !self.quotas.is_empty()
     }
 
-    /// The quota of exactly this database or namespace.
+    /// The quota that is set for this database or namespace itself. A database does not inherit its namespace's quota
+    /// here.
     pub fn scope_quota(&self, kind: QuotaKind, scope: Scope) -> Option<u64> {
         if self.quotas.get_max().is_none_or(|(last, _)| last.scope.is_none()) {
             return None;

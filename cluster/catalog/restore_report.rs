@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The maximum number of missing offset ranges that a report lists. Further ranges are only counted.
+/// The maximum number of spans of missing offsets that a restore report lists. Further spans are only counted.
 const MAX_LACKS: usize = 10_000;
 /// The maximum number of differing declarations and committed offsets that a restore report lists. Further differences
 /// are only counted.
@@ -19,7 +19,7 @@ pub struct LackingOffsets {
     pub from: i64,
     /// The offset after the last missing offset. `None` if the backup does not know the end of the partition.
     pub to: Option<i64>,
-    /// Why the offsets are missing. Adjacent ranges are merged, and keep the reason of the first range.
+    /// Why the offsets are missing. If adjacent spans of offsets were merged, this is the reason of the first span.
     pub why: String,
 }
 
@@ -37,8 +37,8 @@ impl fmt::Display for LackingOffsets {
     }
 }
 
-/// How the restored state differs from the saved state. The report is deleted when the catalog stops listing its
-/// restore.
+/// How the restored data differs from the data in the backup. The catalog keeps only recent restores, and deletes the
+/// report together with its restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreReport {
     /// The missing records, sorted by topic, partition and offset.

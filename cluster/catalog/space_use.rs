@@ -62,8 +62,9 @@ impl CatalogCommand {
     }
 }
 
-/// Classifies the changes of a topic. A change of retention counts as a deletion even if other settings change with it,
-/// because Kafka's AlterConfigs resets all settings that it leaves out.
+/// Classifies the changes of a topic by their effect on disk space. Adding partitions is growth. Otherwise, a change of
+/// retention or cleanup counts as a deletion, which a full disk still allows. Other settings may change along with it,
+/// because Kafka's AlterConfigs always rewrites all settings.
 fn topic_space_use(changes: &[TopicChange]) -> SpaceUse {
     use TopicChange::{Cleanup, Partitions, RetainBytes, RetainMs};
     if changes.iter().any(|change| matches!(change, Partitions(_))) {

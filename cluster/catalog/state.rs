@@ -1,4 +1,5 @@
-//! The catalog's state. Its maps are persistent, so a view is a cheap clone and never changes.
+//! The catalog's state. It uses persistent (structurally shared) maps, so a clone is cheap, and does not see later
+//! changes.
 
 use super::accounts::Charges;
 use super::authentication_history::AuthenticationHistory;
@@ -70,8 +71,9 @@ pub struct CatalogState {
     topics_by_id: OrdMap<TopicId, Arc<Topic>>,
     topics_by_uuid: OrdMap<Uuid, Arc<Topic>>,
     ranges: OrdMap<RangeId, Arc<RangeRow>>,
-    /// The highest Raft term among the empty ranges that were removed as unneeded. A range that takes over a recreated
-    /// topic's partitions from such a range must exceed this term, so that leader epochs don't fall.
+    /// The highest Raft term of any empty range that was removed as unneeded. A dropped topic of such a range may later
+    /// be recreated on another range. That range must then start above this term, so that clients never see the leader
+    /// epoch fall.
     retired_term: u64,
     reassignments: ReassignmentSettings,
     pub(super) backup: BackupState,
@@ -79,9 +81,9 @@ pub struct CatalogState {
     queues: DeclaredQueues,
     dropped: Dropped,
     pub(super) users: OrdMap<String, Arc<User>>,
-    /// An index of the `read` grants on specific groups, which close those groups to viewers (see
-    /// `Grant::closes_groups`). It maps the grantee's scope, then the group name or prefix, then the grantee's name, to
-    /// the number of such grants.
+    /// An index of the `read` grants on specific groups. Such a grant closes the group to viewers (see
+    /// `Grant::closes_groups`). The nested keys are the grantee's scope, the group name or prefix, and the grantee's
+    /// name. The value is the number of such grants.
     pub(super) closed_groups: OrdMap<Scope, OrdMap<Resource, OrdMap<String, i32>>>,
     /// The memory that each tenant's declarations use.
     pub(super) charges: Charges,
@@ -285,8 +287,9 @@ impl CatalogState {
         self.reassignments
     }
 
-    /// Whether both views have the same topics. The check is cheap, because it compares pointers. If one view was
-    /// derived from the other, the check never misses a change, but it may report a change where there is none.
+    /// Whether this state and `other` have the same topics. The check is cheap, because it only compares pointers. One
+    /// state must be a later version of the other. The check then never misses a change, but it may report a change
+    /// where there is none.
     pub fn has_topics_of(&self, other: &CatalogState) -> bool {
         self.topics.ptr_eq(&other.topics)
     }
@@ -528,7 +531,8 @@ impl CatalogState {
     }
 }
 
-/// The namespace id or database id that follows `id`. See [`Scope::key`] for the limit.
+/// Returns the namespace or database id after `id`. Fails if `id` has reached 2³¹, because [`Scope::key`] can't encode
+/// such ids.
 fn next_scope_id(id: u32) -> Result<u32, CatalogError> {
     if id >= ScopeKey::STORE.0 {
         return Err(CatalogError::InvalidValue(

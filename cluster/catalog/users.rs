@@ -82,8 +82,8 @@ impl CatalogState {
                 row.revision += 1;
                 self.authentication_history.forget(&user.name);
             }
-            // Refuse a third password. Otherwise a repeated statement would invalidate the password that the clients
-            // still use.
+            // Refuse to add a password while a rotation is in progress. A user has at most two, so a third would push
+            // out the oldest, which clients may still use. That could happen just by running the statement twice.
             UserChange::AddPassword(_) if row.old_hash.is_some() => {
                 let why = format!(
                     "{} has two passwords already; run DISCARD OLD PASSWORD first",
@@ -183,8 +183,8 @@ impl CatalogState {
             .ok_or_else(|| unknown(ObjectKind::User, &user.name))
     }
 
-    /// Refuses a change that removes the last owner of the store, unless it removes the last user and so opens the
-    /// store.
+    /// Refuses a change that leaves the store with users but no owner. The last owner may be removed if it is also the
+    /// last user: the store is then open again.
     pub(super) fn check_owner_left(&self, before: &CatalogState) -> Result<(), CatalogError> {
         if self.users.ptr_eq(&before.users) || self.is_open() || self.users.values().any(|u| u.owns_store()) {
             return Ok(());

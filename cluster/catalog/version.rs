@@ -8,11 +8,11 @@
 //! To add a command, a field or a message that older members can't read: raise the constant in [`storage::version`],
 //! and use the addition only once [`CatalogState::store_version`] has reached the new number.
 //!
-//! An operator can hold the version, so that members can return to the previous build.
+//! An operator can keep the version from rising, so that members can still return to the previous build.
 //!
-//! The version is never lowered. A node whose build is too old is not adopted into the store. If the node is a member
-//! already, it stops when it reads the version in its data directory, in the log, in a snapshot or in the response to
-//! Hello.
+//! The version is never lowered. A node whose build is too old can't join the store. If such a node is a member
+//! already, it stops as soon as it sees the newer version: in its data directory, in the log, in a snapshot, or in a
+//! peer's response to its `Hello` handshake.
 
 use super::error::CatalogError;
 use super::member::{MemberCommand, MemberPhase};
@@ -52,8 +52,8 @@ impl CatalogState {
         (!members.is_empty() && to > self.store_version).then_some(MemberCommand::RaiseVersion { to, members })
     }
 
-    /// Applies [`MemberCommand::RaiseVersion`]. Checks that `members`, the nodes that support version `to`, covers all
-    /// current members, because one may have joined that the proposer did not know of.
+    /// Applies [`MemberCommand::RaiseVersion`]. `members` lists the nodes that support version `to`. The command is
+    /// refused if a member is not listed and is not leaving: it may have joined after the proposer built the list.
     pub(super) fn raise_version(&mut self, to: u32, members: &[NodeId]) -> Result<(), CatalogError> {
         if self.is_version_held {
             return Err(CatalogError::InvalidValue("the store version is held".to_owned()));

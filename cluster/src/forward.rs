@@ -6,16 +6,18 @@
 //!   Forward::request(node, request) --Request--> the module that serves such requests on the other node
 //! ```
 //!
-//! Guarantees for commands, per range and per member that they are submitted at:
+//! These guarantees hold for the commands that one member submits to one range:
 //!
-//! * Commands are proposed in the order of submission. Commands in flight take one route: the local range, or one
-//!   forwarding stream to one leader. If one command is refused, all later commands are refused, too. Only commands
-//!   that the leader has proposed already can overtake it, see [`Range::submit`].
+//! * Commands are proposed in the order of submission. All commands in flight take the same route: the local range, or
+//!   one forwarding stream to one leader.
+//! * If a command is refused, the commands in flight behind it are refused, too. The exception is a later command that
+//!   the leader has proposed already: see [`Range::submit`].
 //! * A command is sent over a connection once. If the connection breaks before the response, the outcome is `Unknown`,
 //!   and only the client may send the command again.
 //! * Only commands with a `Rejected` outcome are retried at another member, and only if no command was submitted behind
 //!   them ([`Forward::propose`]).
-//! * Each forwarded command has a [ticket](crate::lease). The leader does not propose an abandoned command.
+//! * Each forwarded command has a [ticket](crate::lease). The leader does not propose a command that its sender has
+//!   abandoned.
 //!
 //! Memory is bounded: on either side, a stream holds up to [`STREAM_BYTES`] of commands in flight, or one larger
 //! command.
@@ -59,7 +61,7 @@ use uuid::Uuid;
 pub const STREAM_BYTES: usize = if cfg!(test) { 16 << 20 } else { 8 << 20 };
 /// The maximum size of a message: the largest command plus its envelope.
 const MAX_MESSAGE: usize = MAX_COMMAND + (2 << 20);
-/// Pause before a refused command is tried again, unless the leaders change earlier.
+/// The pause before a refused command is tried again. A change of leadership ends the pause early.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A check that runs before a command is accepted for a range that this node leads. It returns an error if the node
@@ -75,8 +77,8 @@ pub struct ForwardParts {
     pub leaders: Routes,
     /// Connections to other members, if there are any.
     pub peers: Option<Peers>,
-    /// Tracks this node's tenures: the periods in which it was neither frozen nor cut off. The client ports use the
-    /// same tracker.
+    /// Tracks this node's tenures: the periods in which it was neither frozen nor cut off. This must be the tracker
+    /// that the client listeners use, so that their connections see a tenure end.
     pub tenures: Tenures,
     /// Called before a command is accepted for a range of this node.
     pub check_command: CommandCheck,
@@ -90,7 +92,7 @@ pub struct Forward {
 
 struct Inner {
     parts: ForwardParts,
-    /// A random id that distinguishes this process from earlier and later starts of the same node.
+    /// A random id of this process, which changes each time the node restarts.
     run: Uuid,
     /// The number of forwarding streams that this process has opened.
     opened: AtomicU64,
@@ -100,11 +102,11 @@ struct Inner {
     sessions: Mutex<HashMap<(NodeId, RangeId), ForwardSession>>,
     handlers: RwLock<HashMap<ForwardEndpoint, Handler>>,
     leases: Arc<Leases>,
-    /// Stops the renewal of the leases that this node holds and grants.
+    /// Dropping this guard stops the background task that renews this node's leases and watches their expiry.
     stop: DropGuard,
 }
 
-/// A weak handle, for modules that [`Forward`] itself depends on.
+/// A weak handle to [`Forward`]. Modules that `Forward` itself holds use it to avoid a reference cycle.
 #[derive(Clone, Default)]
 pub struct WeakForward(Weak<Inner>);
 
@@ -235,7 +237,8 @@ impl Forward {
                         tokio::task::yield_now().await;
                     }
                 },
-                // Without a majority no leader can be elected, so the client must turn to another member.
+                // This member can't reach a majority, so waiting for a leader is pointless. Fail at once, so that the
+                // client tries another member.
                 None if !self.has_majority() => return Err(refused),
                 None if Origin::current().is_late() => return Err(ProposeError::Late),
                 None => tokio::select! {
@@ -285,8 +288,9 @@ impl Forward {
         let stream = streams.get(&range);
         let local = parts.host.range(range);
         let refused = ProposeError::NotLeader { range, leader: None };
-        // Commands that were submitted locally while this node was the leader may still be pending, and be refused.
-        // Forward nothing until they have an outcome, so that no later command overtakes them.
+        // This node may have been the leader until just now, and commands that it submitted locally may still be
+        // refused. Forward nothing until they all have an outcome. Otherwise a later command could be applied although
+        // an earlier one fails.
         let is_local_idle = local.as_ref().is_none_or(|local| local.is_idle());
         let forwarded = |stream: &Arc<ForwardStream>| {
             if is_local_idle {

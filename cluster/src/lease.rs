@@ -11,12 +11,14 @@
 //!
 //! Each member holds a lease from every other member, and renews each lease several times within its duration.
 //!
-//! * A [`Tenure`] lasts while a majority confirms the renewals. Client connections of an ended tenure change nothing.
-//! * A forwarded change has a ticket. The receiver refuses it once the lease has expired, or a renewal has omitted it.
+//! * A member's [`Tenure`] lasts while a majority confirms its renewals. Once a tenure has ended, the client
+//!   connections that were accepted during it may change nothing.
+//! * A forwarded change has a ticket. Each renewal lists the tickets that the sender still waits for. The receiver
+//!   refuses a ticket once a renewal has left it out, or the lease has expired.
 //! * An [`Origin`] connects a task to its tenure or ticket. It is checked right before a change is proposed.
 //!
-//! The monotonic clocks of members must run at about the same rate. They need not agree, and they may stop with their
-//! machine. Raft's safety does not depend on these leases.
+//! The monotonic clocks of members must run at about the same rate. They need not show the same time, and may stop
+//! while their machine is suspended. Raft's safety does not depend on these leases.
 
 mod acquired;
 mod granted;
@@ -53,8 +55,8 @@ use tokio_util::sync::CancellationToken;
 
 /// A stream of renewals is reopened after this many renewals without a response.
 const MAX_IN_FLIGHT: usize = 12;
-/// The upper limit on the interval between renewals. Even with a long lease, a member that returns must get a new lease
-/// soon.
+/// The upper limit on the interval between lease renewals. It ensures that a member gets a new lease soon after an
+/// outage, even if the lease duration is long.
 const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The interval between two renewals of a lease with the duration `lease`. It is a small part of that duration, so that
@@ -63,9 +65,9 @@ pub(crate) fn renewal_interval(lease: Duration) -> Duration {
     MAX_RENEWAL_INTERVAL.min(lease / 5)
 }
 
-/// How long the granting member accepts tickets after a renewal. It counts this time from its response to the previous
-/// renewal, not from the renewal's arrival. The lease's holder has seen that response, so it knows when its tickets
-/// expire at the latest, even if a renewal is delayed.
+/// How long a renewal keeps a lease's tickets valid at the granting member: the lease's duration plus one renewal
+/// interval. This time starts when the grantor responded to the previous renewal, not when the new one arrives. So a
+/// renewal that is delayed in the network can't push the expiry beyond what the holder expects.
 fn validity(lease: Duration) -> Duration {
     lease + renewal_interval(lease)
 }
@@ -107,12 +109,13 @@ impl Leases {
         validity(self.duration)
     }
 
-    /// The members that have let their lease from this node expire.
+    /// Watches the set of members that have gone silent: they did not renew the lease that this node granted them.
     pub(crate) fn silent(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.silent.subscribe()
     }
 
-    /// A channel that signals when [`Self::ticket`] may succeed again.
+    /// A channel that signals when this node has acquired a lease. A caller for which [`Self::ticket`] returned `None`
+    /// should then try again.
     pub(crate) fn acquired(&self) -> watch::Receiver<()> {
         self.acquired.subscribe()
     }
@@ -130,8 +133,8 @@ impl Leases {
         self.lease_from(node).unwrap_or_else(|| self.add_member(node)).expiry()
     }
 
-    /// Reports that a member's process has ended. That process executes no more forwarded changes, and its clients
-    /// continue at other members.
+    /// Reports that a member's process has ended. This node need not wait for that member to refuse abandoned changes
+    /// any more. The tickets that the member has issued become invalid, because its clients continue at other members.
     pub(crate) fn member_ended(&self, node: NodeId) {
         self.granted.end_tickets(node);
         if let Some(lease) = self.lease_from(node) {
@@ -244,8 +247,8 @@ impl Leases {
         }
     }
 
-    /// Renews a lease over one stream, until the stream fails. A renewal does not wait for the response to the previous
-    /// renewal, so a round trip may take most of the lease's duration.
+    /// Renews a lease over one stream, until the stream fails. Renewals are pipelined: each is sent without waiting for
+    /// the previous response. So the lease stays valid even if a round trip takes most of its duration.
     async fn renew_on_stream(
         &self,
         peers: &Peers,
@@ -276,8 +279,9 @@ impl Leases {
         Err(silent())
     }
 
-    /// Handles the response to a lease renewal. The response may show that this node was frozen or cut off, which ends
-    /// its tenure. That is done before the lease becomes usable, so that requests of the old tenure get no new tickets.
+    /// Handles the response to a lease renewal. The node's tenure ends if its clock had stopped, or if it had no
+    /// majority and this member is reachable again. The lease becomes usable only after that, so that requests of the
+    /// old tenure get no new tickets.
     fn accept(&self, lease: &AcquiredLease, sequence: u64, sent: Instant, reply: RenewResponse) {
         let was_expired = lease.check_expiry().is_none();
         if lease.shows_stopped_clock(reply) {

@@ -37,7 +37,7 @@ pub struct Leader {
     pub serves_here: bool,
 }
 
-/// The latest known term of a range.
+/// The latest known Raft term of a range, and what is known about its leader in that term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct LatestTerm {
     term: u64,
@@ -51,7 +51,8 @@ struct LatestTerm {
 }
 
 impl LatestTerm {
-    /// Merges a report. The order of reports does not matter.
+    /// Merges a report that `leader` leads the range in `term`. The result does not depend on the order in which
+    /// reports arrive.
     fn merge(&mut self, term: u64, leader: Option<NodeId>) {
         match term.cmp(&self.term) {
             Ordering::Less => {}
@@ -220,7 +221,7 @@ impl Table {
         &self.members
     }
 
-    /// The last time that this node stopped serving a data range which `leader` leads now.
+    /// When this node last lost the leadership of any data range that the member `leader` leads now.
     pub fn lost_leadership_to(&self, leader: NodeId) -> Option<Instant> {
         let led = self
             .terms

@@ -1,8 +1,8 @@
 //! An anchor is a small file that says how far the write-ahead log or the metadata store had been written.
 //!
 //! Neither the log nor the store can tell by itself that its end is missing: a shorter log and an older database are
-//! both valid. So the writer advances the anchor after each sync, before it acknowledges anything. Recovery must then
-//! reach the anchor.
+//! both valid. So the writer advances the anchor after each sync, before it acknowledges anything. If recovery finds
+//! less data than the anchor says, writes were lost.
 //!
 //! ```text
 //!   0 magic "TSDB-ANC" | 8 owner u64 | 16 sequence u64 | 24 offset u32 | 28 checksum u32 (over 0..28)
@@ -20,8 +20,8 @@ use std::sync::Arc;
 const MAGIC: &[u8; 8] = b"TSDB-ANC";
 const LEN: usize = 32;
 
-/// The content of an anchor file, which reveals lost writes: an id of the write-ahead log or metadata store that it
-/// guards, and how far that log or store had been written.
+/// The content of an anchor file: the id of a write-ahead log or metadata store, and how far it had been written.
+/// Recovery compares this with the data that it finds, to detect lost writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct AnchorPoint {
     /// A random id that is also stored in the write-ahead log or metadata store that this anchor guards. A mismatch
@@ -78,8 +78,8 @@ pub(crate) struct Anchor {
 }
 
 impl Anchor {
-    /// The path of the anchor file that records how far the file or directory `anchored` was written. It lies outside
-    /// of that directory, so it remains if the directory is not mounted.
+    /// The path of the anchor file that records how far the file or directory `anchored` was written. The anchor lies
+    /// outside that directory. So if the directory is not mounted, the anchor still shows that data is missing.
     pub fn path(anchored: &Path) -> PathBuf {
         anchored.with_extension("anchor")
     }
@@ -116,8 +116,8 @@ impl Anchor {
 
     /// Repairs the anchor's file: writes it again if it is missing, damaged or outdated.
     pub fn restore(&mut self, files: &dyn FileSystem, anchored: &Path) -> io::Result<()> {
-        // Comparing the content is enough. If the open anchor file was replaced by an identical copy, this check passes
-        // once. But the copy misses later writes, so a later call finds it outdated and rewrites it.
+        // Only the content is compared, so this check misses that the file was replaced by an identical copy. That is
+        // harmless: later writes go to the old file handle, so a later call finds the copy outdated and rewrites it.
         if !matches!(Self::open(files, anchored), Ok(Some(stored)) if stored.point == self.point) {
             tracing::warn!(file = %Self::path(anchored).display(), "the file is damaged: rewriting it");
             *self = Self::create(files, anchored, self.point)?;

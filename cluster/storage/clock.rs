@@ -1,14 +1,12 @@
 //! The node's time: its own clock, unless the clocks of the other members contradict it.
 //!
-//! Retention deletes records by age on every member, so a single wrong clock must not decide.
+//! Retention deletes records by age on every member, so a single wrong clock must not decide. Clocks disagree if they
+//! differ by a minute or more. Which one is trusted then depends on how many clocks the node knows:
 //!
-//! ```text
-//!   known clocks   if one is off by more than a minute
-//!   1              it is trusted
-//!   2              the one that agrees with an earlier comparison is trusted; without one, the later clock stamps records, and a
-//!                  record expires once both clocks say so
-//!   3 or more      the median is trusted
-//! ```
+//! - One: the node trusts its own clock.
+//! - Two: it trusts the clock that agrees with the previous comparison plus the time elapsed since. If neither can be
+//!   trusted, the later clock stamps new records, and a record expires only once both clocks say so.
+//! - Three or more: it trusts the median.
 
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -49,8 +47,8 @@ struct ClockComparison {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Times {
     now: i64,
-    /// The time that decides which data has expired. It equals `now`, unless two members' clocks disagree and neither
-    /// can be trusted: it is then the earlier of the two, and `now` is the later.
+    /// The time that decides which data has expired. It normally equals the current time, `now`. If two members' clocks
+    /// disagree and neither can be trusted, this is the earlier of the two, and `now` is the later.
     passed: i64,
 }
 
@@ -77,7 +75,8 @@ impl Clock {
         }
     }
 
-    /// Whether this node's clock differs from the clocks of the other members. Their time is then used instead.
+    /// Whether this node's system clock disagrees with the clocks of the other members. If so, the node uses their time
+    /// instead of its own.
     pub fn is_wrong(&self) -> bool {
         self.is_wrong.load(Ordering::Relaxed)
     }
@@ -96,8 +95,9 @@ impl Clock {
         self.checked(|times| times.passed)
     }
 
-    /// Returns the system clock if it agrees with the expected time, and the expected time otherwise. The expected time
-    /// is the result of the last comparison, plus the time that has elapsed since.
+    /// Returns the system clock's time, unless that clock has jumped or is wrong. It is checked against an expected
+    /// time: the result of the last comparison with other members' clocks, plus the time elapsed since. If the two
+    /// disagree, returns the expected time.
     fn checked(&self, time: impl FnOnce(Times) -> i64) -> i64 {
         let own = own_ms();
         let Some(compared) = *self.compared.lock() else {
@@ -162,8 +162,9 @@ impl Clock {
     }
 }
 
-/// Chooses the trusted times from this node's clock and the clocks of the other members. `expected` is the time
-/// according to the last comparison, if that comparison had a clear result.
+/// Decides which time to trust, given this node's clock and the clocks of the other members. `expected` breaks a tie
+/// between two clocks. It is the result of the previous comparison plus the time elapsed since, or `None` if there was
+/// no clear result.
 fn choose_times(own: i64, others: &[i64], expected: Option<i64>) -> Times {
     let agree = |one: i64, other: i64| one.abs_diff(other) < MAX_SKEW_MS.unsigned_abs();
     let believed = |time| Times {
@@ -204,12 +205,13 @@ pub fn own_ms() -> i64 {
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// The next instant at which the system clock shows a multiple of `period`. If all members schedule periodic work this
-/// way, a member's own timers fire at about the time when the others' messages arrive, and one wake-up serves both.
-/// Wake-ups are most of an idle member's CPU time.
+/// The next instant at which the system clock shows a multiple of `period`.
 ///
-/// The multiples count from the full hour, so that a rounded period such as a third of a second stays aligned with full
-/// seconds.
+/// Wake-ups are most of an idle member's CPU time. If all members schedule periodic work this way, a member's own
+/// timers fire at about the time when the others' messages arrive, and one wake-up serves both.
+///
+/// The multiples count from the last full hour. Otherwise the rounding error of a period such as a third of a second
+/// would add up, and its ticks would drift away from the full seconds.
 pub fn next_tick(period: Duration) -> Instant {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let passed = (since.as_nanos() % Duration::from_secs(3600).as_nanos())

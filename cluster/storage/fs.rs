@@ -131,8 +131,8 @@ pub trait File: Debug + Send + Sync + 'static {
     /// Bytes that the file takes on the disk: holes don't count.
     fn allocated(&self) -> io::Result<u64>;
 
-    /// Frees the whole pages `offset .. offset + len`, which then read as zeros. `Unsupported` if the file system
-    /// can't.
+    /// Frees the disk space of the bytes `offset .. offset + len`, which must be whole pages. They then read as zeros.
+    /// `Unsupported` if the file system can't punch holes.
     fn punch_hole(&self, offset: u64, len: u64) -> io::Result<()> {
         let _ = (offset, len);
         Err(io::ErrorKind::Unsupported.into())
@@ -237,7 +237,7 @@ pub fn replace(fs: &dyn FileSystem, path: &Path, content: &[u8]) -> io::Result<(
     let draft = dir.join(name);
     remove_if_exists(fs, &draft)?;
     let file = fs.create(&draft)?;
-    // The incomplete draft is removed after a failed write, because a full disk needs that space.
+    // If the write fails, remove the incomplete temporary file. The disk may be full, and need that space.
     file.write_all_at(content, 0).inspect_err(|_| drop(fs.remove(&draft)))?;
     file.sync_data()?;
     fs.rename(&draft, path)?;

@@ -54,7 +54,7 @@ impl<'de> Deserialize<'de> for NodeId {
     }
 }
 
-/// Identifies a queue. A queue that is declared again gets a new id. Queue ids count from 1.
+/// Identifies a queue. A queue that is dropped and declared again gets a new id. Queue ids count from 1.
 #[derive(Clone, Copy, Debug, Display, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct QueueId(pub u64);
 

@@ -21,5 +21,6 @@ pub mod version;
 pub mod wal;
 
 /// Whether state machines assert their invariants. They do in all tests, including the simulation, but not in a release
-/// build. In production, a failed assertion would stop every replica at the same command, and again at each start.
+/// build. In production, a failed assertion would crash every replica at the same command, and again whenever a restart
+/// replays that command.
 pub const CHECKS_INVARIANTS: bool = cfg!(any(debug_assertions, feature = "testing"));

@@ -27,9 +27,9 @@ pub struct Payload {
     pub head: Bytes,
     /// The command's record batches, in the order in which `head` refers to them.
     pub parts: Arc<[Bytes]>,
-    /// Where this node's write-ahead log has the command's record batches on disk, so that they can stay there as
-    /// extents. It is set only for [`Machine::apply`], and only if a batch is large. The location differs between
-    /// replicas.
+    /// The location of the command's record batches in this node's write-ahead log. With it, the state machine can
+    /// leave them there as extents instead of copying them. Set only for [`Machine::apply`], and only if a batch is
+    /// large. The location differs between replicas.
     #[serde(skip)]
     pub stored: Option<StoredParts>,
 }
@@ -69,11 +69,11 @@ impl Payload {
     }
 }
 
-/// What a command uses disk space for. As the disk fills up, a node refuses commands from the last variant to the
-/// first: `Records` first, and `Deletion` never.
+/// What a command uses disk space for. The variants are in order of priority: as the disk fills up, a node refuses
+/// `Records` first, and `Deletion` never.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SpaceUse {
-    /// The command frees space, or a deletion has to wait for the command.
+    /// The command frees space, or it must be applied before a deletion can proceed.
     Deletion,
     /// The command keeps the store running and secure, and adds little state.
     Maintenance,
@@ -89,8 +89,8 @@ pub enum SpaceUse {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SpaceNeed {
     pub purpose: SpaceUse,
-    /// The size of the command, plus the size of the state that the next checkpoint writes again because of the
-    /// command.
+    /// The size of the command, plus the size of any existing state that the command changes, which the next checkpoint
+    /// must then rewrite.
     pub bytes: u64,
 }
 
@@ -147,9 +147,11 @@ pub trait Machine: Send + 'static {
     /// can continue from it.
     fn apply(&mut self, at: EntryPosition, command: Payload) -> Result<Bytes, NewerVersion>;
 
-    /// Whether a command may delete data that the last checkpoint refers to. Before such a command is applied, the
-    /// commit index is synced to disk. After a crash, the node can then repeat the deletion on its own. It can't rely
-    /// on the other members to confirm the commit, because they may be waiting to fetch data from this node.
+    /// Whether a command may delete data that the last checkpoint refers to.
+    ///
+    /// After a crash, the node restarts from that checkpoint with the data missing, so it must replay the deletion. It
+    /// can't wait for other members to confirm the commit, because they may be waiting to fetch data from this node. So
+    /// the commit index is synced to disk before such a command is applied.
     fn deletes(&self, command: &Payload) -> bool {
         let _ = command;
         false
@@ -164,10 +166,10 @@ pub trait Machine: Send + 'static {
     /// readers.
     fn applied(&mut self) {}
 
-    /// The index of the last entry that gave a part of the state to another range; 0 if there is none.
+    /// The index of the entry with the range's last split; 0 if there is none.
     ///
-    /// The range purges its log up to this index. A new replica refuses entries and snapshots from before the index, so
-    /// its machine must report the index even before it has applied that entry.
+    /// The range purges its log up to this index, and a new replica refuses entries and snapshots from before it. So
+    /// the state machine of a new replica must report the index even before it has applied that entry.
     fn split_index(&self) -> LogIndex {
         LogIndex(0)
     }
@@ -195,9 +197,10 @@ pub trait Machine: Send + 'static {
     /// Called between `apply` calls; must be quick.
     fn snapshot(&mut self) -> io::Result<Bytes>;
 
-    /// Replaces the state by another member's snapshot. The job fetches the data that the snapshot leaves out, then
-    /// makes everything durable atomically, together with `marker`. Nothing is applied until the job is done. A crash
-    /// before that leaves the last checkpoint.
+    /// Returns a job that replaces the state by another member's snapshot. The job fetches the records that the
+    /// snapshot leaves out. It then makes everything durable atomically, together with `marker` (the log id and
+    /// membership). No entry is applied until the job is done. After a crash during the job, the node restarts from its
+    /// previous checkpoint.
     fn install(&mut self, snapshot: Bytes, marker: Vec<u8>, fetch: Box<dyn BulkFetcher>) -> io::Result<CheckpointJob>;
 
     /// The source of the data that this machine's snapshots leave out; `None` if they are complete.
@@ -219,8 +222,8 @@ pub struct RangeUsage {
     pub largest_traffic: u64,
 }
 
-/// Serves the records that snapshots leave out to other members, in chunks, while the state machine keeps applying
-/// entries.
+/// Serves chunks of records to other members that are installing a snapshot, because a snapshot contains no records. It
+/// works while the state machine keeps applying entries.
 pub trait BulkSource: Send + Sync + 'static {
     /// Reads a chunk of records for another member. `chunk` says which one, in an encoding that the state machine
     /// defines. May block. After an error, the requesting member tries a different member.
@@ -237,7 +240,8 @@ pub trait BulkSource: Send + Sync + 'static {
     }
 }
 
-/// Fetches the records that a snapshot leaves out from other members, in chunks. Its calls block.
+/// Fetches chunks of records from other members while a snapshot is installed, because a snapshot contains no records.
+/// Its calls block.
 pub trait BulkFetcher: Send {
     /// Fetches the chunk that `chunk` names from another member. Returns `None` if the fetch had to wait, or if that
     /// member does not have the chunk. Call this again if the chunk is still needed: the fetcher pauses as necessary,

@@ -6,8 +6,8 @@
 //!
 //! The store is updated only at checkpoints. The write-ahead log covers the changes since the last checkpoint.
 //!
-//! The store is verified as a whole when it is opened, and each row again when it is read: see `rows.rs`. An anchor
-//! reveals a file that is missing or older than its last write.
+//! The store is verified as a whole when it is opened, and each row again when it is read: see `rows.rs`. A separate
+//! small file, the anchor, counts the store's writes. It reveals if the store's file is missing or outdated.
 
 mod file;
 mod rows;
@@ -128,10 +128,11 @@ pub type Pair = (Vec<u8>, Vec<u8>);
 pub struct MetaStore {
     files: Arc<dyn FileSystem>,
     path: PathBuf,
-    /// The open database. `None` after the disk was full, because redb then refuses further use and must be reopened.
+    /// The open database. `None` after a write has met a full disk, because redb then refuses further use and must be
+    /// reopened.
     ///
-    /// The lock is held during every read and write. A concurrent user would otherwise see only that the database has
-    /// failed, and not why.
+    /// The lock is held during every read and write. Otherwise, when one caller meets a full disk, a concurrent caller
+    /// would get only a generic failure from redb, without the cause.
     db: Mutex<Option<Database>>,
     /// The small file that counts the store's writes, so that a missing or outdated database file is detected. Used
     /// only under the lock of `db`.
@@ -194,10 +195,11 @@ impl MetaStore {
         done
     }
 
-    /// Verifies the file as [`Self::open`] would, and writes a damaged anchor again. Blocks, and other calls wait.
+    /// Verifies the database file as [`Self::open`] would. Also repairs the anchor, the file that counts the store's
+    /// writes, if it is damaged. Blocks, and other calls wait.
     ///
     /// # Errors
-    /// [`MetaError::Corrupt`] if the file is damaged, missing or outdated.
+    /// [`MetaError::Corrupt`] if the database file is damaged, missing or outdated.
     pub fn verify(&self) -> Result<(), MetaError> {
         let files = &self.files;
         let path = &self.path;
@@ -266,8 +268,8 @@ impl MetaStore {
         })
     }
 
-    /// Like [`MetaStore::write`], but waits while the disk is full, until `stop` is cancelled. `what` names the owner
-    /// of the checkpoint in the warning.
+    /// Like [`MetaStore::write`], but waits while the disk is full, until `stop` is cancelled. `what` says whose data
+    /// is being written, for the warning that is logged about the wait.
     pub fn write_when_space(
         &self,
         changes: Vec<Change>,
@@ -316,8 +318,8 @@ impl MetaStore {
             self.version.persist()?;
             let mut anchor = self.anchor.lock();
             let writes = rows::apply(db, changes, anchor.point())?;
-            // The changes are already durable, so an error while updating the anchor file is changed to the kind
-            // `Other`. `StorageFull` would tell the caller that nothing was applied.
+            // The changes are already durable, so an error in updating the anchor (the file that counts the writes)
+            // must not be returned as `StorageFull`. That kind would tell the caller that nothing was applied.
             Ok(anchor.advance(writes, 0).map_err(io::Error::other)?)
         })
     }

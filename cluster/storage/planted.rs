@@ -25,7 +25,8 @@ pub enum Bug {
     UnconfirmedOffsets,
     /// A member answers from its own, possibly outdated copy of the catalog where it should first pass a read barrier.
     UnconfirmedCatalog,
-    /// A member acknowledges a topic's new settings without a write, if its own catalog already has these settings.
+    /// A member reports a change of a topic's settings as done without proposing it, if its own, possibly outdated
+    /// catalog already shows these settings.
     ComparesLocally,
     /// A checkpoint omits the readers' committed offsets.
     UnsavedOffsets,
@@ -41,7 +42,7 @@ pub enum Bug {
     KeepsOldest,
     /// Reads don't verify the checksums of batches.
     TrustsDisk,
-    /// A member removes tombstones without checking with the other replicas.
+    /// A member removes tombstones without checking that the other replicas have removed the deleted values.
     DeletesAlone,
     /// A member that has lost the end of its write-ahead log continues under its old node id, as if it had lost
     /// nothing.
@@ -65,7 +66,7 @@ pub enum Bug {
     AdoptsAnyDataDir,
     /// A member starts from an old copy of its data directory.
     StartsOutdated,
-    /// A range drops one of its replicas although the remaining replicas are damaged or can't be written.
+    /// A range drops one of its replicas although the remaining replicas are damaged or can't accept writes.
     IgnoresRemainingReplicas,
     /// No member offers to relay calls between two members that can't reach each other directly.
     NeverRelays,
@@ -83,15 +84,18 @@ pub enum Bug {
     /// A round of the backup reads the committed offsets after the records instead of before, so a saved offset can
     /// point beyond the saved records.
     ReadsOffsetsLast,
-    /// A round of the backup reads each partition's log start offset after its end offset, instead of before.
+    /// A round of the backup reads each partition's log start offset after its end offset instead of before, so the
+    /// saved start can come from a later moment than the saved end.
     ReadsStartsLast,
     /// A dropped topic is deleted before the backup has saved it.
     DropsUnsaved,
-    /// An upload that can't be finished forgets the runs that it has uploaded, and leaves its objects in the bucket.
+    /// When a backup upload can't be finished, its progress is discarded. The objects that it has already written stay
+    /// in the bucket, unused.
     DiscardsProgress,
-    /// A round of the backup that leaves some partitions behind saves no committed offsets at all.
+    /// If a round of the backup fails to save some partitions, it saves no committed offsets, not even those of the
+    /// other partitions.
     PartialSavesNoOffsets,
-    /// No restore point expires as long as each round of the backup leaves some partitions behind.
+    /// Old restore points never expire while every round of the backup fails to save some partitions.
     PartialNeverExpires,
     /// A manifest is read only from its primary object in the bucket. Its second copy, the mirror, is not used even if
     /// the primary is lost or damaged.
@@ -110,7 +114,8 @@ pub enum Bug {
     SilentAppend,
     /// A fetch session misses a change between two of its fetches.
     LostWakeup,
-    /// A follower treats the end of its own replica as the end of the partition.
+    /// A follower that may lag reports the end of its own replica as the end of the partition, without asking the
+    /// leader.
     TrustsOwnEnd,
     /// A follower serves records without knowing whether the leader has deleted them.
     TrustsOwnStart,

@@ -1,12 +1,13 @@
 //! Background tasks. Each has a name, and its panic stops the node.
 //!
-//! A node that ran on without its retention or its backup would look healthy until the disk is full or a restore is
-//! needed. So all work that no client waits for starts here, or in [`threads`](crate::threads). The rule includes the
-//! blocking jobs of such a task. A task that serves one connection or request does not start here: its client sees the
-//! failure, and must not be able to stop the node.
+//! If a node kept running after its retention or backup task had died, it would look healthy until the disk is full or
+//! a restore is needed. So all work that no client waits for must be started through this module, or through
+//! [`threads`](crate::threads). That includes the blocking jobs of such a task. A task that serves one connection or
+//! request is not started here: its client sees the failure, and must not be able to stop the node.
 //!
-//! The program decides what stopping means, with [`on_panic`]. A process with several nodes, such as the simulation,
-//! sets no handler. A panic then unwinds as usual, and a panic hook finds the name in [`current`].
+//! The program sets the handler that stops the node with [`on_panic`]. A process with several nodes, such as the
+//! simulation, sets no handler. A panic then unwinds as usual, and a panic hook can get the task's name from
+//! [`current`].
 
 use futures::FutureExt;
 use std::any::Any;
@@ -60,7 +61,8 @@ fn supervise<F: Future>(name: &'static str, task: F) -> impl Future<Output = F::
         .map(move |ended| ended.unwrap_or_else(|panic| report(name, panic)))
 }
 
-/// Runs the body of a thread, or a blocking job of the task with this name.
+/// Runs `run`, and stops the node if it panics. `name` is the thread or background task to which the panic is
+/// attributed.
 pub(crate) fn supervise_blocking<T>(name: &str, run: impl FnOnce() -> T) -> T {
     let ended = catch_unwind(AssertUnwindSafe(|| {
         panic_if_planted("thread", name);

@@ -81,7 +81,8 @@ where
 /// Runs a long or blocking job on this thread. If this thread is a worker of the runtime, another thread takes over its
 /// tasks.
 ///
-/// Without this function, one busy worker could stop all timers and sockets, and the member would lose its leases.
+/// Without that handover, one blocked worker could stall all timers and sockets, and the member would fail to renew its
+/// leases.
 pub fn block_in_place<T>(job: impl FnOnce() -> T) -> T {
     match Handle::try_current() {
         Ok(handle) if handle.runtime_flavor() == RuntimeFlavor::MultiThread => tokio::task::block_in_place(job),

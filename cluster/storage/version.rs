@@ -1,7 +1,7 @@
-//! The store version: the one number for all that members store and send each other.
+//! The store version: the single version number for all data formats that members store and send each other.
 //!
-//! A build reads all that the last release wrote, and writes a new form only once the store version allows it. The
-//! catalog decides when the version rises. docs/internals/formats.md explains the rule.
+//! A build reads everything that the previous release wrote. It writes a new format only once the store version allows
+//! it. The catalog decides when the version rises. docs/internals/formats.md explains the rule.
 
 use crate::machine::NewerVersion;
 use parking_lot::Mutex;
@@ -34,9 +34,9 @@ type VersionWriter = Box<dyn Fn(u32) -> io::Result<()> + Send>;
 
 /// The store version that a build must support to open this node's data directory.
 ///
-/// This version can be ahead of the node's catalog, because a data range may get a command of the new version first. An
-/// older build would silently drop the new fields of that range's rows. So the version is written to disk before each
-/// checkpoint.
+/// The version in the node's catalog can't serve for this, because a data range may apply a command of a new version
+/// before the catalog catches up. An older build that opened the directory would then silently drop the new fields of
+/// that range's state. So this version is written to disk before each checkpoint.
 pub struct DirectoryVersion {
     required: AtomicU32,
     /// The version that is on disk. It changes only under the lock of `writer`.
@@ -69,7 +69,8 @@ impl DirectoryVersion {
         self.required.load(SeqCst)
     }
 
-    /// Notes that this node holds state of this version from now on. It neither blocks nor writes.
+    /// Notes that this node now holds data that needs store version `version`. Only updates memory: `persist` writes
+    /// the version to disk.
     pub fn require(&self, version: u32) {
         if version > self.get() {
             self.required.fetch_max(version, SeqCst);

@@ -10,20 +10,19 @@
 //!   segments: preallocated files, overwritten in turn (see `format`)
 //! ```
 //!
-//! A group's log exists twice: in memory, where each call takes effect at once, and on disk, which follows in the order
-//! of the queue. Each job carries the group's state after that job. Recovery therefore finds the state after some job,
-//! and that job is not before any job that was reported as durable. Only appends of records to different groups may be
-//! reordered.
+//! Each call changes the group's log in memory at once, and queues a job that writes the change to disk. The job also
+//! carries the group's resulting state. Jobs are written in queue order, except that appends of records to different
+//! groups may be reordered. After a crash, a group recovers to its last durable job or a later one.
 //!
-//! Of Raft, this module knows only votes, entries and log ids. Small payloads are copied once, into the buffer for the
-//! disk. They are read back as slices of one buffer, unless that buffer holds mostly entries of other groups. Large
-//! parts of payloads may stay in their segment for good: see [`Extents`].
+//! Of Raft, this module knows only votes, entries and log ids. Small payloads are copied once, into the write buffer.
+//! Entries that are read back share the read buffer. They are copied out only if most of that buffer belongs to other
+//! groups. Large record batches may stay in their segment for good: see [`Extents`].
 //!
 //! * Large commands wait for a permit, so that small ones find a short queue. See [`WriteScheduler`].
-//! * If the disk becomes full, [`Wal::admits_records`] refuses new work while there is still [`WalConfig::headroom`]
-//!   for work that was admitted before. An append that meets a full disk nevertheless waits for space.
-//! * An error of a sync is final, and so is an error of a write unless the disk is full. All waiting and later calls
-//!   get that error.
+//! * [`Wal::admits_records`] refuses new records once the free space falls below [`WalConfig::headroom`]. That leaves
+//!   room for the work that was already admitted. If an append still finds the disk full, it waits for space.
+//! * A failed sync is fatal. So is a failed write, unless the cause is a full disk. All waiting and later calls get
+//!   that error.
 
 mod disk_group;
 mod extents;
@@ -132,7 +131,8 @@ pub struct GroupLogState {
     pub purged: Option<LogId>,
     /// The last entry, or `purged` if the log is empty.
     pub last: Option<LogId>,
-    /// The last entry that Raft has reported as committed. It is written to disk lazily, so a restart can set it back.
+    /// The last entry that Raft has reported as committed. It is written to disk lazily, so after a restart it may be
+    /// an earlier entry.
     pub committed: Option<LogId>,
     /// Index of the first entry, or of the next one if the log is empty.
     pub first: u64,
@@ -158,8 +158,8 @@ impl GroupLogState {
 pub struct WalConfig {
     /// Length of a segment. Default 16 MiB. At least 64 KiB, below 2 GiB.
     pub segment_bytes: u64,
-    /// How many WAL segment files are kept for reuse, at least, once their entries are no longer needed. 0 also turns
-    /// off creating the next segment in advance. Default 4.
+    /// The minimum number of no longer needed WAL segment files that are kept for reuse instead of being deleted. With
+    /// 0, the next segment is also not created in advance. Default 4.
     pub spare_segments: usize,
     /// If more segments than this are in use, the entries of idle Raft groups are copied from the oldest segment to the
     /// newest, so that the oldest can be released. Default 32.
@@ -269,8 +269,8 @@ impl Wal {
     /// Checks that a log exists in `dir`, so that [`Self::open`] will not silently create an empty one.
     ///
     /// # Errors
-    /// [`OpenError::Corrupt`] if the directory is missing, or the log's anchor (the file that records how far the log
-    /// was written).
+    /// [`OpenError::Corrupt`] if the directory or the log's anchor is missing. The anchor is the file that records how
+    /// far the log was written.
     pub fn check_exists(files: &dyn FileSystem, dir: &Path) -> Result<(), OpenError> {
         for path in [dir, &Anchor::path(dir)] {
             if !fs::exists(files, path)? {
@@ -324,8 +324,9 @@ impl Wal {
 
     /// Queues a write of the commit indexes that have advanced, and does not wait for the write.
     ///
-    /// A replica that is removed from its range while its node is down never hears from a leader again. It can apply
-    /// its log, and serve repairs, only up to the commit index on disk.
+    /// Normally a restarted replica learns the commit index from its leader. But a replica that was removed from its
+    /// range while its node was down never hears from a leader again. It can apply its log, and supply records to
+    /// repair other replicas, only up to the commit index on disk.
     pub fn write_commit_indexes(&self) {
         // The map is cloned to avoid a deadlock: `GroupLog::remove` locks the map while it holds a group's lock.
         let groups = self.shared.groups.read().clone();

@@ -23,7 +23,7 @@ struct Probe {
 
 /// The result of a probe.
 enum Finding {
-    /// The requirement is met.
+    /// The requirement is met. The string describes what was found.
     Fine(String),
     /// The cluster refuses the user's credentials, or a permission is missing.
     Denied(String),
@@ -99,8 +99,9 @@ pub async fn run(config: &ConnectorConfig) -> Result<(), ConnectError> {
     }
 }
 
-/// Checks whether missing permissions caused `error`, and if so adds the commands that grant them to the error. Errors
-/// of the Kafka client are checked too, because some refusals reach the client as a timeout.
+/// Checks whether the user lacks any of the permissions in `needs`. If so, returns `error` as a permission error, with
+/// the commands that grant them. This applies to every kind of `error`, because some refusals reach the Kafka client
+/// only as a timeout.
 pub async fn explain(kafka: &KafkaProperties, needs: Needs, error: EngineError) -> ConnectError {
     let commands = permissions(kafka, needs).await.commands;
     match error {

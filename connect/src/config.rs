@@ -24,7 +24,7 @@ use tessaridb_registry::http_client;
 pub struct ConnectorConfig {
     /// Client properties, under librdkafka's own names.
     pub kafka: KafkaProperties,
-    /// What is consumed. Absent in a file that only publishes.
+    /// `[source]`: the topics to consume, and how. Absent if the connector only publishes records.
     pub source: Option<Source>,
     /// The Schema Registry that `value = "registry"` and `key = "registry"` refer to.
     pub registry: Option<RegistryConfig>,
@@ -160,7 +160,8 @@ pub struct Retry {
     /// The upper limit of the pause between attempts.
     #[serde(deserialize_with = "duration")]
     pub max: Duration,
-    /// Attempts before a record counts as refused: 1 to 1,000. Counted only with a dead-letter topic.
+    /// The number of failed delivery attempts after which a record becomes a dead letter: 1 to 1,000. Without a
+    /// dead-letter topic, the record is retried without limit.
     pub attempts: u32,
     /// If the handler refuses this many different records in a row, it counts as broken: the records are then retried
     /// instead of becoming dead letters. 2 or more.

@@ -110,8 +110,8 @@ async fn start(
     Ok(engine)
 }
 
-/// Waits until a broker responds, checks the dead-letter topic, and returns the cluster's identifier. Events carry that
-/// identifier, so nothing can begin without it.
+/// Waits until a broker responds, checks the dead-letter topic, and returns the cluster's id. Every event for the
+/// handler includes that id, so delivery can't begin without it.
 async fn inspect_cluster(config: &ConnectorConfig) -> Result<String, ConnectError> {
     loop {
         let kafka = config.kafka.clone();
@@ -148,7 +148,9 @@ async fn listen(address: SocketAddr, setting: &str) -> Result<(TcpListener, Sock
         .map_err(|e| ConfigError(format!("{setting} {address}: {e}")))
 }
 
-/// Stops the engine at SIGTERM or SIGINT. Returns a reason only if stopping takes too long, or a second signal arrives.
+/// Waits for SIGTERM or SIGINT, and then calls `stop_engine`. Returns only if the process should exit without waiting
+/// for the engine any longer: stopping has taken too long, or a second signal has arrived. The result is the message
+/// for the operator.
 async fn stop_at_signal(stop_engine: impl FnOnce(), drain: Duration) -> String {
     /// Time allowed for leaving the group. Without a limit, an unreachable cluster would delay the exit until the group
     /// session expires.

@@ -70,9 +70,10 @@ pub fn restore(dead_letter: &mut Record) -> Option<DeadLetterOrigin> {
     Some(origin)
 }
 
-/// Fails if the dead-letter topic is compacted. Blocks the thread.
+/// Fails if the dead-letter topic is compacted, because it would keep only the last dead letter of each key. Blocks the
+/// thread.
 ///
-/// A user who may only write cannot read the topic's settings, and gets a reminder in the log.
+/// If the topic's settings can't be read, for example because the user may only write, this only logs a reminder.
 pub(crate) fn check_topic(cluster: &ClusterInspector, topic: &str) -> Result<(), ConfigError> {
     match cleanup_policy(cluster, topic) {
         Some(policy) if policy.contains("compact") => Err(ConfigError(format!(
@@ -192,8 +193,8 @@ impl DeadLetters {
         ]
     }
 
-    /// The headers that describe the failure, such as its stage and reason. They are omitted if even a dead letter
-    /// without the record's key and value is too large with them.
+    /// The headers that describe the failure, such as its stage and reason. They are optional: if a dead letter is
+    /// still too large without the record's key and value, it is written without these headers.
     fn details(&self, record: &Record, stage: Stage, failures: Option<&Failures>) -> Vec<Header> {
         let reason = failures.map_or_else(String::new, |f| f.reason.chars().take(MAX_REASON_CHARS).collect());
         let mut headers = vec![

@@ -141,8 +141,8 @@ impl RunningEngine {
     pub async fn ended(self) -> Result<(), EngineError> {
         let result = self.ended.await;
         self.work.run.close().await;
-        // The monitor's client should be closed before the process exits, but an unresponsive cluster must not delay
-        // the exit.
+        // Wait for the topic monitor's thread to close its Kafka client before the process exits. The wait is limited,
+        // so that an unresponsive cluster can't delay the exit.
         let _ = tokio::time::timeout(Duration::from_secs(1), self.monitor_ended).await;
         result.unwrap_or_else(|_| Err(EngineError::Client("the engine failed".into())))
     }

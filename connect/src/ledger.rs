@@ -33,7 +33,8 @@ pub const MAX_KEYS: usize = 400;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Ledger {
     order: Order,
-    /// The topic that the offsets belong to, once it is known.
+    /// The tag that identifies the topic by its id, once that is known. It shows whether the offsets belong to a
+    /// deleted topic of the same name.
     topic: Option<TopicTag>,
     /// The records that were read and are not finished: for each offset, the record's key and timestamp.
     open: BTreeMap<i64, (OrderingKey, i64)>,
@@ -88,8 +89,8 @@ impl Ledger {
         valid
     }
 
-    /// An empty ledger that restarts at `offset`. It keeps the topic id, unless `offset` is 0: that offset is also
-    /// valid in a recreated topic, so the ledger may then be bound to a new id.
+    /// Returns an empty ledger that starts at `offset`, for the same topic id. If `offset` is 0, the topic id is
+    /// cleared instead. The topic may have been recreated under a new id, and offset 0 is a valid start there too.
     pub fn restarted_at(&self, offset: i64) -> Self {
         Self {
             topic: self.topic.filter(|_| offset > 0),
@@ -133,8 +134,8 @@ impl Ledger {
         self.last_read.replace((offset, time, size)) == self.last_read
     }
 
-    /// Detects a truncated log: if `offset` was already passed, returns the offset from which to read again. `None` if
-    /// `offset` is new.
+    /// Checks the `offset` of a fetched record for log truncation. If the ledger has already read past `offset`, the
+    /// log was truncated, and the result is the offset from which to read again. Otherwise returns `None`.
     pub fn rewound(&self, offset: i64) -> Option<i64> {
         (offset < self.next).then(|| offset.min(self.frontier()))
     }

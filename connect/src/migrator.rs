@@ -65,7 +65,8 @@ struct Migrator {
     scope: MigrationScope,
     report: Report,
     terminal: Option<Terminal>,
-    /// The topics that this command has seen in the store. If one is gone, the operator has cancelled the migration.
+    /// The migrating topics that this command has found in the store so far. If one of them later disappears from the
+    /// store, the operator has cancelled its migration.
     seen: BTreeSet<String>,
     /// The topics whose copy this command has restarted from the beginning.
     renewed: BTreeSet<String>,

@@ -64,8 +64,8 @@ impl Record {
             + headers.sum::<usize>()
     }
 
-    /// A hash of the timestamp, key, value and headers. It distinguishes this record from a different record that later
-    /// has the same offset.
+    /// A hash of the timestamp, key, value and headers. It shows whether an offset still holds this record, or a
+    /// different one, as after the topic was recreated.
     pub fn digest(&self) -> String {
         let mut hash = Context::new(&SHA256);
         hash.update(&self.timestamp.unwrap_or(-1).to_be_bytes());

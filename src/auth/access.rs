@@ -7,8 +7,9 @@
 //! | editor | all but Administer |
 //! | owner | everything |
 //!
-//! A grant adds one operation on topics, groups or the store, within the user's scope. Permissions only add up.
-//! `access/groups.rs` has the one exception.
+//! A grant adds one operation on topics, groups or the store, within the user's scope. Grants take no permissions away,
+//! with one exception: a `read` grant on a group closes that group to other users with the role `viewer` (see
+//! `access/groups.rs`).
 
 mod groups;
 
@@ -161,8 +162,9 @@ impl<'v> Permissions<'v> {
         Some(Self { view, user })
     }
 
-    /// True if `action` is allowed on `on` itself. A user may also describe each namespace and database in which it has
-    /// any permission. That reveals nothing else in them.
+    /// True if `action` is allowed on the object `on` itself, as opposed to the objects within it. As a special case, a
+    /// user may describe a namespace or database if it has any permission inside it. This does not let the user see the
+    /// other objects there.
     pub fn may(&self, action: Action, on: AccessTarget<'_>) -> bool {
         let Some(user) = self.user else { return true };
         if self.role() >= action.role() && self.covers(on) {

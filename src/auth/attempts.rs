@@ -1,7 +1,8 @@
 //! Counts wrong passwords, and remembers where users have authenticated from.
 //!
-//! Each address that a user has authenticated from has its own count. So guesses from other addresses don't lock that
-//! client out, and the client's authentications give an attacker no further tries.
+//! A user has a separate counter for each address that it has authenticated from, and one shared counter for all other
+//! addresses. An attacker's guesses from elsewhere therefore don't lock out the real client. A successful
+//! authentication from a known address resets only that address's counter, so it gives the attacker no further tries.
 
 use super::authentication::{AuthenticationError, WallClock};
 use super::queue::AuthClient;

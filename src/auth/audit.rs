@@ -57,7 +57,7 @@ fn remote(origin: &Origin) -> String {
     origin.remote.map_or_else(String::new, |remote| remote.to_string())
 }
 
-/// Truncates a text that a client has chosen to `MAX_CHARACTERS`.
+/// Truncates a client-supplied text to `MAX_CHARACTERS` characters.
 fn shortened(what: &str) -> &str {
     what.char_indices()
         .nth(MAX_CHARACTERS)
@@ -78,8 +78,8 @@ pub struct AuditEntry {
 }
 
 impl AuditEntry {
-    /// Logs the change, unless it has certainly failed. `is_unknown` returns whether the change may still be applied in
-    /// spite of an error.
+    /// Logs the change, unless it has certainly failed. If `result` is an error, `is_unknown` must return whether the
+    /// change may have been applied anyway, as after a timeout.
     pub fn finish<T, E>(mut self, result: &Result<T, E>, is_unknown: impl FnOnce(&E) -> bool) {
         self.outcome = outcome(result, is_unknown);
     }

@@ -64,7 +64,8 @@ pub enum AuthenticationError {
     /// Unknown user or wrong password.
     #[error("authentication failed: wrong user name or password")]
     Refused,
-    /// Too many wrong passwords for this name, from this address or from unknown ones. This password was not checked.
+    /// Too many wrong passwords were tried for this user name, so the client must wait. An address from which the user
+    /// has recently authenticated has its own count. All other addresses share one. This password was not checked.
     #[error("too many wrong passwords; try again in {} s", seconds(*wait))]
     Throttled {
         /// Time until a password is checked again.
@@ -115,16 +116,16 @@ pub struct Auth {
 
 /// The outcome that is logged and counted if a user authenticates with its previous password, which is still valid.
 const OLD_PASSWORD: &str = "old_password";
-/// After a wrong password, dummy hashes are computed so that the response time does not reveal the user. They cover at
-/// most this many different Argon2 cost settings.
+/// After a wrong password, the node computes a dummy hash for each Argon2 cost setting in the store, so that the
+/// response time does not reveal whether the user exists. This is the maximum number of settings that it hashes with.
 const MAX_COSTS: usize = 4;
 
 /// Returns the Argon2 costs of the dummy hashes to compute after a wrong password, so that the response takes the same
 /// time for every user name.
 ///
-/// Every failed check computes one hash for each cost setting in the store, or two if any user has two passwords. Only
-/// the highest [`MAX_COSTS`] settings count. `done` lists the costs of the hashes that this check has already computed,
-/// which are left out.
+/// To that end, every failed check computes the same hashes: one for each of the [`MAX_COSTS`] highest cost settings in
+/// the store. If any user has two valid passwords, it computes two for each setting. `done` lists the costs of the
+/// hashes that this check has already computed. They are left out of the result.
 fn other_costs(view: &CatalogState, done: &[Cost]) -> Vec<Cost> {
     let hashes = view
         .users()
@@ -136,7 +137,9 @@ fn other_costs(view: &CatalogState, done: &[Cost]) -> Vec<Cost> {
     costs.into_iter().rev().take(MAX_COSTS).flat_map(missing).collect()
 }
 
-/// Returns the user and the version of the matching password. A wrong password takes the same time for all names.
+/// Checks `password`, and returns the user and the version of the password that matched. A failure returns a
+/// fingerprint of the wrong password. It takes the same time for every user name, so it does not reveal whether the
+/// user exists.
 fn verify_evenly<'v>(view: &'v CatalogState, name: &str, password: &[u8]) -> Result<(&'v User, u64), Guess> {
     let mut guess = None;
     let mut done = Vec::new();
@@ -202,7 +205,7 @@ impl Auth {
     }
 
     /// Authenticates by name and password. `class` selects the queue in which the password check waits. A client that
-    /// has authenticated before always uses the queue for known clients.
+    /// has recently authenticated with this name and address always uses the queue for known clients.
     async fn authenticate_as(
         self: &Arc<Self>,
         class: ClientClass,
@@ -240,8 +243,8 @@ impl Auth {
         if self.attempts.is_known(client) {
             class = ClientClass::Known;
         }
-        // Waiting clients must not take more memory than their requests. So copy only enough of the name and the
-        // password to detect that they are too long.
+        // This copy stays in memory while the check is queued, so bound its size. One character beyond the maximum
+        // length is enough to detect later that the name or password is too long.
         let owned: String = name.chars().take(MAX_NAME + 1).collect();
         let password = copy(&password[..password.len().min(MAX_PASSWORD + 1)]);
         let auth = self.clone();
@@ -274,10 +277,11 @@ impl Auth {
     }
 
     /// Returns the user if the password is correct. Occupies the thread for tens of milliseconds, whether or not the
-    /// user exists, unless the same password was verified a moment ago.
+    /// user exists. The only quick case is a correct password that is cached from a recent check.
     ///
-    /// Even that quick check must wait in the queue. Otherwise a client could recognise a wrong guess by the delayed
-    /// response, and disconnect before the guess is counted.
+    /// Even the cache lookup must wait in the queue for password checks. If it skipped the queue, only wrong passwords
+    /// would be delayed. An attacker could then recognise a wrong guess by the delay, and disconnect before it is
+    /// counted.
     fn check_password(&self, name: &str, password: &[u8]) -> Result<Principal, Option<Guess>> {
         let view = self.catalog.view();
         let now_ms = self.now_ms();
@@ -325,8 +329,8 @@ impl Auth {
         self.hash_for(Account::default(), password).await
     }
 
-    /// Like [`Self::hash`], but on behalf of a client. The work is attributed to `account` in the queue for password
-    /// checks, where tenants take turns.
+    /// Like [`Self::hash`], but on behalf of a client. Hashing waits in the queue for password checks, which serves
+    /// tenants round-robin. This hash uses a turn of the tenant in `account`.
     ///
     /// # Errors
     /// See [`HashError`].
@@ -379,7 +383,7 @@ impl Auth {
         self.catalog.view()
     }
 
-    /// The account of a client's user.
+    /// The tenant account that a client is charged to, for the limits on what it may store.
     pub fn account(&self, subject: &Subject) -> Account {
         let Subject::User(user) = subject else {
             return Account::default();

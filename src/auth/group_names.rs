@@ -19,8 +19,9 @@ pub enum GroupNameError {
         "the namespace or database does not exist for this user; a group's full name is @<namespace>.<database>:<id>"
     )]
     UnknownGroupScope,
-    /// The default database is not declared yet. A group that began in another group scope would lose its offsets once
-    /// the database is declared.
+    /// A group was named only by its id, but the default database, to which such groups belong, is not declared yet.
+    /// Using another group scope meanwhile is unsafe: once the database is declared, the id would mean a new group
+    /// without the committed offsets.
     #[error("groups belong to the database of --kafka-database, which is not declared; declare it")]
     NoDefaultDatabase,
 }
@@ -42,7 +43,7 @@ pub fn full_name(state: &CatalogState, group_scope: Scope, id: &str) -> String {
 }
 
 impl TopicNames {
-    /// The group scope in which the users of `scope` find a group that they name only by its id.
+    /// The group scope that a bare group id, such as `billing`, refers to for users whose scope is `scope`.
     pub fn group_scope_for(&self, state: &CatalogState, scope: Scope) -> Scope {
         let default = self.default_database(state).map(Scope::Database);
         default
@@ -50,8 +51,8 @@ impl TopicNames {
             .unwrap_or(scope)
     }
 
-    /// The namespace and name of the default database, if it is not declared yet but will become the group scope for
-    /// the users of `scope`.
+    /// Returns the namespace and name of the default database if it is not declared yet, and if bare group ids of the
+    /// users of `scope` will refer to it once it is declared.
     pub fn undeclared_group_scope(&self, state: &CatalogState, scope: Scope) -> Option<&(String, String)> {
         self.database.as_ref().filter(|(namespace, database)| {
             state.database(namespace, database).is_none()
@@ -70,9 +71,9 @@ impl TopicNames {
         name: &'n str,
     ) -> Result<(Scope, &'n str), GroupNameError> {
         let Some((path, id)) = split(name) else {
-            // Refuse a bare group id until the default database is declared: the group's scope would change then, and
-            // it would lose its offsets. With plain names this is unnecessary, because no topic can be read before the
-            // database exists.
+            // Refuse a bare group id until the default database is declared. Declaring it would make the id refer to
+            // another group scope, and the group would lose its committed offsets. With plain names, there are no
+            // offsets to lose, because no topic can be read before the database exists.
             if self.plain_database().is_none() && self.undeclared_group_scope(state, scope).is_some() {
                 return Err(GroupNameError::NoDefaultDatabase);
             }

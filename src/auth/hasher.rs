@@ -27,7 +27,7 @@ struct HasherState {
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// A client that waits or is being checked. Dropping it removes the client from the queue.
+/// A client whose password check is queued or running. Dropping this guard removes a queued check from the queue.
 struct Waiting<'h> {
     hasher: &'h Hasher,
     ticket: u64,

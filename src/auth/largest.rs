@@ -1,6 +1,6 @@
 //! Finds the candidates for eviction when a table or a queue is full.
 
-/// Keeps the items whose key is the most frequent one.
+/// Groups `items` by `key`, and removes all items except those of the largest group.
 pub(super) fn keep_largest_group<T, K: Ord>(items: &mut Vec<T>, key: impl Fn(&T) -> K) {
     let mut keys: Vec<K> = items.iter().map(&key).collect();
     keys.sort_unstable();

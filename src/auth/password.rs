@@ -11,7 +11,8 @@ const MEMORY_KIB: u32 = 19_456;
 const PASSES: u32 = 2;
 const PARALLELISM: u32 = 1;
 const DEFAULT_COST: Cost = (MEMORY_KIB, PASSES, PARALLELISM);
-/// Maximum cost of an imported hash. A check takes this much memory, and time in proportion to memory times passes.
+/// Maximum memory cost, in KiB, of a password hash that is imported ready-made. Each check of that password takes this
+/// much memory. Its time grows with the product of memory and passes.
 const MAX_MEMORY_KIB: u32 = 65_536;
 const MAX_PASSES: u32 = 8;
 const MAX_PARALLELISM: u32 = 8;

@@ -33,9 +33,9 @@ impl Subject {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Principal {
     pub name: Arc<str>,
-    /// Identifies the declaration: a user that is dropped and declared again has another id.
+    /// The user's id. A user that is dropped and declared again under the same name gets a new id.
     pub id: UserId,
-    /// Version of the password.
+    /// The version number of the password that the user authenticated with.
     pub credential: u64,
 }
 
@@ -73,7 +73,7 @@ pub struct Caller {
     pub origin: Origin,
     /// Cancelled when the client disconnects, and so can no longer receive the response.
     pub disconnected: CancellationToken,
-    /// The memory reserved for the response. The default reservation takes none of the shared memory.
+    /// The memory reserved for the response. The default value reserves nothing in the node's response pool.
     pub reservation: Arc<ResponseReservation>,
 }
 

@@ -1,20 +1,22 @@
 //! The queue for password checks, each of which occupies a core for tens of milliseconds. Pure: no clock and no
 //! threads.
 //!
-//! A flood of wrong passwords must not lock out other clients:
-//! * Clients that authenticated lately get three of four checks. If none is waiting, strangers get all checks.
-//! * Among known clients, tenants take turns, and so do a tenant's databases. A stranger's name proves nothing,
-//!   and its place in the queue must not show whether that user exists.
-//! * Then addresses take turns, so a flood from one address delays other addresses by one check.
-//! * If many clients wait at one address, the newest goes first. So an honest client there has a chance, too, and the
-//!   clients that are served are still connected.
+//! A flood of wrong passwords must not lock out other clients. *Known* clients have authenticated recently, and all
+//! others are *strangers*. The next client is chosen as follows:
+//! * Known clients get three of four checks. If none is waiting, strangers get all checks.
+//! * Among known clients, tenants take turns, and so do the databases of a tenant. Strangers are not grouped by tenant:
+//!   they can give any user name, and their waiting time must not reveal whether that user exists.
+//! * Within each of these groups, addresses take turns. So a flood from one address delays other addresses by one
+//!   check.
+//! * If many clients wait at one address, the newest goes first. An honest client at a flooding address then need not
+//!   wait behind the whole flood. The newest client is also the most likely to be still connected.
 
 use super::largest::keep_largest_group;
 use cluster::catalog::{Account, Tenant};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// If more clients than this wait at one address, the newest is served first.
+/// If more password checks than this are queued from one address, the newest is served first instead of the oldest.
 const LIFO_THRESHOLD: usize = 16;
 /// Clients that have not authenticated recently get one out of this many password checks, if known clients are waiting
 /// too.
@@ -76,7 +78,7 @@ pub(super) struct Queue<T> {
     waiting: Vec<Waiter<T>>,
     max_known: usize,
     max_strangers: usize,
-    /// A logical clock, which advances with each arrival and each check.
+    /// A logical clock, which advances whenever a client is added to the queue or is taken out for its password check.
     clock: u64,
     checks: u8,
 }
@@ -86,8 +88,8 @@ struct Waiter<T> {
     ticket: u64,
     class: ClientClass,
     client: AuthClient,
-    /// For the client's tenant, database and address: the logical time since which it has waited for its turn. That is
-    /// the time of its last password check, or this client's arrival if that is later.
+    /// Three logical times, one each for the client's tenant, database and address. Each says when that party last got
+    /// a password check, or when this client arrived if that is later. The party with the oldest time is served next.
     since: [u64; LEVELS],
     value: T,
 }
@@ -118,9 +120,9 @@ impl<T> Queue<T> {
         }
     }
 
-    /// Adds a client, and returns the id of its entry. If the queue is full, also evicts a client of the tenant,
-    /// database or address with the most waiting clients, and returns the evicted value. The evicted client may be the
-    /// new one.
+    /// Adds a client, and returns the id of its entry. If the queue is full, also evicts one client and returns its
+    /// value. The victim belongs to the tenant, database or address with the most waiting clients, and may be the new
+    /// client.
     pub(super) fn push(&mut self, class: ClientClass, client: AuthClient, value: T) -> (u64, Option<T>) {
         self.clock += 1;
         let ticket = self.clock;

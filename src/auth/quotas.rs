@@ -1,8 +1,8 @@
 //! Enforces the byte-rate quotas of the catalog on one member, for all of its ports together.
 //!
-//! Each quota is a token bucket that may go into debt. The connection of a request then waits until the debt is repaid
-//! (KIP-219). A debt is never forgiven. Requests are refused while the debt is too large, because otherwise each new
-//! connection would add to it without bound.
+//! Each quota is a token bucket. A request may take more bytes than the bucket holds, which leaves the bucket in debt.
+//! The client's connection is then paused until the refill has repaid the debt (KIP-219). A debt is never forgiven. A
+//! client could evade the pause by opening new connections, so requests are refused while the debt is too large.
 //!
 //! A client is charged in up to three buckets: its own, the bucket of its user's database, and the bucket of the
 //! namespace.
@@ -27,7 +27,8 @@ const MIN_DELAY: Duration = Duration::from_millis(10);
 const MAX_DELAY: Duration = Duration::from_secs(50);
 /// The longest throttling time that one request can add to a token bucket. The limit prevents an overflow of `Instant`.
 const MAX_CHARGE: Duration = Duration::from_secs(24 * 3600);
-/// Maximum number of token buckets. Beyond it, new clients of a default quota share one token bucket per database.
+/// Maximum number of token buckets. A default quota normally gives each client its own bucket. Once this limit is
+/// reached, new clients share one bucket per database instead.
 const MAX_BUCKETS: usize = 100_000;
 /// Kafka's name for the user of clients that have not authenticated.
 const ANONYMOUS: &str = "ANONYMOUS";
@@ -40,8 +41,8 @@ pub struct QuotaClient<'a> {
     pub id: Option<&'a str>,
 }
 
-/// A request was refused because its quota is exceeded by more than the longest delay can make up for. The clients that
-/// share the quota have ignored their delays, or are too many.
+/// A request was refused because the client is too far over its quota: it would have to wait longer than the maximum
+/// throttling delay. This happens if clients ignore their delays, or if too many clients share the quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the client is too far above its quota; try again later")]
 pub struct AboveQuota;

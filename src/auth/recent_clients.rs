@@ -4,9 +4,10 @@
 use super::queue::AuthClient;
 use std::collections::HashMap;
 
-/// How long a successful authentication is remembered: longer than a session lasts.
+/// How long a successful authentication is remembered. This exceeds the lifetime of a session, so a client still counts
+/// as known when its session expires.
 const LIFETIME_MS: i64 = 24 * 60 * 60 * 1_000;
-/// The time of an authentication is updated at most this often.
+/// The stored time of a client's last authentication is updated at most once in this many milliseconds.
 const REFRESH_MS: i64 = 60 * 1_000;
 /// Maximum number of clients remembered.
 const MAX_CLIENTS: usize = 10_000;
@@ -28,7 +29,7 @@ impl RecentClients {
         }
         self.0.insert(client, now_ms);
         if self.0.len() > MAX_CLIENTS {
-            // Only the first authentication of a new client comes here, so the linear search is affordable.
+            // Evict the oldest entry. A linear search is cheap enough, because it runs only when a new client is added.
             let oldest = self.0.iter().min_by_key(|(_, at)| **at);
             let oldest = oldest.map(|(client, _)| client.clone());
             oldest.and_then(|oldest| self.0.remove(&oldest));

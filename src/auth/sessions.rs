@@ -31,7 +31,7 @@ pub struct LoginSession {
     pub expires_ms: i64,
 }
 
-/// Hash of a token. A memory dump of the node contains no valid token.
+/// The hash of a session token. The node stores only this hash, so that a memory dump reveals no valid token.
 type Digest = [u8; 32];
 
 #[derive(Default)]
@@ -91,8 +91,8 @@ impl Auth {
 
 impl Sessions {
     fn evict_if_full(&mut self, principal: &Principal, now_ms: i64) {
-        // Remove expired sessions, and this user's outdated ones: those from before it was dropped and declared again,
-        // or from two or more password changes ago. Only a user's last two passwords can be valid.
+        // Remove the expired sessions. Also remove this user's sessions that can no longer be valid: those of a dropped
+        // user with the same name, and those opened with a password older than the last two.
         self.0.retain(|_, open| {
             let is_outdated = open.principal.id != principal.id || open.principal.credential + 1 < principal.credential;
             now_ms < open.expires_ms && !(open.principal.name == principal.name && is_outdated)

@@ -12,8 +12,9 @@ const MAX_DELAY_MS: i64 = 5 * 60 * 1_000;
 /// Maximum number of names in [`UnrecordedFailures`].
 const MAX_NAMES: usize = 10_000;
 
-/// Time from `now_ms` until the next password is checked; `None` if there is no delay. Never longer than
-/// the full delay, even if the members' clocks differ.
+/// How much longer, from `now_ms`, a client must wait after the wrong passwords in `wrong`; `None` if it may try now.
+/// The last failure may have been timed by a member whose clock is ahead, so the result is capped at the delay for that
+/// number of failures.
 pub(super) fn wait(wrong: WrongPasswords, now_ms: i64) -> Option<Duration> {
     let doublings = wrong.count.checked_sub(FREE_FAILURES)?;
     let whole = (MIN_DELAY_MS << doublings.min(20)).min(MAX_DELAY_MS);
@@ -21,8 +22,8 @@ pub(super) fn wait(wrong: WrongPasswords, now_ms: i64) -> Option<Duration> {
     (left > 0).then(|| Duration::from_millis(left.unsigned_abs()))
 }
 
-/// Failures that the catalog has not recorded yet. Without this table, a store that lost its majority would allow
-/// unlimited tries.
+/// Wrong passwords that this node has seen, but the catalog has not recorded yet. The catalog records nothing while it
+/// has no quorum. Without this table, an attacker would then have unlimited tries.
 #[derive(Default)]
 pub(super) struct UnrecordedFailures(BTreeMap<String, WrongPasswords>);
 

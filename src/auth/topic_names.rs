@@ -54,12 +54,12 @@ pub enum TopicAccessError {
     Forbidden,
 }
 
-/// Whether a text may be a part of a full name on a node without plain names.
+/// Whether `text` is valid as the namespace, database or topic part of a full name, on a node without plain names.
 pub fn is_part(text: &str) -> bool {
     check_name(ObjectKind::Database, text).is_ok()
 }
 
-/// Which names are valid.
+/// The forms of topic names that a resolver accepts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum NameForm {
     /// A full name of three parts, or a short name of one part.
@@ -67,8 +67,9 @@ enum NameForm {
     Parts,
     /// Any name, in the default database.
     Plain,
-    /// A full name if it has three parts and begins with a declared namespace. Otherwise a plain name. Only users with
-    /// permissions on the whole store declare namespaces, so no tenant can change what a name means.
+    /// A name with three parts whose first part is a declared namespace is a full name. Any other name is a plain name.
+    /// Declaring a namespace can thus change what a name means, but that needs permissions on the whole store, which
+    /// tenants lack.
     PlainOrFull,
 }
 
@@ -133,7 +134,7 @@ impl TopicNames {
         self.database.as_ref().filter(|_| self.form != NameForm::Parts)
     }
 
-    /// Splits a name into its parts.
+    /// Resolves a topic name to its namespace, database and topic. The topic need not exist.
     pub fn parse<'a>(&'a self, state: &CatalogState, name: &'a str) -> Result<TopicPath<'a>, NameError> {
         let mut parts = name.splitn(3, '.');
         let full = match (self.form, parts.next(), parts.next(), parts.next()) {

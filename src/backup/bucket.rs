@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
-/// A request gets one more second of time per this many bytes.
+/// The transfer rate that time limits assume. A request to the bucket gets one more second per this many bytes.
 const BYTES_PER_SECOND: u64 = 128 << 10;
 /// Listing takes one request for each thousand objects, so it gets a longer time limit.
 const LIST_TIMEOUT: Duration = Duration::from_secs(600);
@@ -33,7 +33,8 @@ pub enum WriteMode {
     Overwrite,
 }
 
-/// The objects below a prefix. A request that fails or is dropped may still take effect, at any later time.
+/// Access to the objects under one prefix of a bucket. A request that fails or is dropped may still take effect, at any
+/// later time.
 pub trait ObjectStorage: Debug + Send + Sync {
     /// Writes an object atomically and durably. Returns `false` if the mode is [`WriteMode::Create`] and the object
     /// exists.

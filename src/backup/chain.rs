@@ -1,8 +1,10 @@
-//! Writes manifests, one after another. Of two backup leaders, at most one continues the chain.
+//! Writes the chain of manifests. If two backup leaders run at once, as after a failover, at most one can extend it.
 //!
-//! Fencing: manifest n+1 is created only if it does not exist, and is confirmed only if manifest n still exists
-//! afterwards. Manifests are deleted oldest first, so a backup leader that was frozen can't confirm a manifest under
-//! the number of a deleted manifest.
+//! Fencing has two steps. First, manifest n+1 is written with a conditional put, which fails if it already exists.
+//! Second, the write counts (is *confirmed*) only if manifest n still exists afterwards.
+//!
+//! The second step stops a former backup leader that was frozen for long. Its put may succeed because the real manifest
+//! n+1 has expired and was deleted. But manifests are deleted oldest first, so manifest n is then gone too.
 
 use crate::bucket::{Bucket, WriteMode};
 use crate::error::{BackupError, Result, separate_damage};
@@ -36,10 +38,11 @@ pub(crate) struct Chain {
     /// Set if the manifest that this backup leader last wrote or read is damaged, or is no longer the newest one in the
     /// bucket. The chain must then be opened again.
     pub is_broken: bool,
-    /// When the chain was opened, and the `elapsed_ms` of its last manifest at that moment.
+    /// When the chain was opened, and the backup's clock (the total running time of all backup leaders, in
+    /// milliseconds) at that moment. The clock continues from this value.
     opened: (Instant, i64),
-    /// The time of the bucket's last manifest when the chain was opened. New manifests must have later times. `point`
-    /// alone can't ensure that, because it is an older restore point if a manifest was damaged.
+    /// The time of the bucket's last manifest when the chain was opened. New manifests must have later times. This can
+    /// be later than the time of `self.point`, which falls back to an older restore point if a manifest is damaged.
     last_time_ms: i64,
 }
 
@@ -60,8 +63,9 @@ impl Chain {
         if let Some(damage) = &read.damage {
             tracing::warn!(%damage, "the backup continues from the last restore point that can be read");
             let name = manifest_name(history.last_number);
-            // A new manifest counts only if its predecessor exists in the bucket, which fences off former backup
-            // leaders. If the last manifest is missing and only its damaged mirror is left, write a placeholder for it.
+            // The next manifest is valid only if its predecessor exists in the bucket; this rule fences off former
+            // backup leaders. Here the predecessor may be missing, with only a damaged second copy left. Write a
+            // placeholder in that case, so that the chain can continue.
             if separate_damage(bucket.get(&name, None).await)?.is_err() {
                 bucket
                     .put(&name, vec![Bytes::from_static(b"lost")], WriteMode::Create)
@@ -131,8 +135,8 @@ impl Chain {
         self.needs_full || !self.staged.is_empty()
     }
 
-    /// The header of the next manifest. It assumes that the backup round is incomplete, so the times up to which the
-    /// backup is complete keep their previous values.
+    /// The header of the next manifest. Its fields that say up to when the backup is complete keep their previous
+    /// values. The caller advances them if the backup round saves everything.
     pub fn next_header(&self, catalog: &CatalogState, clock_ms: i64) -> Header {
         Header {
             number: self.confirmed.number + 1,
@@ -190,8 +194,8 @@ impl Chain {
             "a manifest follows the confirmed one"
         );
         assert!(header.open_since <= header.number, "{header:?}");
-        // Check the backup runs only in builds that check invariants. They come from other members, whose bad data must
-        // not crash a release build.
+        // Check the backup runs only in builds that enable invariant checks. The runs were reported by other members,
+        // and bad data from another member must not crash a release build.
         if storage::CHECKS_INVARIANTS {
             for update in self.staged.iter().chain(&changes.partitions) {
                 let is_ordered = update.runs.is_sorted_by_key(|run| run.to);
@@ -242,7 +246,8 @@ impl Chain {
 /// prefix.
 pub(crate) async fn claim(bucket: &Bucket, catalog: &CatalogState, now_ms: i64) -> Result<()> {
     if History::find(bucket).await?.is_none() {
-        // Refuse a prefix with foreign data objects, because the clean-up would delete them.
+        // Refuse a prefix that already has data objects. No manifest of this store refers to them, so the backup's
+        // clean-up would delete them.
         if let Some(object) = bucket.list(DATA).await?.first() {
             return Err(BackupError::Invalid(format!(
                 "the prefix is in use: it has {}. Give --bucket an unused prefix",

@@ -53,8 +53,8 @@ impl Backup {
         })
     }
 
-    /// Repairs the damage if possible, and reports it as an error. Succeeds only if every object that seemed damaged
-    /// has expired during the check.
+    /// Repairs the objects in `damage` if possible, and returns an error that names them, even after a repair. Objects
+    /// that have expired during the check are ignored. Returns `Ok` if no others remain.
     async fn report_and_repair(&self, bucket: &Bucket, mut damage: Damage) -> Result<()> {
         let history = History::read(bucket).await?;
         let kept = history.kept();
@@ -101,7 +101,8 @@ async fn find_damage(bucket: &Bucket, history: &History) -> Result<Damage> {
     if let Some(error) = &history.newest.damage {
         damage.manifests.insert(history.newest.id.number + 1, error.clone());
     }
-    // A missing mirror of the last manifest is no damage: the backup leader may be about to write it.
+    // The second copy (mirror) of the last manifest may be missing only because the backup leader has not written it
+    // yet. That does not count as damage.
     let unwritten = BackupError::damaged(&mirror_name(history.last_number), "is missing");
     let mut sizes = BTreeMap::new();
     let reads = stream::iter(history.kept()).map(|number| async move { (number, Copies::read(bucket, number).await) });

@@ -20,8 +20,8 @@ const MAX_PROBES: usize = 512;
 pub(crate) struct CleanUp {
     /// The numbers of the kept manifests. The first kept manifest is full.
     kept: RangeInclusive<u64>,
-    /// Whether the manifests before `kept` have certainly expired, and may be deleted. After damage to a manifest,
-    /// `kept` may start too late and omit manifests that have not expired.
+    /// Whether the manifests before `kept` may be deleted. False after damage to a manifest: `kept` may then start too
+    /// late, so the manifests before it may not have expired yet.
     may_delete: bool,
     base: u64,
     /// The data objects that the newest restore point needs, each with the size in bytes of the backup runs in it.
@@ -110,8 +110,8 @@ impl CleanUp {
             .into_iter()
             .partition(|name| name.starts_with(MIRRORS));
         delete_all(bucket, mirrors).await?;
-        // Delete manifests one by one, oldest first. A former backup leader that recreates a deleted manifest then
-        // finds the predecessor gone, and knows that it was replaced.
+        // Delete manifests one by one, oldest first, because fencing depends on that order. A former backup leader may
+        // write a manifest under a deleted number. It then finds that the preceding manifest is gone too, and stops.
         for name in manifests {
             bucket.delete(name).await?;
         }

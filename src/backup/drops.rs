@@ -1,7 +1,8 @@
 //! Saves dropped topics up to their last records.
 //!
-//! The catalog keeps a dropped topic hidden. A round closes the topic in its ranges, and then uploads it like any other
-//! topic. Once a confirmed restore point has the whole topic, the backup leader releases the topic, and its logs are
+//! A dropped topic stays in the catalog and on disk, hidden from clients. A backup round first tells the topic's ranges
+//! to refuse further writes (it *closes* the topic), and then uploads it like any other topic. Once a restore point in
+//! the bucket has the whole topic, the backup leader removes it from the catalog (*releases* it), and its logs are
 //! deleted.
 
 mod closed;
@@ -75,8 +76,10 @@ impl Drops {
     }
 
     /// Updates the dropped topics in the manifest `changes`: adds new ones, updates those whose committed offsets have
-    /// changed, and removes those that the catalog no longer keeps. May raise the manifest's time by a few
-    /// milliseconds, to give each dropped topic a restore time before it.
+    /// changed, and removes those that the catalog no longer keeps.
+    ///
+    /// Each newly dropped topic gets a timestamp by which a restore can select it. These timestamps must be earlier
+    /// than the manifest's time, which is raised by a few milliseconds if necessary.
     pub fn add_to(&mut self, changes: &mut Manifest, point: &RestorePoint, catalog: &CatalogState) {
         for (id, closed) in &point.closed {
             if catalog.kept_topic(*id).is_none_or(|kept| !closed.is(&kept.topic)) {
@@ -116,8 +119,8 @@ impl Drops {
         }
     }
 
-    /// Marks as not completely saved the partitions and committed offsets of kept topics that some range has not yet
-    /// closed to writes, because they may still change.
+    /// A kept topic can still change until all of its ranges refuse writes to it. For each such topic, reports the
+    /// partitions (in `uploaded`) and the committed offsets (in `failed_group_scopes`) as not completely saved.
     pub fn note_lags(&self, uploaded: &mut Uploaded, failed_group_scopes: &mut Vec<u32>) {
         for kept in self.kept.iter().filter(|kept| !self.is_closed(kept)) {
             for partition in PartitionAddress::all_of(&kept.topic) {

@@ -1,10 +1,10 @@
-//! Decides which restore points have expired. All times in this module count how long backup leaders have run, so a
-//! wrong clock can't delete a restore point.
+//! Decides which restore points have expired. All times in this module are on the backup's clock, which counts how long
+//! backup leaders have run. A jump of the wall clock therefore can't make a restore point expire.
 
 use crate::generated::{FullManifest, Keep};
 
-/// After the backup's retention (`KEEP`) is shortened, the old value still applies for at least this many milliseconds,
-/// so that an operator can undo a mistake.
+/// After the backup's retention (`KEEP`) is shortened, the new value deletes nothing that the old value would have
+/// kept, for at least this many milliseconds. This lets an operator undo a mistake.
 const MIN_GRACE_MS: u64 = 60_000;
 
 impl Keep {
@@ -24,8 +24,8 @@ impl Keep {
     }
 
     /// Changes the backup's retention to `scheduled_ms`. A shorter retention may be an operator error, so it takes
-    /// effect only after a grace period. That period is the age of the oldest restore point, made at `oldest_ms`, so
-    /// the existing restore points expire gradually instead of all at once.
+    /// effect only after a grace period. The grace period is as long as the oldest restore point, made at `oldest_ms`,
+    /// is old. It lasts at least a minute, but no longer than the retention that is in effect.
     pub fn changed_to(self, scheduled_ms: u64, oldest_ms: i64, now_ms: i64) -> Self {
         if scheduled_ms >= self.scheduled_ms {
             return Self { scheduled_ms, ..self };
@@ -42,9 +42,9 @@ impl Keep {
     }
 }
 
-/// How many full manifests at the start of `kept` have expired. The last full manifest at or before the expiry cutoff
-/// `horizon_ms` stays, because later restore points build on it. So does the base of manifest number `needed`, the
-/// oldest one that a restore uses.
+/// How many full manifests at the start of `kept` can be deleted. A restore point builds on the last full manifest at
+/// or before it. So two full manifests must stay, with all later ones: the last one at or before the expiry cutoff
+/// `horizon_ms`, and the last one at or before manifest number `needed`, which a restore still uses.
 pub(crate) fn expired(kept: &[FullManifest], horizon_ms: i64, needed: u64) -> usize {
     let old = kept
         .iter()

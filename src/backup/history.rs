@@ -19,8 +19,8 @@ pub(crate) const MAX_SKEW_MS: i64 = 120_000;
 #[derive(Clone, Copy)]
 struct Until {
     time_ms: i64,
-    /// A timestamp, in milliseconds, that no correct clock has reached yet. A restore point with a later time results
-    /// from a clock that was ahead.
+    /// The current time plus a margin for clock skew, in milliseconds. A restore point with a later time was made by a
+    /// member whose clock was ahead.
     future_ms: i64,
 }
 
@@ -28,8 +28,9 @@ impl Until {
     /// Whether a restore point lies within this time limit. `time_ms` is the restore point's time, and `clock_ms` is
     /// what the wall clock showed when it was made.
     ///
-    /// `time_ms` never decreases, so it stays in the future after a wrong clock is corrected. A search for a past time
-    /// compares such restore points by `clock_ms` instead.
+    /// The two differ after a wall clock that was ahead is corrected. The times of restore points never decrease, so
+    /// new restore points still get a `time_ms` in the future. If the limit is in the past, such restore points are
+    /// compared by `clock_ms` instead.
     fn includes(self, time_ms: i64, clock_ms: i64) -> bool {
         if self.time_ms < self.future_ms && self.future_ms < time_ms {
             clock_ms <= self.time_ms
@@ -44,7 +45,7 @@ impl Until {
 pub(crate) struct LoadedRestorePoint {
     pub point: RestorePoint,
     pub id: ManifestId,
-    /// Set if a later manifest can't be read, and might have been the wanted restore point.
+    /// Set if loading stopped at a damaged manifest. The result may then be older than the requested restore point.
     pub damage: Option<BackupError>,
 }
 
@@ -54,7 +55,7 @@ impl LoadedRestorePoint {
         Ok(self.point)
     }
 
-    /// The time before which the restore point has all changes of the store.
+    /// The time up to which this restore point is complete: it contains every change that the store made before then.
     pub fn complete_ms(&self) -> Result<i64> {
         let none = || {
             BackupError::Invalid("no backup round was complete by then; SKIP DAMAGED restores what it has".to_owned())

@@ -122,8 +122,8 @@ impl RestorePoint {
         lacks
     }
 
-    /// Whether all committed offsets in a topic may be missing: the restore point has none, and some group scope could
-    /// not be read.
+    /// Whether the backup may have missed all committed offsets of `topic`. True if the restore point has no committed
+    /// offset for the topic, and the backup failed to read the offsets of at least one group scope.
     pub fn may_lack_all_offsets(&self, topic: TopicId) -> bool {
         let ids = || PartitionId::new(topic.0, 0)..=PartitionId::new(topic.0, u32::MAX);
         let mut committed_offsets = self

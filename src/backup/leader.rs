@@ -188,9 +188,9 @@ impl BackupLeader {
             self.maintenance.damaged.extend(repair.objects);
             self.chain.needs_full = true;
         }
-        // Before a dropped topic is deleted, check that the bucket has all manifests that the restore point builds on.
-        // Skip the check while the topic's upload is behind: that may last for days, and listing all manifests in each
-        // backup round would be too slow.
+        // Before a dropped topic's logs are deleted, check that the bucket has all manifests that the restore point
+        // builds on. A topic that is still being uploaded does not trigger the check. Its upload may take days, and
+        // listing all manifests in every backup round of that time would be too slow.
         let catalog = self.backup.broker.catalog().view();
         let has_drops = catalog
             .kept_topics()
@@ -214,8 +214,8 @@ impl BackupLeader {
             }
             self.chain.append(round.changes).await?;
         } else if round.problem.is_some() {
-            // The backup round may have failed because the last manifest is damaged, since members then refuse to
-            // upload. Check that manifest, so that the chain is reopened if necessary.
+            // Members refuse to upload if the last manifest is damaged, which may be why this backup round failed.
+            // Check that manifest now. If it is damaged, the chain is marked as broken and is opened again.
             self.chain.check_confirmed().await?;
         }
         let lost = round
@@ -246,8 +246,8 @@ impl BackupLeader {
         Ok(time_ms)
     }
 
-    /// Decides whether the next manifest is full. A full manifest also removes the expired restore points from the kept
-    /// list.
+    /// Decides whether the next manifest is a full one instead of an incremental one. If so, also removes the expired
+    /// full manifests from the list of retained ones, so that the clean-up can delete them.
     fn plan_full(&mut self, next: &Header) {
         let horizon_ms = self.horizon_ms();
         let interval_ms = FULL_AFTER_MS.min(next.keep.duration_ms(next.elapsed_ms) / 4);

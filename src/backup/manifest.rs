@@ -28,8 +28,8 @@ pub(crate) fn manifest_name(number: u64) -> String {
     format!("{MANIFESTS}/{number:012}")
 }
 
-/// The number in the name of a manifest or data object, or in the name of a temporary file that an interrupted write
-/// has left.
+/// The manifest number in a name such as `manifest/<n>` or `data/<n>-<random>`. Also accepts the name of a temporary
+/// file that an interrupted write has left.
 pub(crate) fn number_in(name: &str) -> Option<u64> {
     let digits = name.split_once('/')?.1.split(['-', '#']).next()?;
     if digits.len() == 12 { digits.parse().ok() } else { None }
@@ -66,8 +66,9 @@ impl Manifest {
         Ok(object.into())
     }
 
-    /// Reads a manifest from either of its two copies. The mirror is tried first, because a former backup leader can
-    /// write its own manifest in place of a lost one, but can't replace both copies.
+    /// Reads a manifest from either of its two copies. The second copy (the mirror) is more trustworthy, and is tried
+    /// first. If the first copy is lost, a former backup leader may write a different manifest under its name, but it
+    /// can't overwrite the mirror.
     pub async fn read(bucket: &Bucket, number: u64) -> Result<(ManifestId, Self)> {
         let (object, manifest) = match separate_damage(Self::read_copy(bucket, mirror_name(number), number).await)? {
             Ok(read) if !planted::has(Bug::TrustsManifests) => read,
@@ -112,8 +113,8 @@ impl Manifest {
 }
 
 impl Header {
-    /// Refuses a restore point whose declarations or committed offsets may have formats that a store of this version
-    /// must not hold yet.
+    /// Refuses a restore point that was written at a higher store version than `store_version`. Its declarations or
+    /// committed offsets may use formats that this store must not write yet.
     pub(crate) fn check_restorable(&self, store_version: u32) -> Result<()> {
         if self.store_version > store_version.max(FIRST_STORE_VERSION) {
             return Err(BackupError::Invalid(format!(

@@ -57,7 +57,7 @@ impl Run {
         blocking(move || self.batches(bytes)).await
     }
 
-    /// The bytes of `object` at this run's position. The slice is shorter if the object is truncated.
+    /// The part of `object` that holds this backup run. The slice is shorter than the run if the object is truncated.
     pub fn slice_of(&self, object: &Bytes) -> Bytes {
         let [from, to] = [self.position, self.position + self.bytes].map(|at| object.len().min(at as usize));
         object.slice(from..to)
@@ -79,8 +79,8 @@ impl Run {
         let decoded: io::Result<Vec<_>> = decode_chunk(bytes).and_then(|(_, batches)| batches.collect());
         let mut batches = decoded.map_err(|_| damaged("has a batch that can't be read"))?;
         batches.retain(|batch| batch.last_offset.0 >= self.from);
-        // This backup run may begin inside its first batch, a filler, if a later upload has replaced the filler's first
-        // offsets. Trim the filler to begin at `self.from`.
+        // The first batch may be a filler that begins before this backup run, because a later upload has replaced the
+        // run's first offsets. Trim the filler so that it begins at the run's first offset, `self.from`.
         if let Some(first) = batches
             .first()
             .filter(|first| first.rest.is_empty() && first.base_offset.0 < self.from)

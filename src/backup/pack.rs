@@ -26,8 +26,8 @@ const WRITE_TIME: Duration = Duration::from_secs(5);
 const DELETE_TIME: Duration = Duration::from_secs(1);
 const PARALLEL_DELETES: usize = 16;
 
-/// The size at which this member writes an object. The size adapts to the speed of the link, so that no write times
-/// out.
+/// The target size, in bytes, of the objects that this member uploads. It adapts to the measured upload speed, so that
+/// no write times out.
 pub(crate) struct PackSize(AtomicU64);
 
 impl Default for PackSize {
@@ -72,7 +72,7 @@ pub(crate) struct Packer<'c> {
     store: String,
     context: &'c UploadContext,
     limits: WriteLimits,
-    /// The object that is being filled, its runs, its content and its size.
+    /// The id of the object that is being filled. The next three fields hold its backup runs, its content and its size.
     object: ObjectId,
     runs: Vec<(PartitionId, Run)>,
     parts: Vec<Bytes>,
@@ -200,8 +200,8 @@ impl<'c> Packer<'c> {
         self.wait_for_writes(0).await;
     }
 
-    /// Truncates `runs` at the first run that is not durable, and fails if there is such a run. Call this after
-    /// [`Self::flush`].
+    /// Removes from `runs` the first backup run whose object was not written to the bucket, and all runs after it.
+    /// Fails if any run is removed. Call this after [`Self::flush`].
     pub fn confirm(&self, runs: &mut Vec<Run>) -> Result<()> {
         for (at, run) in runs.iter_mut().enumerate() {
             let Some(bytes) = self.durable.get(&run.object) else {
@@ -213,8 +213,9 @@ impl<'c> Packer<'c> {
         Ok(())
     }
 
-    /// Deletes the objects that no update needs, so that a lasting fault does not fill the bucket. This includes the
-    /// objects of failed writes, which may exist nevertheless.
+    /// Deletes the objects of this packer that none of `updates` refers to. Otherwise an upload that keeps failing
+    /// would fill the bucket. Objects whose writes failed are deleted too, because they may have reached the bucket
+    /// anyway.
     pub async fn delete_unused(mut self, updates: &[PartitionUpdate]) {
         for run in updates.iter().flat_map(|update| &update.runs) {
             self.begun.remove(&run.object);

@@ -26,7 +26,8 @@ use tokio::time::timeout;
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// A member or a range that is silent for this long has failed.
 pub(crate) const SILENCE_TIMEOUT: Duration = Duration::from_secs(4);
-/// How long a request waits for a range without a leader. The other ranges of a round wait that long, too.
+/// How long a request waits for its range to elect a leader. It is short, because the whole backup round waits
+/// meanwhile.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
 /// The time limit of a request. It must allow for the upload of a whole partition.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);

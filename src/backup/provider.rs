@@ -1,7 +1,7 @@
 //! Access to real buckets, through the crate `object_store`.
 //!
-//! Requests run on dedicated threads. So signing and encrypting them delays no client, and a `file` bucket that hangs
-//! blocks none of the node's threads.
+//! Requests run on dedicated threads, for two reasons. The CPU time for signing and encryption must not delay clients.
+//! And a bucket in a local directory (a `file://` URL) may hang, which must not block the node's other threads.
 
 use crate::bucket::{ObjectStorage, StoredObject, WriteMode};
 use crate::error::{BackupError, Result};
@@ -30,13 +30,14 @@ const MAX_WRITES: usize = 6;
 /// Maximum number of concurrent reads, listings and deletions.
 const MAX_OTHERS: usize = 64;
 
-/// The HTTP client's time limit for a transfer. The caller has a shorter limit, which depends on the size.
+/// The HTTP client's time limit for a transfer. It is generous, because the caller applies its own, shorter limit,
+/// based on the size of the transfer.
 const TRANSFER_TIMEOUT: &str = "1h";
 /// The HTTP client's time limit for one page of a listing.
 const PAGE_TIMEOUT: &str = "30s";
 
-/// The runtime for requests to buckets. It is never dropped, because dropping it would wait for a `file` bucket that
-/// hangs.
+/// The Tokio runtime for requests to buckets. It is never dropped: dropping waits for its threads, and one may hang in
+/// a file operation on a `file://` bucket.
 static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -186,7 +187,8 @@ async fn read(store: &dyn ObjectStore, path: &Path, range: Option<Range<u64>>) -
         return store.get(path).await?.bytes().await;
     };
     match store.get_range(path, range.clone()).await {
-        // Providers have no common error for a range beyond the end of an object.
+        // Providers report a read beyond the end of an object with different errors. Detect that case from the object's
+        // size instead, and return no bytes.
         Err(_) if store.head(path).await?.size <= range.start => Ok(Bytes::new()),
         result => result,
     }
@@ -218,8 +220,9 @@ async fn on_files<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send
 }
 
 impl Provider {
-    /// Runs a request, and holds a permit of `slots` until the request ends. A request to a server is cancelled when
-    /// its caller gives up, which frees the link. A request to a local directory can't be interrupted.
+    /// Runs a request, and holds a permit of `slots` until the request ends. If the caller drops the future, a request
+    /// to a server is cancelled, so that it uses no more bandwidth. A request to a local directory can't be
+    /// interrupted.
     fn run<T: Send + 'static>(
         &self,
         slots: &Arc<Semaphore>,
@@ -267,7 +270,8 @@ fn describe(error: &(dyn std::error::Error + 'static)) -> String {
 }
 
 fn redact(text: &str, mut keys: Vec<String>) -> String {
-    // After its message, S3 quotes the request. The quote may contain credentials that are in no environment variable.
+    // Cut off an S3 error response after its `<Message>` element. The rest quotes the request, and may contain
+    // credentials that are not in `keys`.
     let text = text.split("</Message>").next().unwrap_or_default();
     let without_queries = text.split_whitespace().map(|word| match word.split_once('?') {
         Some((url, _)) if url.contains("://") => url,

@@ -1,5 +1,5 @@
-//! Repairs damaged objects in place. Each run gets exactly the bytes that it had, so all restore points that refer to
-//! it are intact again.
+//! Repairs damaged objects in the bucket under their existing names. Each backup run in such an object is rebuilt byte
+//! for byte, so all restore points that refer to it are intact again.
 
 use crate::bucket::{Bucket, WriteMode};
 use crate::error::{Result, separate_damage};
@@ -53,7 +53,8 @@ async fn find_runs(
     Ok(found.into_values().collect())
 }
 
-/// Rewrites the `damaged` objects from the logs and from other objects. Returns the objects that stay damaged.
+/// Rebuilds the `damaged` objects from the partition logs, and from other objects that hold the same records. Returns
+/// the objects that stay damaged.
 pub(crate) async fn objects(
     backup: &Backup,
     manifests: RangeInclusive<u64>,
@@ -98,8 +99,8 @@ struct Repair<'b> {
 }
 
 impl Repair<'_> {
-    /// Repairs one object, and returns whether all its runs are intact now. If they are not, the object gets no index,
-    /// so that it still counts as damaged.
+    /// Repairs one object, and returns whether all its backup runs are intact now. If not, the object is written
+    /// without its trailing index, so that later checks still find it damaged.
     async fn object(&self, object: ObjectId, runs: Vec<(PartitionId, Run)>) -> Result<bool> {
         let size = runs[0].1.object_bytes;
         let old = separate_damage(self.bucket.get_whole(&object.name(), size).await)?.unwrap_or_default();

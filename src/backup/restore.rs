@@ -37,7 +37,7 @@ const TERM_MARGIN: u64 = 1000;
 /// How many producer ids a restore skips after the last one saved in the backup. The original store may have issued
 /// more ids after its last manifest, and they must not be issued again.
 const PRODUCER_ID_MARGIN: i64 = 1 << 24;
-/// A command without a result after this time is proposed again.
+/// If a restore's catalog command has no result after this time, it is proposed again.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What to restore.
@@ -61,8 +61,8 @@ pub struct RestorePlan {
     pub id: Uuid,
     /// The catalog command that begins the restore.
     pub command: BackupCommand,
-    /// The time of the last restore point of an earlier, dropped topic with the same name. A client may have created
-    /// the topic again after the drop.
+    /// If another topic with the same name was dropped earlier: the time of that topic's last restore point. The
+    /// operator may have meant that topic, because a client may have created the name again after the drop.
     pub earlier_topic_ms: Option<i64>,
     /// The full names that the topics get.
     pub topics: BTreeSet<String>,
@@ -104,7 +104,8 @@ impl Backup {
         read.point.header.check_restorable(store_version)?;
         let time_ms = read.point.header.time_ms;
         let topic = request.topic.as_ref().and_then(|names| names.find(&read.point));
-        // The restore of one topic does not depend on other topics that lag.
+        // When restoring a single topic, use the time up to which that topic is completely saved. It may be later than
+        // the time for the whole store, which other topics can hold back.
         let complete_ms = topic
             .and_then(|topic| read.point.complete_ms(topic))
             .or(read.point.header.complete_ms);
@@ -147,7 +148,7 @@ impl Backup {
         })
     }
 
-    /// The restore that this member should carry out.
+    /// The running restore, if this member leads the catalog and must therefore carry it out.
     fn own_restore(&self) -> Option<Arc<Restore>> {
         if self.leads_catalog() {
             self.broker.catalog().view().running_bucket_restores().next().cloned()
@@ -173,7 +174,8 @@ impl Backup {
     }
 }
 
-/// The declarations that the restore makes when it begins.
+/// The declarations that the restore adds to the catalog when it begins: those of the restore point, with the new topic
+/// name and the retention that `request` asks for.
 fn declarations(point: &RestorePoint, request: &RestoreRequest) -> Result<SavedCatalog> {
     let saved = &point.declarations;
     let prepare = |saved: &Arc<Topic>| {
@@ -229,8 +231,8 @@ async fn execute(backup: &Arc<Backup>, restore: &Restore) {
     let _ = backup.repeat(|| backup.propose_step(last.clone())).await;
 }
 
-/// Reads the restore point that is being restored. A missing or empty bucket on this member is a transient error,
-/// because an operator can fix that.
+/// Reads the restore point that is being restored. If this member has no `--bucket`, or its bucket is empty, the error
+/// is transient. The restore then waits for an operator to fix the member's configuration.
 async fn read_source(backup: &Backup, spec: &RestoreSpec) -> Result<RestorePoint> {
     let bucket = backup.bucket().map_err(BackupError::unavailable)?;
     let wrong_bucket = || {

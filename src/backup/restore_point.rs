@@ -15,8 +15,8 @@ use cluster::catalog::{Queue, SavedCatalog, ScopeKey, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::{PartitionId, TopicId};
 
-/// Maximum number of dropped topics that a restore point lists. To restore a topic that was dropped earlier, the
-/// operator must give a time.
+/// Maximum number of dropped topics that a restore point lists, so that a restore can find them by name. To restore a
+/// topic that no longer fits in the list, the operator must give a time before its drop.
 const MAX_DROPPED: usize = 10_000;
 
 #[derive(Clone, Default)]
@@ -31,28 +31,30 @@ pub(crate) struct RestorePoint {
     pub queue_starts: BTreeMap<QueuePartition, i64>,
     /// The full manifests that have not expired, oldest first.
     pub kept: Vec<FullManifest>,
-    /// The dropped topics that earlier restore points have, oldest first.
+    /// The topics that were dropped, but can still be restored from earlier restore points. The oldest comes first.
     pub dropped: Vec<DroppedTopic>,
     pub closed: BTreeMap<TopicId, ClosedTopic>,
     pub lags: Lags,
-    /// The objects of older restore points that restored topics reuse instead of uploading their records again. Listing
-    /// them protects them from deletion, until the oldest retained manifest refers to them itself.
+    /// The backup of a restored topic reuses the objects that the topic was restored from, instead of uploading the
+    /// records again. This list protects those objects from deletion when their original restore point expires. An
+    /// entry is removed once the oldest retained manifest has the restored topic.
     pub adoptions: Vec<Adoption>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SavedPartition {
     pub start: i64,
-    /// The saved runs, in order. The first run may begin before `start`. There is a gap before a run if records were
-    /// deleted before a round could save them, and `start` has not advanced past them yet.
+    /// The saved backup runs, in offset order. The first run may begin before the saved log start, `start`. There may
+    /// be gaps between runs, where records were deleted before a backup round could save them, and `start` has not
+    /// advanced past them yet.
     pub runs: Vec<Run>,
     /// How often the partition was replaced as a whole since the restore point was read from the bucket.
     pub replacements: u64,
     /// The state of the clock that gives the partition's records their append times, as of the saved end offset or a
     /// little later. The ids of Redis entries depend on it.
     pub clock: AppendClockRow,
-    /// Set once the topic has been compacted. Below this offset, the logs from which the backup runs were read had each
-    /// key only once.
+    /// Set only for compacted topics: the offset up to which the log was already compacted when the backup runs were
+    /// read from it. Below this offset, the log had each key only once.
     pub compacted_end: Option<i64>,
 }
 
@@ -102,9 +104,9 @@ impl SavedPartition {
         }
         let first = self.runs.partition_point(|run| run.to <= update.replaces_from);
         let kept = self.runs.partition_point(|run| run.to <= update.replaces_to).max(first);
-        // Trim the first remaining backup run, so that it begins where the replaced offsets end. Skip this if the
-        // replaced offsets all lie before the log start: that boundary may be inside a batch, and a run must begin at a
-        // batch boundary.
+        // An existing backup run may overlap the end of the replaced offsets. Trim it to begin at that end. A run must
+        // begin at a batch boundary, so skip this if the end is at or before the log start, where it may lie inside a
+        // batch.
         if update.replaces_to > update.start
             && let Some(overlapped) = self.runs.get_mut(kept)
         {
@@ -193,8 +195,8 @@ impl RestorePoint {
         self.dropped.drain(..self.dropped.len().saturating_sub(MAX_DROPPED));
     }
 
-    /// Whether the restore point has `topic`. A store that was set back to an old data directory reuses ids, so the
-    /// uuid must match, too.
+    /// Whether the restore point has `topic`. Compares the uuid as well as the id, because a store that was restarted
+    /// from an old copy of its data directory can assign the same id to another topic.
     pub fn has_topic(&self, topic: &Topic) -> bool {
         self.declarations
             .topic_by_id(topic.id)
@@ -218,7 +220,7 @@ impl RestorePoint {
         self.partitions.range(ids).flat_map(|(_, partition)| &partition.runs)
     }
 
-    /// The objects that the restore point needs, with the sizes of their runs.
+    /// The objects that the restore point needs, each with the total size in bytes of all backup runs in it.
     pub fn objects(&self) -> BTreeMap<ObjectId, u64> {
         self.runs().map(|run| (run.object, run.object_bytes)).collect()
     }

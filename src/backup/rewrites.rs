@@ -1,12 +1,13 @@
 //! Plans rewrites: background uploads that save offsets again, and replace their old backup runs. `KEEP` is the
-//! backup's retention time. A run's level rises by one with each merge.
+//! backup's retention time. A run's *level* counts how often its records have been merged.
 //!
 //! | reason | what is uploaded |
 //! |---|---|
 //! | an object is damaged, and can't be repaired in place | its runs |
 //! | an object is older than `KEEP`, and has records that the restore point no longer needs | the runs still needed |
 //! | eight small runs of one level follow each other | one run of the next level |
-//! | a compacted log has half the size of its runs, or they are older than `KEEP` | the whole partition |
+//! | compaction has shrunk a log to half the size of its saved runs | the whole partition |
+//! | a compacted partition has a run that is older than `KEEP` | the whole partition |
 //! | compaction may have removed a tombstone that was not saved | the whole partition |
 
 use crate::generated::{PartitionAddress, Rewrite, UploadTask};
@@ -52,14 +53,16 @@ pub(crate) fn plan<'t>(
             }
             planned.extend(rewrites.into_iter().map(|rewrite| Rewrite {
                 task: UploadTask::new(topic, partition, Some(saved)),
-                // In a compacted topic, the new run inherits the old upload time. It may contain records that
-                // compaction has removed, and merging must not postpone their expiry from the bucket.
+                // In a compacted topic, the new backup run inherits the upload time of the runs that it replaces. It
+                // may still contain records that compaction has removed from the log. They leave the bucket only once
+                // the run is old enough, so merging must not reset its age.
                 keeps_age: compacts,
                 ..rewrite
             }));
         }
     }
-    // Shuffle, so that rewrites that always fail can't keep other rewrites out of every plan.
+    // The plan is limited in size. Shuffle it, so that re-uploads that always fail can't fill every plan and starve the
+    // others.
     planned.shuffle(&mut rand::rng());
     let mut runs = 0;
     planned.retain(|rewrite| {

@@ -1,13 +1,15 @@
 //! One round of the backup, which collects the changes for one manifest. It reads in this order: log starts, committed
 //! offsets, declarations, records.
 //!
-//! A client's pipeline writes its output, commits its offsets, and deletes its input. A round reads in the opposite
-//! order, so a restore point has the output for each commit and deletion in it. A restored pipeline may repeat work,
-//! but skips none.
+//! The order matters for a client that consumes one topic and produces to another. Such a client writes its output,
+//! then commits its input offsets, and then may delete its input. A round reads in the opposite order. So if a restore
+//! point has a commit or a deletion, it also has the output written before it. After a restore, the client may repeat
+//! work, but skips none.
 //!
-//! A partition *lags* if a round could not save it completely. It may contain such output. So the saved log starts and
-//! committed offsets of its namespace do not advance until it catches up, or until the backup's retention (`KEEP`) has
-//! passed. Other namespaces are not affected.
+//! A partition *lags* if a round could not save it completely. Its unsaved records may be the output of such a client.
+//! So the saved log starts and committed offsets of the whole namespace stop advancing. They advance again when the
+//! partition catches up, or when it has lagged for the backup's retention time (`KEEP`). Other namespaces are not
+//! affected.
 
 mod adoption;
 mod committed_offsets;
@@ -45,8 +47,9 @@ pub(crate) struct Baseline {
     /// The token that the last complete round passed to [`broker::LedRange::changed_readers`]. With it, the next round
     /// reads only the readers that have changed since.
     readers_token: u64,
-    /// Set while a partition's log has lost records that the backup has already saved. Backup rounds then upload
-    /// nothing, because they fail before they write a manifest.
+    /// Set if the last backup round found that a partition's log has lost records that the backup has already saved.
+    /// The next round then only compares the logs with the backup, and uploads nothing. It will probably fail too, so
+    /// no manifest would refer to its uploads.
     has_diverged: bool,
 }
 
@@ -126,8 +129,8 @@ impl Round {
                 .await;
         }
 
-        // The store version may have risen during the round. It must not fall, even if a forced recovery has set the
-        // catalog back.
+        // Read the store version again, because it may have risen during the backup round. Never record a lower version
+        // than the previous manifest did, even if a forced recovery has rolled the catalog back.
         let store_version = backup.broker.catalog().view().store_version();
         changes.header.store_version = store_version.max(point.header.store_version);
         changes.header.term = changes.header.term.max(uploaded.term);
@@ -271,7 +274,8 @@ fn waiting_topics(changes: &Manifest, catalog: &CatalogState) -> BTreeSet<TopicI
 }
 
 /// Adds the uploaded partition updates to the manifest. Topics in `waiting` keep their saved log starts. Returns the
-/// partitions of those topics whose unsaved records were deleted, so that the caller marks their backup as incomplete.
+/// partitions of those topics whose unsaved records were all deleted before the upload, so that the caller marks their
+/// backup as incomplete.
 fn add_updates(
     changes: &mut Manifest,
     updates: Vec<PartitionUpdate>,

@@ -12,9 +12,9 @@ use std::time::Duration;
 /// The backup is late after this many rounds without a complete restore point.
 const LATE_ROUNDS: u64 = 12;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
-/// For this many milliseconds after a new backup leader starts, the status does not report the backup as late, unless a
-/// round has failed. The last manifest of an idle store is old, so the backup would look late until the first round
-/// ends.
+/// A new backup leader has this many milliseconds for its first backup round before the status may report the backup as
+/// late. An idle store writes no manifests, so its backup looks outdated until that round ends. A failed round ends
+/// this grace period.
 const FIRST_ROUND_MS: u64 = 2_000;
 /// The catalog stores the time of the last restore point. While backup rounds succeed, that value is updated only once
 /// it is this many milliseconds out of date.

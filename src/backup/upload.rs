@@ -228,14 +228,16 @@ impl Upload<'_> {
             if let Some(gaps) = &chunk.gaps
                 && (update.compacted_end.is_some() || log.compacted_end().0 > 0)
             {
-                // Fail if compaction may have removed a tombstone in the gap, because the backup could still have the
-                // deleted key. Below `compacted_end` that is harmless: the saved runs have no key that a tombstone
-                // there deletes.
+                // A gap in the offsets may hide a tombstone that compaction removed before it was saved. Fail in that
+                // case, because the backup may still have the deleted key. Gaps below `update.compacted_end` are safe:
+                // the log was already compacted up to there when the earlier backup runs were read, so they lack such
+                // keys.
                 if gaps.start.max(update.compacted_end.unwrap_or(0)) < gaps.end.min(log.purged_end().0) {
                     return Err(TaskError::Overtaken);
                 }
-                // Compaction has removed records here in favour of newer records of the same keys. Those may be
-                // anywhere in the log, so upload up to the log's current end.
+                // Compaction has removed records from this chunk because newer records have the same keys. The restore
+                // point must include those newer records, or the keys would be missing. They may be anywhere in the
+                // log, so upload up to the log's current end.
                 source.offsets.end = source.offsets.end.max(log.log_end().0);
                 update.clock = encode_clock(&log.clock());
             }

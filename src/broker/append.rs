@@ -36,7 +36,7 @@ pub struct AppendTotals {
     pub micros: AtomicU64,
 }
 
-/// The batches of one call that go to one range.
+/// The batches of one `Appender::append` call that go to the same range.
 struct RangeAppend {
     range: RangeId,
     append: Append,
@@ -102,12 +102,12 @@ impl Appender {
     /// Submits batches. Returns a future with one result per batch, in the order given. The future resolves once the
     /// batches are durable on a majority of the range's members and applied.
     ///
-    /// When this function returns, the batches are ordered before the batches of the caller's next call. The function
-    /// waits while a range has too many bytes in flight, and briefly for a range that is starting. If a range applies
-    /// nothing for a while, its batches are refused ([`ProposeError::Stalled`]).
+    /// Once this function has returned the future, the order is fixed: the caller's next call appends after these
+    /// batches. The function waits while a range has too many bytes in flight, and briefly for a range that is
+    /// starting. If a range applies nothing for a while, its batches are refused ([`ProposeError::Stalled`]).
     ///
     /// Dropping the future abandons the batches that are still on their way to a leader. Batches that have reached a
-    /// leader are applied, and the range still counts their bytes.
+    /// leader are still applied, and count towards the range's bytes in flight until then.
     pub async fn append(&self, batches: Vec<AppendBatch>) -> impl Future<Output = Vec<AppendResult>> + Send + use<> {
         let timer = Timer::new(self.metrics.append_seconds.clone());
         self.clock.confirmed().await;
@@ -197,7 +197,7 @@ fn refuse(results: &mut [Option<AppendResult>], slots: &[ResultSlot], error: &Pr
     }
 }
 
-/// Decodes a range's response into `results`. An entry stays `None` if its verdict can't be read.
+/// Decodes a range's response into `results`. If the outcome of a batch can't be decoded, its entry stays `None`.
 fn read_results(range: RangeId, response: &[u8], slots: &[ResultSlot], results: &mut [Option<AppendResult>]) {
     for (slot, verdict) in slots.iter().zip(RangeResponse::decode(response).verdicts) {
         results[slot.index as usize] = Some(match verdict {

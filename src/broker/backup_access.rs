@@ -15,7 +15,8 @@ use storage::machine::Payload;
 /// Approximate limit on the memory of a [`ReaderJournal`]. Beyond it, changes are no longer tracked, and the backup's
 /// next round reads all readers of the range.
 const MAX_JOURNAL_BYTES: usize = 4 << 20;
-/// A migration does not close a segment whose records span fewer milliseconds than this.
+/// The lower bound on a topic's `segment.ms` while its records are migrated from Kafka. It prevents a flood of tiny
+/// segments.
 const MIN_SEGMENT_MS: u64 = 60_000;
 
 /// The readers of a range that have changed since the backup last read them.
@@ -44,8 +45,8 @@ impl ReaderJournal {
 pub struct ChangedReaders {
     /// Whether `readers` lists all readers of the range, and not only the changed readers.
     pub is_all: bool,
-    /// The readers, without their group members. A deleted reader has no committed offsets. The drop of a topic does
-    /// not count as a change.
+    /// The readers with their committed offsets, but without the members of their groups. A deleted reader is listed
+    /// with no offsets. A reader is not listed merely because it lost the offsets of a dropped topic.
     pub readers: Vec<(ScopeKey, String, ConsumerOffsets)>,
 }
 
@@ -153,8 +154,8 @@ impl BackupAccess {
         index: u32,
         batches: Vec<StampedBatch>,
     ) -> Result<impl Future<Output = Result<Offset, ProposeError>> + Send + use<>, ProposeError> {
-        // Retention deletes whole segments. Using Kafka's `segment.ms` makes old records expire at about the same time
-        // as in Kafka.
+        // Roll segments by the topic's `segment.ms`, as Kafka did. Retention deletes only whole segments, so the
+        // migrated records then expire at about the same time as in Kafka.
         let expires = topic.cleanup.policy.deletes() && topic.retain_ms.is_some();
         let segment_ms = topic
             .cleanup

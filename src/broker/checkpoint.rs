@@ -2,20 +2,20 @@
 //!
 //! ```text
 //!   table            key                                      value
-//!   range_markers    range u32                                the range's marker
+//!   range_markers    range u32                                the range's marker: its applied Raft position
 //!   partition_logs   range u32 | topic u64 | index u32        LogRow
 //!   producers        range u32 | topic u64 | index u32        ProducerRow
 //!   positions        range u32 | database u32 | reader       ReaderRow
 //!   windows          range u32 | topic u64 | index u32 | queue u64   WindowRow of queues/window.rs
-//!   dropped_topics   range u32 | topic u64                    nothing; u8 1 while the topic is only closed
+//!   dropped_topics   range u32 | topic u64                    nothing; u8 1 while the data is kept for the backup
 //!   applied_ends     range u32 | topic u64 | index u32        Int64Value: the offset of the next append, while the log is ahead of it
 //!   splits           range u32                                SplitRow
-//!   given_up         range u32                                u8: 0 removal in progress, 1 removed once
+//!   given_up         range u32                                u8: 0 while this node removes its replica, 1 afterwards
 //! ```
 //!
-//! The table `positions` holds the committed offsets. Each write is atomic, and its rows belong to the applied index in
-//! the range's marker. A row that a write leaves out has not changed since the previous write. Keys are big-endian, and
-//! the values are messages of `ranges.proto`.
+//! The table `positions` holds the committed offsets. A checkpoint is one atomic write of the marker and of the rows
+//! that have changed since the previous checkpoint. So all rows describe the state at the marker's applied index. Keys
+//! are big-endian, and the values are messages of `ranges.proto`.
 
 use super::command::RangeCommand;
 use super::committed_offsets::{ConsumerOffsets, OffsetTable};
@@ -66,8 +66,9 @@ pub(super) struct RangeState {
     pub(super) windows: WindowTable,
     pub(super) dropped: BTreeSet<TopicId>,
     pub(super) closed: BTreeSet<TopicId>,
-    /// The offset of the next append, for each partition whose log already extends beyond it. That happens when records
-    /// were copied from another member ahead of the applied Raft index.
+    /// For each partition whose log is ahead of the applied Raft index: the end offset that corresponds to that index.
+    /// A log is ahead if its records were copied from another member before the Raft entries that append them were
+    /// applied.
     pub(super) applied_ends: BTreeMap<PartitionId, Offset>,
     pub(super) splits: SplitRow,
 }
@@ -154,8 +155,9 @@ pub(super) fn was_given_up(meta: &MetaStore, range: RangeId) -> Result<bool, Met
     Ok(meta.get(GIVEN_UP, &range.0.to_be_bytes())?.is_some())
 }
 
-/// Removes all rows of a range that was given up, after its log was removed, and returns its partitions. Their files
-/// are deleted by the next start at the latest. The range stays marked as given up.
+/// Finishes the removal of this node's replica of a range: deletes its checkpoint rows, and returns its partitions.
+/// Call this after the range's Raft log was removed. The partitions' files are deleted by the node's next start at the
+/// latest. A row remains that marks the range as removed.
 pub fn forget_range(meta: &MetaStore, range: RangeId) -> Result<Vec<PartitionId>, MetaError> {
     let prefix = range.0.to_be_bytes();
     let mut changes = vec![Change::put(GIVEN_UP, prefix, REMOVED)];
@@ -180,8 +182,8 @@ pub fn log_checkpoints(meta: &MetaStore) -> Result<Vec<(PartitionId, LogCheckpoi
     rows.map_err(MetaError::corrupt)
 }
 
-/// Replays the deletions of records since the last checkpoints, without starting the ranges. Afterwards, the caller can
-/// treat any missing segment file as data loss rather than as a deletion.
+/// Replays only the commands that raise log starts, from each range's last checkpoint on, without starting the ranges.
+/// Afterwards, the caller knows that a missing segment file was lost, and not deleted on purpose.
 pub fn replay_trims(host: &RangeHost, meta: &MetaStore, logs: &Logs) -> anyhow::Result<()> {
     for range in host.ranges_in_log().into_iter().filter(|range| *range != SYSTEM_RANGE) {
         host.each_command(range, range_marker(meta, range)?.as_deref(), |_, command| {
@@ -195,8 +197,9 @@ pub fn replay_trims(host: &RangeHost, meta: &MetaStore, logs: &Logs) -> anyhow::
     Ok(())
 }
 
-/// Saves partition logs that were copied from another member in the range's last checkpoint, although they contain
-/// records beyond its applied index. The logs must be durable. Waits while the disk is full, until `stop` is cancelled.
+/// Updates the range's last checkpoint with partition logs that were copied from another member. These logs may contain
+/// records beyond the checkpoint's applied index. They must already be durable. Waits while the disk is full, until
+/// `stop` is cancelled.
 pub(super) fn save_fetched_logs(
     meta: &MetaStore,
     range: RangeId,
@@ -220,8 +223,8 @@ pub(super) fn save_fetched_logs(
             Some(end) => Offset(i64::decode(&end[..])?),
             None => applied.log_end,
         };
-        // Keep the checkpoint's append clock instead of the copied log's newer one, because a replay assigns append
-        // times starting from the checkpoint.
+        // Keep the checkpoint's state for assigning append times (`clock`), not the newer state of the copied log.
+        // Recovery replays the Raft log from the checkpoint, and must assign the same times again.
         let fetched = LogCheckpoint {
             clock: applied.clock,
             ..checkpoint.clone()
@@ -281,8 +284,8 @@ impl CheckpointRows {
             .extend([LOGS, PRODUCERS, APPLIED_ENDS].map(|table| Change::delete(table, key.clone())));
     }
 
-    /// Stores `end`, the offset of a partition's next append, if the log already extends beyond it because records were
-    /// copied from another member. Otherwise deletes the row.
+    /// Stores `end`, the partition's end offset as of the applied Raft index, if the log is ahead of it (`log_end` is
+    /// higher). That happens after records were copied from another member. Otherwise deletes the row.
     pub(super) fn applied_end(&mut self, id: PartitionId, end: Offset, log_end: Offset) {
         if end < log_end {
             self.put(APPLIED_ENDS, id, end.0.encode_to_vec());
@@ -358,8 +361,8 @@ impl CheckpointRows {
         snapshot.encode_to_vec().into()
     }
 
-    /// Adds the rows of a snapshot, and returns the state that they describe. The rows of logs are left out, because
-    /// the logs still have to be fetched.
+    /// Adds the rows of a snapshot to this checkpoint, and returns the state that they describe. The rows of partition
+    /// logs are not added, because the records must first be copied from another member.
     pub(super) fn add_snapshot(&mut self, snapshot: &[u8], version: &DirectoryVersion) -> io::Result<RangeState> {
         let mut state = RangeState::default();
         let RangeSnapshot { rows, store_version } = RangeSnapshot::decode(snapshot)?;

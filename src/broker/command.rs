@@ -21,7 +21,7 @@ pub(super) use proto::{Append, AppendItem, OffsetChangeResult, RestoreBatches};
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum RangeCommand {
     Append(Append),
-    /// Raises log starts.
+    /// Deletes old records: raises the log start of each listed partition to the given offset.
     TrimLogStart(Vec<(PartitionId, Offset)>),
     /// Changes one reader's committed offsets, all or none.
     ChangeOffsets {
@@ -49,7 +49,7 @@ pub(super) enum RangeCommand {
     ReleaseChild(RangeId),
     /// Appends batches from a backup.
     Restore(RestoreBatches),
-    /// Changes a queue in one partition.
+    /// Changes the state of a queue in one partition (its window).
     Window(WindowCommand),
 }
 
@@ -166,8 +166,8 @@ impl RangeCommand {
         )
     }
 
-    /// Whether the command was written for a store version that this build does not know. If not, a command that fails
-    /// to decode is malformed, and no upgrade would help.
+    /// Whether the command was written for a store version that this build does not know. This tells why a command
+    /// failed to decode: if true, the node needs an upgrade; if false, the command is malformed.
     pub(super) fn is_newer(head: &[u8]) -> bool {
         RangeCommandHead::decode(head).is_ok_and(|head| head.store_version > SUPPORTED_STORE_VERSION)
     }
@@ -245,7 +245,7 @@ fn present(offset: i64) -> Option<Offset> {
 /// The outcome for one batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BatchVerdict {
-    /// The batch was stored now, or earlier if `repeat` is set.
+    /// The batch is stored. `repeat` is set if it is an idempotent producer's retry of a batch that was already stored.
     Stored {
         base_offset: Offset,
         append_ms: i64,

@@ -1,7 +1,7 @@
 //! The committed offsets of each reader in each partition, and the stored state of consumer groups.
 //!
-//! A database's readers are part of the applied state of its namespace's coordinator range. Only that range's state
-//! machine changes them.
+//! Readers are stored in the coordinator range of their namespace, as part of its replicated state. Only that range's
+//! state machine changes them.
 
 pub(super) mod store;
 
@@ -18,7 +18,8 @@ use std::ops::Bound;
 use storage::ids::{PartitionId, TopicId};
 use storage::planted::{self, Bug};
 
-/// A committed offset in a known topic, as (database, reader, partition number, offset).
+/// A committed offset in a topic that the caller has named, as (reader's scope, reader's name, partition index,
+/// offset).
 pub type StoredOffset = (ScopeKey, String, u32, CommittedOffset);
 
 /// The members of a group: an encoded `MemberRow` for each member id.
@@ -30,8 +31,8 @@ pub struct ConsumerOffsets {
     pub committed_offsets: BTreeMap<PartitionId, CommittedOffset>,
     /// Set only for a consumer group that has or once had members.
     pub group: Option<GroupMetadata>,
-    /// The members of the reader's group. Their memory, and that of the names in `group`, is limited by the group
-    /// coordinator, and is not charged to `account`.
+    /// The members of the reader's consumer group. The group coordinator limits the memory of the members and of the
+    /// names in the `group` field, so neither is charged to `account`.
     pub members: MemberRows,
     /// The account that is charged for the reader's memory.
     pub account: Account,
@@ -84,8 +85,9 @@ impl ConsumerOffsets {
             .range(PartitionId { topic, index: 0 }..=PartitionId { topic, index: u32::MAX })
     }
 
-    /// Sets a committed offset. `has_short_name` (whether the client named the topic without its database) is kept per
-    /// topic: if `committed` has a value, it applies to all of this reader's offsets in the topic.
+    /// Sets the committed offset of one partition. `committed.has_short_name` says whether the client named the topic
+    /// without its database. That flag is the same for all of the reader's offsets in a topic: a given value overwrites
+    /// the others, and `None` inherits theirs.
     fn set(&mut self, partition: PartitionId, mut committed: CommittedOffset) {
         let topic = partition.topic;
         let in_topic = PartitionId { topic, index: 0 }..=PartitionId { topic, index: u32::MAX };
@@ -204,8 +206,9 @@ impl OffsetTable {
         }
         let more = growth(name, reader, &changes);
         let before = reader.map(|reader| charge(name, reader)).unwrap_or_default();
-        // A reader moves to the committing user's account if it grows or has no offsets yet. So a user can't fill
-        // another user's account by adding offsets to that user's reader.
+        // The reader's memory is charged to one account. Switch to the committing user's account if the reader grows or
+        // has no offsets yet. Otherwise a user could fill another user's account by adding offsets to that user's
+        // reader.
         let may_change_account = more > 0 || reader.is_none_or(|reader| reader.committed_offsets.is_empty());
         let account = changes.iter().find_map(|change| match change {
             ReaderChange::ChargeTo(account) if may_change_account => Some(*account),
@@ -238,8 +241,8 @@ impl OffsetTable {
                 ReaderChange::ChargeTo(_) => {}
             }
         }
-        // The last member must always be able to leave a group. So if the empty group would exceed its account's memory
-        // limit, shrink it by dropping its protocol type instead of refusing the change.
+        // A group that loses its last member may need more memory from its account than is left. Leaving a group must
+        // never be refused, so save memory by dropping the group's protocol type.
         if reader.members.is_empty()
             && charge(name, &reader).1 > capacity.max(before.1)
             && let Some(group) = &mut reader.group
@@ -256,8 +259,8 @@ impl OffsetTable {
         OffsetChangeResult::Changed
     }
 
-    /// Whether the changes create a reader, or make its committed offsets take more memory. Group members do not count,
-    /// so that groups can always rebalance.
+    /// Whether the changes create a reader, or make its committed offsets take more memory. New group members do not
+    /// count as growth, so that groups can rebalance even when growth is refused.
     pub(super) fn would_grow(&self, scope: ScopeKey, name: &str, changes: &[ReaderChange]) -> bool {
         let reader = self.reader(scope, name);
         reader.is_none() || growth(name, reader, changes) > 0

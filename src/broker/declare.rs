@@ -1,13 +1,14 @@
-//! Declarations: a DDL statement returns once all live members know its effect.
+//! Runs declarations (DDL statements), and waits until all live members know their effect.
 //!
 //! ```text
 //!   propose --> applied at the catalog's leader, and here --> every live member: applied there, leaders known?
 //!                                                        \--> leaders known here?
 //! ```
 //!
-//! The declaration is durable before this wait, and stays whatever the outcome. So the wait is bounded, and a timeout
-//! still counts as success. (Kafka's older brokers responded with REQUEST_TIMED_OUT; a client that retried then got
-//! "topic exists".) Until a member knows the declaration, it responds with retriable errors (Kafka's codes 3, 5 or 6).
+//! The declaration is already durable when the wait begins, and is never rolled back. So if the wait times out, the
+//! client still gets a success. An error would be misleading: older Kafka brokers responded with REQUEST_TIMED_OUT, and
+//! a client that retried then got "topic exists". Until a member knows the declaration, it responds with retriable
+//! errors (Kafka's codes 3, 5 or 6).
 
 use super::BrokerParts;
 use super::follower_reads::READ_LEASE;
@@ -34,7 +35,7 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
 /// of some topics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeclarationTarget {
-    /// The index of the last command in the catalog's log.
+    /// The index in the catalog's Raft log up to which the members must have applied it.
     pub(super) index: LogIndex,
     /// Topics whose partitions must have a known leader.
     pub(super) topics: Vec<TopicId>,
@@ -105,9 +106,9 @@ impl Declarations {
         Ok((reply, DeclarationTarget { index, topics }))
     }
 
-    /// Adds to the command the members and ranges that new partitions should avoid. Avoiding members that are down or
-    /// full gives the partitions leaders at once. Avoiding ranges that still wait for voters gives them all their
-    /// replicas at once.
+    /// Adds to the command the members and ranges on which the catalog should not place new partitions. These are the
+    /// members that are down or have a full disk, and the ranges that have fewer voters than their replication factor.
+    /// Elsewhere, a new partition has a leader and all its replicas at once.
     fn with_avoided(&self, command: CatalogCommand) -> CatalogCommand {
         let live = (self.live)();
         let view = self.catalog.view();
@@ -152,8 +153,8 @@ impl Declarations {
                     Ok(_) => tracing::info!(%node, ?index, "a member has not applied a declaration yet"),
                     Err(error) => tracing::info!(%node, ?index, %error, "a member may lack a declaration"),
                 }
-                // A member that is cut off may serve reads by its outdated permissions and topics until its read leases
-                // expire.
+                // This member has not confirmed the declaration, and may be cut off. It can keep serving reads with the
+                // old permissions and topics until its read leases expire, so wait for that.
                 sleep_until(leases_expired).await;
             }
         });

@@ -30,8 +30,8 @@ impl Deleter {
     ) -> Result<Offset, DeleteError> {
         let ask = |query| self.queries.query_offset(topic, index, query);
         let mut offsets = ask(OffsetQuery::Unconfirmed).await?.offsets;
-        // Get the current high watermark only if needed. It never falls, so an offset at or below a possibly stale
-        // value is valid without a read barrier.
+        // Fetch the up-to-date high watermark only if `to` is absent or above the value that we have. That value may be
+        // stale, but the high watermark never falls, so any offset up to it is valid.
         if to.is_none_or(|to| to > offsets.high_watermark) {
             offsets = ask(OffsetQuery::Offsets).await?.offsets;
         }

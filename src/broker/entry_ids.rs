@@ -35,8 +35,8 @@ pub fn successor(id: EntryId) -> EntryId {
     }
 }
 
-/// Adds to a batch its append time and the time part of its Redis ids. Returns `None` if the batch was deleted since it
-/// was read. Compaction must not have run since the read.
+/// Pairs a batch that was read from `log` with its append time and the time part of its Redis ids. Returns `None` if
+/// the batch has been deleted since. The caller must ensure that no compaction runs between the read and this call.
 pub(crate) fn with_times(log: &PartitionLog, header: &BatchHeader, bytes: Bytes) -> Option<StoredBatch> {
     let first = header.base_offset.max(log.log_start());
     if first >= header.base_offset + header.offset_count() {

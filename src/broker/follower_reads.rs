@@ -1,14 +1,13 @@
-//! Decides when a follower's replica may serve a read, so that records cross the link between members only once.
+//! Decides when a follower's replica may serve a read. Without follower reads, records would cross the network between
+//! members twice: once for replication, and again for a client that reads through this member.
 //!
 //! A replica has only committed records. But it can't know whether newer records exist, or whether some of its records
-//! have been deleted.
+//! have been deleted. It handles that as follows:
 //!
-//! ```text
-//!   the read ends before the replica does, under a read lease  --> serve it                             leases.rs
-//!   any other read --> get the leader's commit --> apply it --> serve it                             catch_up
-//!   the read waits --> the leader pushes its commits        --> the replica wakes the reader            watch.rs
-//!   the replica does not apply a commit in time                --> the leader sends the records
-//! ```
+//! * A read that stops before the end of the replica's log is served at once, under a read lease (`leases.rs`).
+//! * For any other read, the follower first gets the leader's commit index and applies the log up to it (`catch_up`).
+//! * While a read waits for new records, the leader pushes each new commit index to the follower (`watch.rs`).
+//! * If the replica does not reach the commit index in time, the read is forwarded to the leader.
 
 mod leader;
 mod leases;
@@ -44,10 +43,10 @@ use watch::Watchers;
 
 /// How long a reader waits for a replica to apply what the leader has committed.
 pub(crate) const MAX_LAG: Duration = Duration::from_millis(50);
-/// After a follower's replica has fallen behind, reads go to the leader for at least this long. So only a few reads
-/// have to wait for a follower with a slow disk.
+/// After a follower's replica has fallen behind, reads go to the leader for at least this long. Without this pause,
+/// every read would first wait in vain for a follower with a slow disk.
 const LAG_PAUSE: Duration = Duration::from_millis(250);
-/// A leader that does not respond to a query for its commits within this time counts as lost.
+/// How long a follower waits for the leader to respond to a query for its commit indexes.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What a follower knows about its replica of a range. The state is dropped with the replica.
@@ -95,11 +94,11 @@ impl FollowerReads {
     }
 
     /// Waits for the local replicas of `ranges` to catch up, and returns the ranges that did. Their replicas now have
-    /// every entry that their leaders had committed at the time of the call, and the local catalog is as new as the
-    /// catalogs of these leaders. The other ranges must be read at their leaders.
+    /// every entry that their leaders had committed at the time of the call. The local catalog is then also as new as
+    /// the catalogs of these leaders. The other ranges must be read at their leaders.
     ///
-    /// The call takes one round trip. Calls never share a request, because a request that is already in flight may miss
-    /// an acknowledged record.
+    /// The call takes one round trip. It can't reuse another call's request that is in flight: the leader may have
+    /// answered that request before a write that this call must see.
     pub async fn catch_up(&self, ranges: &BTreeSet<RangeId>) -> BTreeSet<RangeId> {
         let mut leaders: BTreeMap<NodeId, Vec<Arc<LocalRange>>> = BTreeMap::new();
         for (leader, replica) in ranges.iter().filter_map(|range| self.ranges.followed_range(*range)) {
@@ -127,7 +126,7 @@ impl FollowerReads {
         join_all(waits).await.into_iter().flatten().collect()
     }
 
-    /// The last commit of each of `ranges` that `leader` leads. Empty if the leader does not respond.
+    /// Asks the member `leader` for the commit index of each of `ranges` that it leads. Empty if it does not respond.
     async fn commits_at(&self, leader: NodeId, ranges: &[RangeId], purpose: Purpose) -> Vec<RangeCommit> {
         let query = self.query(ranges, purpose);
         if leader == self.ranges.node {
@@ -158,8 +157,8 @@ impl FollowerReads {
         }
     }
 
-    /// Whether a replica applies its leader's commit in time. If it does not, or if `commit` is `None`, reads of the
-    /// range are redirected to the leader.
+    /// Waits briefly for a replica to apply its log up to the leader's commit index, and returns whether it did. If it
+    /// did not, or if `commit` is `None`, reads of the range go to the leader for a while.
     async fn keeps_up(&self, replica: &LocalRange, commit: Option<&RangeCommit>) -> bool {
         if let Some(commit) = commit
             && self.apply(replica, commit, MAX_LAG).await

@@ -20,10 +20,11 @@ pub struct Hosting {
     ranges: Arc<Ranges>,
     catalog: Catalog,
     machines: MachineParts,
-    /// The views of the state machines whose ranges have not been passed to `add_range` yet.
+    /// For each range whose state machine exists but was not passed to `add_range` yet: the state that the machine
+    /// shares with readers.
     starting: Mutex<HashMap<RangeId, Arc<RangeView>>>,
-    /// For each range that is being removed from this node, the partitions whose files must be deleted. The checkpoint
-    /// is not enough, because it may lack the newest partitions.
+    /// For each range that is being removed from this node, the partitions whose files must be deleted. They can't be
+    /// taken from the range's last checkpoint, which may lack the newest partitions.
     leaving: Mutex<HashMap<RangeId, Vec<PartitionId>>>,
 }
 
@@ -61,7 +62,7 @@ impl Hosting {
         tasks::spawn(
             "reader-wakeups",
             self.machines.stop.clone().run_until_cancelled_owned(async move {
-                // Waiting readers must look for the new leader.
+                // Wake the waiting readers whenever the leadership changes, so that they look for the new leader.
                 while leadership.changed().await.is_ok() {
                     wakeups.wake_all();
                     window_changes.send_replace(());
@@ -72,8 +73,9 @@ impl Hosting {
         self.machines.window_changes.send_replace(());
     }
 
-    /// If a forced recovery has marked this child of a split to continue with this node as its only voter (see
-    /// [`recover_child`](crate::recover_child)), carries that out. Call it before each start of a range.
+    /// Completes a forced recovery that was run during a split. If [`recover_child`](crate::recover_child) has marked
+    /// the range `id`, the child of that split, this makes this node the range's only voter. Otherwise it does nothing.
+    /// Call it before each start of a range.
     ///
     /// # Errors
     /// The metadata store or the log can't be read or written.
@@ -111,7 +113,8 @@ impl Hosting {
         checkpoint::was_given_up(&self.machines.meta, id)
     }
 
-    /// Removes the rows and files of a range that was given up, after its log was removed. Blocks on files.
+    /// Deletes the checkpoint and the partition files of a range after `give_up`. Call it once the range's Raft log is
+    /// removed. Blocks on file I/O.
     ///
     /// # Errors
     /// The metadata store can't be written. The call may be repeated.
@@ -126,7 +129,7 @@ impl Hosting {
         Ok(())
     }
 
-    /// The ranges that have a checkpoint on this node, but may have no log yet.
+    /// The ranges that have a checkpoint on this node. Some may have no Raft log yet, such as the new child of a split.
     ///
     /// # Errors
     /// The metadata store can't be read.
@@ -165,8 +168,8 @@ impl Hosting {
     /// # Errors
     /// One of the two ranges or the catalog has no leader, or an outcome is unknown.
     pub async fn finish_split(&self, range: RangeId, child: RangeId) -> Result<(), CatalogFailure> {
-        // This command changes nothing. Once it is applied, a majority of the child's voters has the child's initial
-        // state.
+        // Commit a no-op (an empty trim) in the child range. Its success proves that a majority of the child's voters
+        // has the child's initial state, so the parent may discard its copy.
         self.ranges.trim(child, Vec::new()).await?;
         let release = RangeCommand::ReleaseChild(child);
         let index = self.ranges.propose_at(range, release).await?.index;

@@ -1,11 +1,11 @@
-//! Dropped topics that are kept for the backup.
+//! Dropped topics that are kept until the backup has saved them.
 //!
-//! ```text
-//!   catalog   DropTopic: hidden ------------------------> Release
-//!   ranges        CloseTopic: no more changes --> saved       DropTopic: deleted
-//! ```
+//! Dropping a topic only hides it in the catalog. A member with an outdated catalog may still submit records to it, so
+//! its content is not final yet. Three steps follow:
 //!
-//! A member with an outdated catalog still submits records after the drop. So a topic is final only once it is closed.
+//! 1. The command `CloseTopic` makes each range refuse all further changes to the topic.
+//! 2. The backup saves the topic's final content.
+//! 3. The catalog releases the topic, and the command `DropTopic` deletes it in each range.
 
 use crate::command::RangeCommand;
 use crate::queues::QueuePartition;
@@ -23,7 +23,7 @@ use storage::machine::Payload;
 pub struct FinalOffsets {
     /// The readers, each with only its committed offsets in the dropped topics that the backup is saving.
     pub readers: Vec<(ScopeKey, String, ConsumerOffsets)>,
-    /// The first unfinished offset of each window.
+    /// For each queue and partition, the offset of the first unfinished record.
     pub queue_starts: Vec<(QueuePartition, i64)>,
 }
 

@@ -118,8 +118,8 @@ pub struct AppendBatch {
     pub bytes: Bytes,
     /// Whether the topic uses the broker's append time (`LogAppendTime`).
     pub log_append_time: bool,
-    /// Whether the producer may have written to a dropped topic of the same name, and so continues its sequence
-    /// numbers. If so, a partition that does not know the producer accepts any first sequence.
+    /// Whether the producer may have written to an earlier, dropped topic of the same name. Such a producer continues
+    /// its old sequence numbers, so the partition must accept any first sequence from it, not only 0.
     pub resumes: bool,
 }
 
@@ -165,7 +165,7 @@ pub enum AppendError {
     /// Rejected: the partition was dropped.
     #[error("the partition was dropped")]
     Gone,
-    /// Rejected: fewer replicas would have the batch than the topic's `min.insync.replicas` promises (Kafka 19).
+    /// Rejected: the batch would be acknowledged by fewer replicas than the topic's `min.insync.replicas` (Kafka 19).
     #[error("the partition has too few replicas for min.insync.replicas; try again when its new replicas are complete")]
     NotEnoughReplicas,
     /// Rejected: the topic's database or namespace has reached its storage quota (Kafka 56).
@@ -197,7 +197,7 @@ pub enum ReaderChange {
     /// Deletes everything that is stored about the reader. If its group has members, the whole change is refused.
     DeleteAll,
     /// Charges the reader's memory to this account from now on. Takes effect only if the reader has no committed
-    /// offsets yet, or if the change makes them grow.
+    /// offsets yet, or if the same command makes its offsets take more memory.
     ChargeTo(Account),
 }
 
@@ -294,7 +294,8 @@ pub struct BrokerConfig {
     /// Approximate limit on the memory of all committed offsets in one coordinator range, in bytes. One account may use
     /// half of what the other accounts leave free. Default 256 MiB.
     pub max_offset_bytes: u64,
-    /// A member that catches up makes its progress durable after fetching this many bytes. Default 256 MiB.
+    /// While a replica catches up by copying records from another member, it saves its progress each time it has copied
+    /// this many bytes. Default 256 MiB.
     pub transfer_step_bytes: usize,
     /// The rate and the pauses of the scrubber.
     pub scrub: ScrubConfig,
@@ -324,7 +325,7 @@ pub struct BrokerParts {
     /// The partition logs, opened with [`log_checkpoints`] of `meta`.
     pub logs: Arc<Logs>,
     pub meta: Arc<MetaStore>,
-    /// Lists the members that should know a declaration before it returns.
+    /// Lists the live members. A declaration (DDL statement) waits a limited time for these members to apply it.
     pub live_members: LiveMembers,
     /// The clock for record timestamps and retention.
     pub clock: Arc<Clock>,
@@ -525,8 +526,8 @@ impl Broker {
         self.parts.clock.now_ms()
     }
 
-    /// Like [`Self::now_ms`], but directly after a start it first waits up to two seconds for the clocks of the other
-    /// members.
+    /// Like [`Self::now_ms`], but just after the node has started, it first waits up to two seconds to compare its
+    /// clock with those of the other members.
     pub async fn confirmed_now_ms(&self) -> i64 {
         self.parts.clock.confirmed().await;
         self.now_ms()

@@ -8,10 +8,10 @@
 //!   checkpoint()  --> job: sync the logs, then write one set of rows, then delete the files of dropped partitions
 //! ```
 //!
-//! The state depends on the commands alone. Replaying an entry after a restart gives the same result, because the logs
-//! are truncated to the applied index at which producer tables, committed offsets and tombstones were saved. Only a log
-//! that was fetched from another member may be ahead of that index. A replay skips the batches that such a log already
-//! has.
+//! The state depends on the commands alone. After a restart, the partition logs are truncated to the last checkpoint,
+//! and the rest of the state is loaded from the same checkpoint. Replaying the later entries therefore gives the same
+//! result as before. The exception is a partition log that was copied from another member, which may be ahead of the
+//! checkpoint. A replay skips the batches that such a log already has.
 
 mod append;
 mod install;
@@ -55,7 +55,8 @@ pub(super) struct RangeView {
     /// This node's id, and the range's current leadership. Set when the range is taken into service.
     pub(super) leadership: OnceLock<(NodeId, watch::Receiver<Leadership>)>,
     pub(super) committed_offsets: Mutex<OffsetTable>,
-    /// The readers that the backup must read again. Lock this after `committed_offsets`.
+    /// The readers whose committed offsets have changed since the backup last read them. Lock this after
+    /// `committed_offsets`.
     pub(super) journal: Mutex<ReaderJournal>,
     pub(super) windows: Mutex<WindowTable>,
     /// The logs of the partitions that have stored a record.
@@ -80,8 +81,8 @@ impl RangeView {
         self.closed.lock().contains(&topic)
     }
 
-    /// Whether this node leads the range in this term. Only the leader counts a term's appends in its metrics. So the
-    /// sum over all members contains each append once, and a replay after a restart does not count it again.
+    /// Whether this node currently leads the range in the Raft term `term`. An append is counted in the metrics only if
+    /// this holds for its term. That keeps followers, and replays after a restart, from counting it again.
     fn leads(&self, term: u64) -> bool {
         self.leadership.get().is_some_and(|(node, leadership)| {
             let now = *leadership.borrow();
@@ -96,11 +97,11 @@ pub(super) struct MachineParts {
     pub(super) logs: Arc<Logs>,
     pub(super) meta: Arc<MetaStore>,
     pub(super) wakeups: Arc<Wakeups>,
-    /// Signals that a window or the leadership of a range has changed.
+    /// Signals that a queue's state in some partition (its window), or the leadership of a range, has changed.
     pub(super) window_changes: watch::Sender<()>,
     pub(super) stored_ranges: Arc<StoredRanges>,
     pub(super) metrics: Arc<BrokerMetrics>,
-    /// Cancelled when the node stops. Ends waits for a full disk.
+    /// Cancelled when the node stops. This interrupts operations that are waiting for free disk space.
     pub(super) stop: CancellationToken,
     /// Whether the catalog lists a topic as deleted. `apply` must not use this, because members learn of a deletion at
     /// different times.
@@ -174,7 +175,8 @@ type LogEnds = Vec<(Arc<PartitionLog>, Offset)>;
 
 #[derive(Default)]
 struct PartitionChange {
-    /// Whether the producer table has changed, too. The table is large, and most appends and trims do not change it.
+    /// Whether the partition's table of idempotent producers has changed, too. The table is large and most changes
+    /// leave it alone, so a checkpoint writes it only if this is set.
     has_producers: bool,
 }
 
@@ -357,8 +359,8 @@ impl Machine for PartitionMachine {
         }
     }
 
-    /// Log starts are left out of the digest, because a member with a full disk raises its log starts before it applies
-    /// the command.
+    /// A hash of the state, for comparing replicas. Log start offsets are left out, because they may differ: a member
+    /// with a full disk deletes records before it has applied the command that deletes them.
     fn digest(&self) -> Option<u64> {
         let hash = |numbers: [u64; 4]| u64::from(crc_fast::crc32_iscsi(numbers.map(u64::to_be_bytes).as_flattened()));
         let stored = self

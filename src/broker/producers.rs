@@ -1,27 +1,31 @@
-//! Producer state of a partition (KIP-98): detects repeats of idempotent producers, so that they are acknowledged but
-//! not stored.
+//! Producer state of a partition (KIP-98): detects retries of idempotent producers, so that they are acknowledged but
+//! not stored again.
 //!
-//! ```text
-//!   window (at most 5 batches, oldest first):  [first..=last] [first..=last] .. [first..=last]   next = last + 1 (mod 2^31)
+//! For each producer, the table remembers the sequence ranges of its last five batches. The next expected sequence is
+//! the last one plus 1, modulo 2^31. A new batch is judged as follows:
 //!
-//!   same epoch   first..=last is in the window -> Repeat      first == next -> Accept     else OutOfOrder (or TooOld)
-//!   newer epoch  first == 0                    -> Accept, the window restarts         else OutOfOrder
-//!   older epoch                                -> Fenced
-//!   unknown      id above all forgotten ones   -> Accept 0 only      else Accept any (its state may have been forgotten),
-//!                                                                    also if it resumes from an earlier topic
-//! ```
+//! | producer | result |
+//! |---|---|
+//! | same epoch | `Repeat` for a remembered batch, `Accept` for the next sequence, else `OutOfOrder` or `TooOld` |
+//! | newer epoch | `Accept` if the batch begins at sequence 0, else `OutOfOrder` |
+//! | older epoch | `Fenced` |
+//! | unknown, and certainly new | `Accept` only if the batch begins at sequence 0 |
+//! | unknown, but may have written before | `Accept` with any sequence |
 //!
-//! A producer that never wrote to the partition must begin at 0. During a change of leader, its first batch may be
-//! refused while the second, already in flight, reaches the new leader. Accepting the second batch would shut out the
-//! first for good. Producer ids are issued once, in rising order, so an id above all forgotten ids belongs to a new
-//! producer. (Kafka accepts any sequence.) A producer that wrote to a dropped topic of the same name continues its
-//! sequence. The proposer flags the batches of such a producer, because a state machine must not depend on the catalog.
+//! Kafka accepts any sequence from an unknown producer, which can lose a batch. During a change of leader, a producer's
+//! first batch may be refused while its second, already in flight, reaches the new leader. Once the second batch is
+//! accepted, the retry of the first can never be stored. So here a new producer must begin at 0.
+//!
+//! An unknown producer may have written before in two cases. First, the table may have forgotten it. Producer ids are
+//! issued in rising order, so that is ruled out for an id above all forgotten ids. Second, it may have written to a
+//! dropped topic of the same name, and continue its sequence from there. The member that proposes the batch flags this
+//! case, because a state machine must not depend on the catalog.
 //!
 //! The table is deterministic: time is an argument. It is part of a range's applied state, so it survives restarts and
 //! changes of leader. It does not depend on the log's content: retention deletes records, not producers.
 //!
-//! Producers expire in the order of their last write, so the cost of an append does not depend on the size of the
-//! table. The machine bounds the number of producers over all tables of its range, and evicts the least recent ones.
+//! Producers expire in the order of their last write, so an append only has to look at the oldest ones. The state
+//! machine bounds the number of producers over all tables of its range, and evicts the least recently active ones.
 
 use partition_log::Offset;
 use prost::{DecodeError, Message};
@@ -41,7 +45,7 @@ pub(super) struct BatchSequence {
     pub(super) epoch: i16,
     /// Sequence of the first record.
     pub(super) first: i32,
-    /// Number of sequences after the first: the batch's last offset delta, not negative.
+    /// The last record's sequence minus the first record's (Kafka's `lastOffsetDelta`). Never negative.
     pub(super) delta: i32,
     /// Whether the producer may have written to a dropped topic of the same name. If so, its first sequence here need
     /// not be 0.
@@ -178,8 +182,8 @@ impl ProducerTable {
             last_ms: i64::MAX,
             window: SmallVec::new(),
         });
-        // Add to `by_last_write` only if the producer is new, or if the clock has gone back since its last write, as it
-        // may with a new leader.
+        // Each producer needs an entry in `by_last_write` at or before its last write, and its old entry usually still
+        // qualifies. Add one only if the producer is new, or if the clock has gone back, as it may with a new leader.
         if now_ms < producer.last_ms {
             self.by_last_write.insert((now_ms, claim.producer_id));
         }
@@ -209,8 +213,8 @@ impl ProducerTable {
         while self.producers.len() > keep && self.remove_oldest(|_| true) {}
     }
 
-    /// Removes the least recently active producer if `old` accepts the time of its last write. Of producers with equal
-    /// times, the lowest id goes first.
+    /// Removes the least recently active producer if `old` returns true for the time of its last write. Among producers
+    /// with equal times, the one with the lowest id is chosen.
     fn remove_oldest(&mut self, old: impl Fn(i64) -> bool) -> bool {
         while let Some(&(known_ms, id)) = self.by_last_write.first()
             && old(known_ms)

@@ -79,10 +79,10 @@ pub enum QueueError {
     /// Invalid: the queue or its topic was dropped.
     #[error("the group was dropped")]
     Dropped = 2,
-    /// Invalid: the session does not hold all records that it acknowledges. No record was changed.
+    /// Invalid: the worker's session acknowledged a record on which it does not hold the lock. No record was changed.
     #[error("the member does not hold these records; their locks may have expired")]
     NotHeld = 3,
-    /// Rejected: the queue's account has used up its memory.
+    /// Rejected: the tenant that is charged for the queue has reached its memory limit.
     #[error("the database's groups have too many unfinished records or consumers; acknowledge or delete some")]
     NoCapacity = 4,
     /// Rejected: a disk is full.
@@ -158,8 +158,9 @@ impl Queues {
         self.leader.run().await;
     }
 
-    /// Gives records to a worker: first records that are available again, then new records. Does not wait for records
-    /// to arrive. The locks are durable before this returns. If the result is dropped, the records stay held.
+    /// Gives records to a worker and locks them for it: first records that await redelivery, then new records. Does not
+    /// wait for records to arrive. The locks are durable before this returns, and remain even if the caller drops the
+    /// result.
     pub async fn acquire(
         &self,
         worker: &Worker,
@@ -199,8 +200,8 @@ impl Queues {
         results.into_iter().map(|result| Ok(result?.count)).collect()
     }
 
-    /// Gives back records that were acquired, but did not fit into the worker's response. If this fails, they stay
-    /// held.
+    /// Undoes the acquisition of records that did not fit into the worker's response, so that they can be delivered
+    /// again. If this fails, they stay locked for the worker.
     pub async fn give_back(&self, worker: &Worker, target: QueuePartition, offsets: Vec<Range<i64>>) {
         if offsets.is_empty() {
             return;
@@ -211,8 +212,8 @@ impl Queues {
         }
     }
 
-    /// Transfers records that other workers hold to `worker`, as Redis's `XCLAIM` does. Returns a span for each
-    /// transferred record, in the order in which `claim` selects them.
+    /// Transfers held records to `worker`, as Redis's `XCLAIM` does. They may include records that `worker` already
+    /// holds. Returns a span for each transferred record, in the order in which `claim` selects them.
     pub async fn claim(&self, worker: &Worker, target: QueuePartition, claim: Claim) -> QueueResult<Vec<Span>> {
         Ok(self
             .change(Some(worker), target, WindowChange::Claim(claim))
@@ -248,7 +249,8 @@ impl Queues {
             .count)
     }
 
-    /// Reads the records of ascending spans, whatever their state, until about `max_bytes` are read.
+    /// Reads the records at the offsets in `spans`, which must be in ascending order, until about `max_bytes` are read.
+    /// It does not matter whether the queue has delivered or finished them.
     pub async fn read(&self, target: QueuePartition, spans: Vec<Span>, max_bytes: usize) -> QueueResult<FoundRecords> {
         let request = ReadRequest {
             spans,
@@ -271,12 +273,14 @@ impl Queues {
         self.leader.changes.subscribe()
     }
 
-    /// The partitions that this node leads, and in which records wait for their dead letters.
+    /// The partitions that this node leads, and in which a queue has failed records that still have to be written to
+    /// its dead-letter topic.
     pub fn with_dead_records(&self) -> Vec<QueuePartition> {
         self.leader.windows(|window| window.spans.dead() > 0)
     }
 
-    /// The records of `target` that wait for their dead letters, in ascending order. This node must lead the partition.
+    /// The failed records of `target` that still have to be written to the dead-letter topic, in ascending order. This
+    /// node must lead the partition.
     pub fn dead_records(&self, target: QueuePartition) -> Result<Vec<Span>, QueueError> {
         self.leader.dead_spans(target, MAX_RECORDS)
     }

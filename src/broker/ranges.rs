@@ -239,8 +239,8 @@ impl Ranges {
         Some((topic, replica))
     }
 
-    /// The other members with a replica of this range. Raft's membership includes those that are leaving, and the
-    /// catalog includes those that will join.
+    /// The other members with a replica of this range, according to either Raft's membership or the catalog. Both are
+    /// needed: only Raft lists replicas that are being removed, and only the catalog lists those about to be added.
     pub(super) fn other_replicas(&self, replica: &LocalRange) -> BTreeSet<NodeId> {
         let mut nodes = replica.range.members();
         nodes.extend(
@@ -348,9 +348,11 @@ pub(super) fn partitions_of(
         })
 }
 
-/// Builds the check that this node runs, as a range's leader, before it accepts a command. The node must be able to
-/// decode the command, because a newer member may forward one that, once committed, would stop all nodes of this
-/// version. For a command with records, the node must also be able to write its logs.
+/// Builds the check that this node runs, as a range's leader, before it accepts a command.
+///
+/// The node must be able to decode the command. A member with a newer release may forward a command that this release
+/// does not know, and committing it would stop all nodes of this release. For a command with records, the node must
+/// also be able to write its logs.
 pub fn command_check(logs: &Logs) -> CommandCheck {
     let health = logs.health();
     Arc::new(move |range, command| {

@@ -65,7 +65,7 @@ pub struct RemoteFetchRequest {
     pub parts: Vec<(PartitionId, FetchFrom)>,
 }
 
-/// A part of the leader's response.
+/// One message of the leader's streamed response to a forwarded fetch.
 pub enum RemoteFetchPart {
     /// Announces that the leader is about to send the partitions' records, which total this many stored bytes. A caller
     /// without memory for those bytes drops the fetch now.
@@ -74,7 +74,8 @@ pub enum RemoteFetchPart {
     /// that has less than `min_bytes`, a second `Pass` replaces it when there is enough data, or at the end of the wait
     /// if anything has changed.
     Pass(Vec<Result<Fetched, AccessError>>),
-    /// The bytes available by now ([`Fetched::available`]), over all partitions. Still fewer than `min_bytes`.
+    /// Reports how many bytes the leader now has for this fetch, over all partitions ([`Fetched::available`]). They are
+    /// still fewer than `min_bytes`, so the leader keeps waiting.
     More(usize),
 }
 
@@ -149,8 +150,9 @@ impl RemoteReader {
         }
     }
 
-    /// Makes reads from `node` fail immediately for `SILENT_PAUSE`. A follower read that timed out asking the leader
-    /// `node` for its commit index falls back to reading from that leader, and must not wait for a second timeout.
+    /// Makes reads from `node` fail immediately for `SILENT_PAUSE`. Called when a follower gets no response from its
+    /// leader `node`. The follower's read then falls back to that same leader, and would otherwise wait for a second
+    /// timeout.
     pub(super) fn note_silent(&self, node: NodeId) {
         self.silent.lock().insert(node, Instant::now());
     }

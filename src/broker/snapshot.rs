@@ -22,8 +22,8 @@ use storage::machine::{BulkFetcher, BulkSource};
 /// Approximate bytes of batches in a chunk.
 pub(super) const CHUNK_BYTES: usize = 2 << 20;
 
-/// How many times in a row a chunk without append times is refused and requested from the next member. After that the
-/// chunk is accepted, because possibly no replica has the times.
+/// A chunk of batches may lack append times because its sender has lost them. The chunk is then requested from the next
+/// member, at most this many times in a row. After that it is accepted, because possibly no replica has the times.
 const MAX_LOST_TIME_RETRIES: u32 = 4;
 
 /// Sends other members the batches of a range's partitions.
@@ -90,8 +90,9 @@ impl Transfer {
         let mut retries = 0;
         while log.log_end() < to {
             let at = log.log_end();
-            // If this node knows that the topic was dropped, skip its records instead of fetching them. The other
-            // replicas may not have applied the drop, because the range may need this replica's vote to commit it.
+            // If this node knows that the topic was dropped, skip its records instead of fetching them. The snapshot
+            // can still list the topic: the range may be unable to commit the drop until this replica has caught up and
+            // can vote.
             let chunk = if (self.parts.was_dropped)(log.id().topic) {
                 Some(PartitionLog::empty_chunk(to))
             } else {
@@ -121,7 +122,7 @@ impl Transfer {
                 self.save_progress()?;
             }
         }
-        // The log may extend beyond this snapshot, if an earlier transfer was for a later snapshot.
+        // The log may already end beyond this snapshot, if an interrupted transfer of a newer snapshot has filled it.
         if log.log_end() == to {
             log.finish_transfer(wanted.log_start, wanted.epochs.clone());
         } else {

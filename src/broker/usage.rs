@@ -14,8 +14,8 @@ use tokio::time::Instant;
 /// Traffic is averaged over this time, so that a short burst causes no reassignment.
 const AVERAGING_TIME: Duration = Duration::from_secs(30);
 
-/// Measures the usage of one replica. While the range is idle, the partitions are scanned only once per averaging
-/// window.
+/// Measures the stored size and the traffic of one replica. While the range is idle, its partitions are scanned only
+/// once per `AVERAGING_TIME`.
 #[derive(Default)]
 pub(super) struct UsageMeter {
     is_changed: AtomicBool,

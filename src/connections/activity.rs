@@ -1,5 +1,5 @@
-//! Tracks when a connection last made progress, and how much. The port reads this state once a second. Recording an
-//! event costs one relaxed store.
+//! Tracks when each connection last made progress, and how many bytes it has moved. The port checks this once a second
+//! to enforce timeouts. Recording an event costs one relaxed atomic store.
 
 use super::connection_share::ConnectionShare;
 use super::limits::{GRACE_PERIOD, MIN_RATE, PortLimits, READ_PERIOD};
@@ -32,7 +32,7 @@ pub struct ConnectionActivity {
     /// The length of the request that is being received, if it takes memory from the budget that all connections share;
     /// otherwise 0.
     frame_length: AtomicU64,
-    /// When `frame_length` was set.
+    /// When the request that is being received began to take shared memory, that is, when `frame_length` was set.
     frame_length_since: AtomicU64,
     write: AtomicU64,
     /// Bytes of response memory that the pending write holds.
@@ -41,7 +41,8 @@ pub struct ConnectionActivity {
     request_memory: AtomicUsize,
     /// Whether a request is running whose duration the client controls, such as a fetch that waits for records.
     long_poll: AtomicBool,
-    /// The bytes of request memory that only the client could free, as of the last call of [`Self::withheld_memory`].
+    /// The bytes of request memory that the connection held during a long poll or a pending write, at the last call of
+    /// [`Self::withheld_memory`].
     withheld: AtomicUsize,
     request: AtomicU64,
     open: AtomicUsize,
@@ -232,8 +233,9 @@ impl ConnectionActivity {
         self.long_poll.store(is_running, Relaxed);
     }
 
-    /// The request memory that only the client can free: by reading its response, or by ending a long poll. To ignore
-    /// brief peaks, only memory that was also withheld at the previous call counts.
+    /// The bytes of request memory that stay in use for as long as the client wants, because it is in a long poll or
+    /// has not read its response. To ignore brief peaks, returns the smaller of the amounts now and at the previous
+    /// call.
     pub(super) fn withheld_memory(&self) -> usize {
         let is_up_to_client = self.long_poll.load(Relaxed) || self.write.load(Relaxed) != 0;
         let now = if is_up_to_client {
@@ -300,7 +302,8 @@ impl ConnectionActivity {
         }
     }
 
-    /// True if an incomplete frame takes shared memory and arrives too slowly. Small frames take none on some ports.
+    /// True if an incomplete request holds shared memory, is older than `GRACE_PERIOD`, and arrives at less than
+    /// `MIN_RATE`. On some ports, small requests hold no shared memory, and so are never too slow.
     fn is_frame_too_slow(&self) -> bool {
         let taken = self.since(&self.arriving);
         self.frame_length.load(Relaxed) > 0

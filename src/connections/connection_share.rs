@@ -38,7 +38,8 @@ impl ConnectionShare {
         Ok(())
     }
 
-    /// The connection's account, if that account holds more than its share.
+    /// Returns the account that this connection is charged to, if that account has more connections than its share
+    /// allows.
     pub(super) fn exceeded_by(&self) -> Option<Account> {
         let permits = self.permits.lock();
         permits

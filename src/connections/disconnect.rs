@@ -1,7 +1,8 @@
 //! Detects that a client has disconnected, even while the node is not reading from the connection.
 //!
-//! A stuck leader fills a connection's pipeline. The end of the input then waits behind unread requests. Without this
-//! check, the requests in the pipeline would be executed after the client has moved on to another member.
+//! When a range's leader is stuck, a connection's requests pile up, and the node stops reading from it. If the client
+//! now disconnects, the EOF is hidden behind unread bytes. Without this check, the queued requests would be executed
+//! after the client has moved on to another member.
 
 use super::ConnectionActivity;
 use std::os::fd::{AsRawFd, RawFd};
@@ -10,7 +11,8 @@ use std::time::Duration;
 use tls::ClientStream;
 use tokio::time::timeout;
 
-/// The runtime has no event for a disconnect behind unread bytes, so the socket is polled at this interval.
+/// How often the socket is polled for a disconnect. Polling is needed because tokio reports no disconnect while the
+/// socket still has unread bytes.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl ConnectionActivity {

@@ -1,11 +1,12 @@
 //! The listener of all client ports, with one set of limits ([`PortLimits`]) and shared memory for requests and
-//! responses. It knows no protocol: a port is given one ([`Port::open`]).
+//! responses. It is independent of the protocol, which the caller passes to [`Port::open`].
 //!
-//! ```text
-//!   Port: accepted -> ConnectionRegistry::enter (total, per address, unauthenticated) -> ConnectionActivity: its progress
-//!                          ^ reap, once a second: idle, stalled, not authenticated            PortMetrics: why it was closed
-//!   bytes arrive -> MemoryBudget::arriving -> complete -> MemoryBudget::memory -> response -> MemoryBudget::responses
-//! ```
+//! - `Port` accepts connections.
+//! - `ConnectionRegistry` limits their number: in total, per address, and before authentication. Once a second, it
+//!   closes those that are idle, stalled, or too slow to authenticate.
+//! - `ConnectionActivity` records the progress of each connection.
+//! - `MemoryBudget` has separate pools for incomplete requests, complete requests and responses.
+//! - `PortMetrics` counts why connections were closed.
 
 mod activity;
 mod connection_share;

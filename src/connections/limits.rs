@@ -11,9 +11,10 @@ pub const DEFAULT_MAX_REQUEST_BYTES: u32 = 100 << 20;
 /// The default number of requests that a Kafka or Redis connection reads ahead.
 pub const DEFAULT_QUEUED_REQUESTS: usize = 64;
 
-/// While requests wait for memory, an incomplete request must arrive at `MIN_RATE` once it is older than this.
+/// When memory is short, slow senders are disconnected. An incomplete request is exempt for this long, and must then
+/// have arrived at `MIN_RATE` or faster.
 pub const GRACE_PERIOD: Duration = Duration::from_secs(2);
-/// The minimum rate of an incomplete request while requests wait for memory, in bytes per second.
+/// The minimum rate at which a client must send its request while other requests wait for memory, in bytes per second.
 pub(super) const MIN_RATE: u64 = 32 << 10;
 /// While responses wait for memory, a client must read some bytes of its response at least this often.
 pub(super) const READ_PERIOD: Duration = Duration::from_secs(5);

@@ -25,8 +25,8 @@ impl MemoryBudget {
     /// The default memory for the requests of all ports, in bytes.
     pub const DEFAULT_BYTES: u32 = 256 << 20;
 
-    /// Creates a budget of `bytes` for requests, a quarter of it for incomplete requests, and of another `bytes` for
-    /// responses.
+    /// Creates a budget with `bytes` for requests and another `bytes` for responses. A quarter of the request memory is
+    /// set aside for incomplete requests.
     pub fn new(bytes: usize) -> Self {
         let arriving = bytes / 4;
         Self {
@@ -59,8 +59,8 @@ impl MemoryBudget {
         }
     }
 
-    /// True if incomplete requests block each other: they wait for memory that only other incomplete requests hold. If
-    /// complete requests use up their memory, the node is slow, and no client is at fault.
+    /// True if incomplete requests block each other: they wait for memory that only other incomplete requests hold.
+    /// False while complete requests also wait for memory, because the cause is then a slow node, and not the clients.
     pub(super) fn are_requests_deadlocked(&self) -> bool {
         let waits = self.arriving.longest_wait();
         waits.is_some_and(|longest| longest > GRACE_PERIOD) && self.memory.longest_wait().is_none()
@@ -77,11 +77,11 @@ pub struct MemoryPressure {
 
 /// A byte budget that all connections share.
 ///
-/// Permits are taken as bytes arrive, so incomplete frames could block each other for ever. One frame at a time may
-/// therefore exceed the budget or its share, up to the frame limit:
+/// A request takes memory as its bytes arrive. Several incomplete requests could thus use up the budget, and wait for
+/// each other forever. To prevent that, one request at a time may exceed the budget and its tenant's share:
 ///
 /// ```text
-///   bytes held <= budget + largest frame
+///   bytes held <= budget + largest request
 /// ```
 #[derive(Clone)]
 pub struct BytePool {
@@ -134,7 +134,8 @@ impl BytePool {
         }
     }
 
-    /// The share of `holder` as a separate pool. Its permits take no bytes from `self`.
+    /// Returns a pool that draws only on the share of `holder`. Bytes taken from it count against that share, but not
+    /// against the total of `self`.
     pub(super) fn share_as_pool(&self, holder: QuotaHolder) -> Self {
         Self {
             free: self.all_shares.get(holder, self.budget),
@@ -147,7 +148,7 @@ impl BytePool {
         self.budget
     }
 
-    /// Bytes in use, without those of the frame that exceeds the budget.
+    /// Bytes in use. Excludes the excess of the one permit that may exceed the budget.
     pub(super) fn used(&self) -> usize {
         self.budget.saturating_sub(self.free.available_permits())
     }
@@ -185,7 +186,7 @@ impl BytePool {
         ))
     }
 
-    /// True if a task waits for bytes, or `try_take` failed within the grace period.
+    /// True if a task waits for bytes, or `try_take` failed within the last `GRACE_PERIOD`.
     pub fn is_contended(&self) -> bool {
         let waiting = self.waiting.lock();
         !waiting.since.is_empty() || waiting.refused.is_some_and(|at| at.elapsed() < GRACE_PERIOD)

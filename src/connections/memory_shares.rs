@@ -13,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 #[derive(Default)]
 pub(super) struct ShareTable(Mutex<HashMap<QuotaHolder, Weak<Semaphore>>>);
 
-/// The shares that limit a client: its database's share and its tenant's share.
+/// The semaphores that limit how much of a memory pool a client may use: one for its database, and one for its tenant.
 #[derive(Clone, Default)]
 pub(super) struct Shares([Option<Arc<Semaphore>>; 2]);
 
@@ -64,8 +64,9 @@ impl Shares {
         Some(permits)
     }
 
-    /// Waits for `bytes` of each share. The database's share comes first, so that a database's backlog does not block
-    /// the tenant's other databases.
+    /// Takes `bytes` from the database's share and then from the tenant's share, waiting for each. In this order, a
+    /// request that waits for its database's share holds none of the tenant's memory, and so does not block the
+    /// tenant's other databases.
     pub async fn take(&self, bytes: u32) -> SharePermits {
         let mut permits = SharePermits::default();
         for (share, permit) in self.0.iter().zip(&mut permits.0) {

@@ -65,8 +65,8 @@ pub trait Protocol: Send + Sync + 'static {
     /// Serves a connection from `remote` to `local`. The task's current [`Origin`] stands for this connection.
     ///
     /// Before each response, the implementation must call `Origin::wait_for_fences`, so that an abandoned change can't
-    /// take effect after the client's newer changes. It must finish when the tenure in which the connection was opened
-    /// has ended.
+    /// take effect after the client's newer changes. The returned future must finish when the tenure in which the
+    /// connection was opened has ended.
     fn serve(
         self: Arc<Self>,
         stream: &mut ClientStream,
@@ -215,8 +215,8 @@ impl<P: Protocol> Listener<P> {
         }
     }
 
-    /// Empties the accept queue. The kernel fills the queue even while the process is frozen, so the queued connections
-    /// belong to the tenure that has ended.
+    /// Accepts all queued connections as part of the tenure `ended`. The kernel queues connections even while the
+    /// process is frozen, so they may be old, and must not count as part of the new tenure.
     fn accept_queued(self: &Arc<Self>, listener: &mut ListenSocket, ended: &Tenure) -> io::Result<()> {
         for _ in 0..MAX_QUEUED {
             let Some(accepted) = listener.try_accept()? else {
@@ -345,8 +345,8 @@ impl<P: Protocol> Listener<P> {
         } else if activity.is_evicted()
             && let (ClientStream::Plain(plain), (_, 0)) = (&stream, activity.bytes())
         {
-            // No response has begun, so the reason can still be sent. Errors are ignored: the client may have
-            // disconnected.
+            // The connection was evicted before any response was sent, so the client can still be told that the port is
+            // full. Errors are ignored: the client may have disconnected.
             let _ = SockRef::from(plain).send(P::FULL);
         }
         Origin::current().wait_for_fences().await;

@@ -1,7 +1,8 @@
 //! The PROXY protocol, versions 1 and 2: a load balancer names the real client before the client's first byte.
 //!
-//! A listed address must send the header, and no other address may. If a node guessed whether a header is present, a
-//! client could forge one through a balancer that sends none (section 2 of haproxy's `proxy-protocol.txt`).
+//! Connections from the configured load balancer addresses must begin with the header, and other connections must not.
+//! If a node guessed whether a header is present, a client could forge one through a balancer that sends none (section
+//! 2 of haproxy's `proxy-protocol.txt`).
 
 use super::limits::PortLimits;
 use ipnet::IpNet;
@@ -31,8 +32,8 @@ pub(super) enum ProxyError {
     TooMany,
 }
 
-/// Reads the PROXY headers of one listener. The limits on unauthenticated clients also bound how many connections wait
-/// for a header, and for how long.
+/// Reads the PROXY headers of one listener's connections. The port's limits for unauthenticated clients also apply
+/// here: they bound how many connections may wait for their header, and for how long.
 pub(super) struct ProxyReader {
     proxies: Vec<IpNet>,
     permits: Semaphore,

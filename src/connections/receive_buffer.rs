@@ -1,7 +1,8 @@
-//! Keeps the backlog of a throttled client out of this node's socket.
+//! Shrinks the socket receive buffer of a throttled client, so that its requests do not time out there.
 //!
-//! librdkafka does not pause for a quota: it sends until the socket buffers are full. A request that spends 60 s in
-//! those buffers times out, and is then sent and stored again. Linux lets a receive buffer grow to many megabytes.
+//! librdkafka does not pause for a quota: it sends until the socket buffers are full. Linux lets a receive buffer grow
+//! to many megabytes, which take long to read at a throttled rate. A request that spends 60 s in the buffers times out,
+//! and is then sent and stored again.
 
 use super::disconnect::socket_of;
 use socket2::SockRef;
@@ -12,11 +13,13 @@ use tls::ClientStream;
 /// A throttled connection below this many bytes per second counts as slow, and gets a receive buffer of only
 /// `SMALL_BYTES`. That buffer sustains this rate up to a round trip of 250 ms.
 const SLOW_RATE: f64 = 400e3;
-/// The minimum throttle pause from which the rate is estimated. A shorter pause says too little about the rate.
+/// A connection's throttled rate is estimated as a request's size divided by its quota pause. Pauses shorter than this
+/// are ignored, because they give a poor estimate.
 const LONG_PAUSE: Duration = Duration::from_millis(250);
 /// The buffer size of a slow connection. It is Kafka's default for all connections (`socket.receive.buffer.bytes`).
 const SMALL_BYTES: usize = 100 << 10;
-/// The buffer size once the connection is fast again. Linux no longer adapts a buffer whose size was set.
+/// The size to which a shrunk receive buffer is restored once the connection is fast again. A fixed size is needed,
+/// because Linux stops auto-tuning a buffer once its size has been set.
 const LARGE_BYTES: usize = 4 << 20;
 
 /// The receive buffer of a client's socket.
@@ -24,8 +27,8 @@ const LARGE_BYTES: usize = 4 << 20;
 pub struct ReceiveBuffer<'a> {
     /// `None` in a simulation.
     socket: Option<BorrowedFd<'a>>,
-    /// `Some` while the receive buffer is shrunk: the bytes read since a request was last throttled to below
-    /// `SLOW_RATE`. At `LARGE_BYTES`, the buffer is enlarged again.
+    /// `Some` while the receive buffer is shrunk. Counts the bytes read since the connection was last throttled to
+    /// below `SLOW_RATE`. When the count reaches `LARGE_BYTES`, the buffer is enlarged again.
     fast_bytes: Option<usize>,
 }
 

@@ -100,7 +100,7 @@ impl ConnectionRegistry {
                 open.forget_admitted();
             }
             if open.unauthenticated_connections.len() >= self.limits.unauthenticated {
-                // Spare connections whose authentication is in progress.
+                // Do not close a connection that has a request in flight, because it may be authenticating.
                 let silent = open
                     .unauthenticated_connections
                     .iter()
@@ -185,8 +185,9 @@ impl ConnectionRegistry {
         self.close_above_share();
     }
 
-    /// Closes the least recently used connections of tenants whose share has shrunk. Leaked connections never end by
-    /// themselves, so the other tenants could not grow otherwise.
+    /// Closes the least recently used connections of tenants that have more than their share. A share shrinks when
+    /// other tenants open connections. Without this, a tenant that leaks connections would keep them forever, and the
+    /// other tenants could not get their shares.
     fn close_above_share(&self) {
         if self.shares.used() < self.limits.connections.min(self.limits.per_address) / 2 {
             return;
@@ -215,9 +216,9 @@ impl ConnectionRegistry {
         }
     }
 
-    /// If requests wait for memory, closes the connections that hold the most request memory in a long poll or behind
-    /// an unread response. Stops when the remaining such connections hold at most a quarter of the memory. Otherwise a
-    /// few long polls with large requests would stop all other requests.
+    /// Frees request memory when requests are waiting for it. A client can hold that memory for long, with a long poll
+    /// or by not reading its response, and so stall all other clients. Closes such connections, largest holder first,
+    /// until the rest hold at most a quarter of the memory.
     fn close_largest_holders(&self) {
         let open = self.open.lock();
         let live = open.by_number.values().filter(|(_, close)| !close.is_cancelled());
@@ -245,9 +246,9 @@ impl ConnectionRegistry {
         }
     }
 
-    /// Closes a quarter of the connections with an incomplete request: first those whose clients are silent, then those
-    /// with the largest requests. Each of these requests holds memory that the others need, so none makes progress.
-    /// Requests younger than the grace period are spared.
+    /// Breaks a deadlock in which incomplete requests each hold memory that the others need. Closes a quarter of their
+    /// connections: first those whose clients are silent, then those with the largest requests. Requests younger than
+    /// `GRACE_PERIOD` are spared.
     fn close_largest_frames(&self) {
         let open = self.open.lock();
         let mut claims: Vec<_> = open
@@ -303,7 +304,7 @@ impl OpenConnections {
     }
 
     /// Like [`Self::evict`], but evicts the oldest unauthenticated connection without a request in flight. Such
-    /// connections are charged to no tenant, so they must not use up the capacity that the tenants' shares leave free.
+    /// connections count against no tenant's share, so without eviction they could fill the port and keep tenants out.
     fn evict_newcomer(&mut self, only: Option<IpAddr>) -> bool {
         self.forget_admitted();
         let evicted = self

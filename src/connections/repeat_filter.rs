@@ -4,8 +4,8 @@ use parking_lot::Mutex;
 use std::collections::HashSet;
 use std::hash::{BuildHasher, Hash};
 
-/// The hashes of recent events. The set is cleared when it reaches `CAPACITY`, so a new event is never mistaken for a
-/// repeat.
+/// Detects repeated events by remembering the hashes of recent ones. When the set reaches `CAPACITY`, it is cleared, so
+/// a repeat may occasionally count as new.
 #[derive(Debug, Default)]
 pub struct RepeatFilter<const CAPACITY: usize = 256>(Mutex<HashSet<u64>>);
 

@@ -1,14 +1,11 @@
 //! Memory of responses, divided so that one client's responses don't block other clients.
 //!
-//! ```text
-//!   the first 128 KiB of a response  ->  small: a sixteenth of the budget, reserved for them
-//!   the rest                         ->  large
-//! ```
+//! There are two size classes. The first 128 KiB of each response come from the small class, which has a sixteenth of
+//! the budget. The rest comes from the large class. A tenant may use three quarters of each class, and each of its
+//! databases three quarters of the tenant's share.
 //!
-//! A tenant may use three quarters of each class, and each of its databases three quarters of the tenant's share.
-//!
-//! A large response takes its maximum size in one step, and returns the surplus later. Responses that grow step by step
-//! would block each other.
+//! A large response takes its maximum size in one step, and returns the surplus later. If responses grew step by step,
+//! each could hold a part of the memory while waiting for the others' parts.
 
 use super::memory::{BytePermit, BytePool};
 use cluster::catalog::Tenant;
@@ -18,7 +15,8 @@ use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use storage::ids::DatabaseId;
 
-/// Size up to which a response never waits for the memory of larger responses.
+/// The first this many bytes of each response come from a separate pool, so that small responses never wait for memory
+/// that large ones hold.
 pub const SMALL_RESPONSE_BYTES: usize = 128 << 10;
 
 /// The clients that share a quota.
@@ -56,8 +54,8 @@ pub struct ResponsePool {
     quotas: Mutex<HashMap<QuotaHolder, Weak<SizeClasses>>>,
 }
 
-/// The pools from which one connection's responses take memory: its quotas, the narrowest first, and then the whole
-/// pool.
+/// The pools that each response of one connection is charged to, narrowest first: for example its database's quota, its
+/// tenant's quota, and the node's whole response pool.
 #[derive(Clone)]
 pub(super) struct ResponseQuota(Vec<Arc<SizeClasses>>);
 
@@ -65,8 +63,8 @@ pub(super) struct ResponseQuota(Vec<Arc<SizeClasses>>);
 #[derive(Default)]
 pub(super) struct ResponsePermit(Vec<Taken>);
 
-/// The memory that a response holds of one quota. The response keeps that quota even if its connection changes its
-/// user.
+/// The memory that a response has taken from one quota. It stays charged to that quota even if the connection
+/// authenticates as another user.
 struct Taken {
     from: Arc<SizeClasses>,
     small: BytePermit,
@@ -87,7 +85,7 @@ impl SizeClasses {
 }
 
 impl ResponsePool {
-    /// Creates a pool of `budget` bytes for both size classes together.
+    /// Creates a pool of `budget` bytes. A sixteenth of it is reserved for small responses.
     pub fn new(budget: usize) -> Self {
         let small = budget / 16;
         Self {

@@ -1,8 +1,9 @@
 //! The memory of one response. A handler reserves it before it builds a part whose size depends on stored state.
 //!
-//! Only the first reservation of a response waits, until other responses are sent or their slow readers are closed.
-//! Later reservations fail if the memory is not free, because responses that waited while holding memory could block
-//! each other. A response with a known size limit can avoid that failure: see [`ResponseReservation::grow_to`].
+//! A response waits for memory only the first time that it takes any. Memory becomes free when other responses are
+//! sent, or when their slow clients are disconnected. Later reservations fail instead of waiting, because responses
+//! that waited while holding memory could block each other. A response with a known size limit can avoid that failure:
+//! see [`ResponseReservation::grow_to`].
 
 use super::response_pool::{QuotaHolder, ResponsePermit, ResponsePool, ResponseQuota};
 use futures::FutureExt;
@@ -11,7 +12,8 @@ use std::sync::{Arc, OnceLock};
 
 /// The most memory that one response may take while it is built, in bytes.
 pub const MAX_RESPONSE_MEMORY: usize = 256 << 20;
-/// Up to this size, a response takes no shared memory. A connection builds one response at a time.
+/// Up to this size, a response takes no memory from the shared pool. The uncounted memory stays bounded, because a
+/// connection builds only one response at a time.
 const FREE_BYTES: usize = 64 << 10;
 
 /// Why a response could not get the memory to be built.
@@ -66,7 +68,8 @@ impl ResponseReservation {
         self.reserved.lock().permit.bytes()
     }
 
-    /// Reserves `more` bytes. Waits for them, unless the response holds shared memory already.
+    /// Reserves `more` bytes. If they are not free, waits for them. A response that already holds memory of the shared
+    /// pool fails instead, because waiting could deadlock.
     pub async fn reserve(&self, more: usize) -> Result<(), NoMemory> {
         match (self.try_reserve(more), self.quota.get()) {
             (Err(NoMemory::Busy), Some(quota)) if self.shared_bytes() == 0 => {

@@ -1,14 +1,15 @@
-//! Divides a number of connections, waiting requests or sessions among tenants. A tenant may take 15/16 of what all
+//! Divides a limit on connections, waiting requests or sessions among tenants. A tenant may take 15/16 of what all
 //! other tenants leave free ([`Charges::transient_capacity`]).
 //!
-//! A tenant's share shrinks while other tenants use more. So if all tenants want more, their shares even out as their
-//! permits are dropped.
+//! A tenant's share thus shrinks when other tenants use more. A tenant above its share gets no new permits, and the
+//! others can take what it releases. So busy tenants end up with equal amounts.
 
 use cluster::catalog::{Account, Charges};
 use parking_lot::Mutex;
 use std::sync::Arc;
 
-/// A limit of which each database has a share. Clones share the limit.
+/// A limit on a count, such as that of connections, which is divided so that no database can use all of it. Clones
+/// share the limit.
 #[derive(Clone, Debug)]
 pub struct SharedLimit {
     limit: u64,

@@ -13,8 +13,8 @@ const DRAIN_INPUT_TIME: Duration = Duration::from_secs(1);
 /// The maximum number of bytes that are discarded from a refused client.
 const DRAIN_INPUT_BYTES: u64 = 256 << 10;
 
-/// Sends the last response, and discards input. If a socket is closed with unread input, the client may lose the
-/// response.
+/// Sends a connection's last response, and then briefly reads and discards the client's input. Closing a socket with
+/// unread input resets the connection, and the client could lose the response.
 pub async fn send_last(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), response: &[u8]) {
     let sent = async {
         stream.write_all(response).await?;

@@ -131,7 +131,8 @@ impl DeadLetterWriter {
         let archived = Acknowledgements::of(Acknowledgement::Archive, offsets);
         loop {
             match queues.acknowledge(target, archived.clone()).await {
-                // Retry until the attempt times out, because a new attempt would write the dead letters again.
+                // The dead letters are written, but the disk is too full to archive their records. Retry this step
+                // until the attempt times out, because a new attempt would write the dead letters again.
                 Err(QueueError::NoSpace) => sleep(PAUSE).await,
                 result => return Ok(result?),
             }
@@ -148,8 +149,9 @@ impl DeadLetterWriter {
         payer: DatabaseId,
     ) -> Result<Vec<std::ops::Range<i64>>, DeadLetterError> {
         let queues = &self.broker.queues;
-        // Fail only if the database is far above its write quota, and skip the usual throttle delay. A producer that
-        // runs at the quota keeps that delay above zero, so dead letters must not wait for it to end.
+        // Dead letters count against the database's write quota, but are not throttled: the write fails only if the
+        // database is far above its quota. A producer that runs at the quota keeps the throttle delay above zero, so
+        // throttled dead letters could wait forever.
         if self.auth.quotas.admit_database(payer).is_err() {
             return Err(DeadLetterError::AboveQuota);
         }

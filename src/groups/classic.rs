@@ -32,16 +32,16 @@ use rebalance::InitialRebalance;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// How long a rebalance waits for a client that got a member id but has not joined with it. Clients join at once, so a
-/// missing client has lost its connection before it got the id. Apache Kafka waits for the whole session timeout, and
-/// blocks the other members.
+/// How long a rebalance waits for a client that was assigned a member id but has not joined with it. Clients join at
+/// once, so a missing client has probably lost its connection before it received the id. Apache Kafka waits for the
+/// whole session timeout instead, which blocks the other members.
 const PENDING_TIMEOUT: Millis = 3_000;
 
 /// A group with the classic protocol.
 #[derive(Default)]
 pub(crate) struct ClassicGroup {
     pub(crate) limits: GroupLimits,
-    /// One of the four states in the module's diagram.
+    /// `Empty`, `PreparingRebalance`, `CompletingRebalance` or `Stable`, as in Kafka.
     pub(crate) state: GroupState,
     /// Set during the initial rebalance of an empty group.
     pub(crate) initial_rebalance: Option<InitialRebalance>,
@@ -64,7 +64,8 @@ pub(crate) struct ClassicGroup {
     pub(crate) subscriptions: Option<Vec<Bytes>>,
     /// Whether the group must be stored before the next response: it has a new generation, assignment or static member.
     pub(crate) is_unsaved: bool,
-    /// The members that were removed since the last write. `None` until this coordinator has stored the whole group.
+    /// The members that were removed since the group was last written to storage. `None` until this coordinator has
+    /// stored the whole group.
     unsaved_removals: Option<Vec<Arc<str>>>,
     /// When the rebalance continues without members that have not rejoined.
     pub(crate) join_deadline: Millis,
@@ -73,8 +74,8 @@ pub(crate) struct ClassicGroup {
     /// When to call [`ClassicGroup::tick`] next: a lower bound of all deadlines.
     pub(crate) wake: Millis,
     pub(crate) bytes: usize,
-    /// The value of `bytes` when the whole group was last stored. That state stays stored during a rebalance, so
-    /// members may grow back to this size without using more of the limit.
+    /// The group's size in bytes when it was last stored in full. During a rebalance the group shrinks, but this size
+    /// stays charged to the memory limit. So the group can always grow back to it.
     stored_bytes: usize,
     /// Responses to waiting requests. The caller takes them after each step and sends them.
     pub(crate) effects: Vec<GroupEffect>,
@@ -196,9 +197,10 @@ impl ClassicGroup {
     }
 
     /// Whether the member still uses the previous generation, probably because it missed its JoinGroup response. That
-    /// happens when the coordinator moves, as the client then closes its connection. Such a member's commits get
-    /// REBALANCE_IN_PROGRESS. Kafka returns ILLEGAL_GENERATION, which makes librdkafka give up all partitions and their
-    /// uncommitted progress.
+    /// happens when the coordinator moves, as the client then closes its connection.
+    ///
+    /// Such a member's commits get REBALANCE_IN_PROGRESS. Apache Kafka returns ILLEGAL_GENERATION instead, which makes
+    /// librdkafka give up all partitions and their uncommitted progress.
     fn has_missed_join_response(&self, claim: &MemberClaim) -> bool {
         claim.generation == self.generation - 1 && self.members[&claim.member_id].may_lack_generation
     }

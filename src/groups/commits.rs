@@ -1,8 +1,8 @@
-//! Pending offset commits.
+//! Tracks the offset commits that the coordinator has accepted but not yet applied, so that offset fetches can wait for
+//! them.
 //!
-//! A member that gets a partition first fetches its committed offset. The response must include every commit that the
-//! coordinator has already accepted, even if it is not applied yet. Otherwise the new member would start too early, and
-//! its commits would move the offset back.
+//! A member that is assigned a partition first fetches its committed offset. If the response missed a pending commit,
+//! the member would start too early, and its own commits would move the offset back.
 
 use cluster::catalog::ScopeKey;
 use std::collections::BTreeSet;

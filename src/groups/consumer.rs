@@ -1,12 +1,12 @@
 //! The state machine of a group with the protocol of KIP-848. Like the classic state machine, it has no clock, no I/O
 //! and no waits.
 //!
-//! ```text
-//!   members, subscriptions or topics change --> group epoch + 1 --> the assignor computes each member's target
+//! When members, subscriptions or topics change, the group epoch rises, and the assignor computes a target assignment
+//! for each member. Through its heartbeats, each member then moves to its target:
 //!
-//!   a member's heartbeats:  revoke what is not in its target --> it reports that --> new member epoch
-//!                           --> it gets each partition of its target once no other member holds it
-//! ```
+//! 1. It is told to revoke the partitions that are not in its target.
+//! 2. It reports that it has revoked them, and gets its new member epoch.
+//! 3. It gets each partition of its target once no other member holds it.
 //!
 //! A member holds the partitions that are assigned to it or that it is revoking. No partition has two holders.
 
@@ -111,9 +111,9 @@ impl ConsumerGroup {
             .min(self.limits.max_bytes.saturating_sub(self.bytes()))
     }
 
-    /// How many more bytes the topics that subscriptions resolve to may take. This can exceed
-    /// [`Self::remaining_capacity`], because a new coordinator must be able to resolve the topics of all assigned
-    /// partitions even if the group is at its memory limit.
+    /// How many more bytes the group may use to store the topics that match its subscriptions. This can exceed
+    /// [`Self::remaining_capacity`]: after a failover, the new coordinator must be able to look up the topics of all
+    /// assigned partitions, even if the group is at its memory limit.
     fn remaining_topic_capacity(&self) -> usize {
         self.remaining_capacity()
             .max((self.partitions * PARTITION_BYTES).saturating_sub(self.subscriptions.bytes()))
@@ -171,8 +171,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether a member's commit for this partition is meant for a dropped topic that had the same name as the current
-    /// one. Commits identify topics by name, so such an offset would wrongly apply to the new topic.
+    /// Whether a member's commit is meant for a topic that has since been dropped and recreated under the same name.
+    /// Commits identify topics by name, so the offset would wrongly apply to the new topic.
     ///
     /// The caller reports success but discards the offset, as if the commit had come just before the drop. An error
     /// would not help, because clients retry the commit before they give up the old partition.

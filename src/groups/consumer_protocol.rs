@@ -18,7 +18,8 @@ pub const CONSUMER: &str = "consumer";
 /// Lists with more topics than this are not decoded, because a decoded name takes about ten times its encoded size.
 pub(super) const MAX_TOPICS: usize = 100_000;
 
-/// The subscribed topics; `None` if `metadata` is not a subscription, or longer than a member may send.
+/// Decodes the subscribed topics from a member's `metadata`. `None` if it is not a subscription, or exceeds
+/// `MAX_METADATA_BYTES`.
 pub fn topics(metadata: &[u8]) -> Option<BTreeSet<String>> {
     let (count, mut rest) = head(metadata).filter(|_| metadata.len() <= MAX_METADATA_BYTES)?;
     // A forged, huge topic count is harmless: each name takes at least two bytes, so decoding soon reaches the end of

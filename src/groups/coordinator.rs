@@ -43,8 +43,8 @@ use tokio::sync::Semaphore;
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
-/// By how many milliseconds the removal of an empty group from memory is postponed while the group has changes that are
-/// not stored yet.
+/// An empty group that is due to be removed from memory may still have unsaved changes. Its removal is then postponed
+/// by this many milliseconds.
 const UNSAVED_GRACE: Millis = 100;
 /// Approximate memory of an empty group without its id, in bytes.
 const GROUP_BYTES: usize = 2048;
@@ -104,7 +104,8 @@ pub(super) struct LiveGroup {
     last_waiter: u64,
     /// Stores the group's changes. `None` in a store without namespaces, where groups exist only in memory.
     writer: Option<GroupWriter>,
-    /// The term of the coordinator range's leadership in which this state was created.
+    /// The coordinator range and the Raft term in which this node loaded or created the group. The state in memory is
+    /// valid only during that term.
     term: CoordinatorTerm,
     /// When this group's timer fires next.
     scheduled: Millis,
@@ -288,7 +289,7 @@ impl Coordinator {
         self.broker.committed_offsets.read_barrier(scope).await?;
         let metadata = self.stored_metadata(group_scope, &address.group);
         // Check the leadership again. If this node has lost its replica of the coordinator range meanwhile, the lookup
-        // has found nothing even for a group that exists.
+        // wrongly finds no group.
         self.placement.term(group_scope)?;
         Ok(GroupLookup::Stored(metadata))
     }

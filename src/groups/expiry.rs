@@ -1,12 +1,8 @@
-//! Deletes what is stored about groups without members: committed offsets after a time (Kafka's
+//! Deletes what is stored about groups without members: committed offsets after a retention time (Kafka's
 //! `offsets.retention.minutes`), and the metadata of groups without offsets.
 //!
-//! ```text
-//!   latest of: commit, new generation, last member left  --- retention --->  the group's state is deleted
-//! ```
-//!
-//! When the last member leaves, the time is stored in the group's metadata, so that it survives a change of
-//! coordinator.
+//! The retention counts from the group's last activity: a commit, a new generation, or the departure of its last
+//! member. The time of that departure is stored in the group's metadata, so that it survives a change of coordinator.
 
 use super::coordinator::{Coordinator, GroupKey};
 use super::placement::{group_of_reader, reader_name};
@@ -22,7 +18,8 @@ use tokio::time::Instant;
 /// Interval between checks (Kafka's `offsets.retention.check.interval.ms`).
 const CHECK_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
-/// The minimum time between two checks. Each change of topics triggers a check.
+/// The minimum time between two checks for expired groups. Each change of the catalog's topics triggers a check, so
+/// this limits their rate.
 const CHANGE_PAUSE: Duration = Duration::from_secs(1);
 /// How many groups are deleted concurrently.
 const BATCH_GROUPS: usize = 1000;
@@ -48,8 +45,8 @@ pub(super) async fn run(coordinator: Weak<Coordinator>) {
         checked = catalog.view();
         tokio::time::sleep(CHANGE_PAUSE).await;
         let Some(groups) = coordinator.upgrade() else { return };
-        // Expire offsets at most once per `CHECK_INTERVAL`, and not sooner after the node's start: after a long outage,
-        // consumers need time to return. Checks in between delete only groups without offsets.
+        // Expire offsets at most once per `CHECK_INTERVAL`. Also wait that long after the node starts, so that
+        // consumers have time to return after a long outage. Checks in between delete only groups without offsets.
         if expired.elapsed() < CHECK_INTERVAL {
             groups.sweep(groups.broker.passed_ms(), None).await;
         } else {

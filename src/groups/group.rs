@@ -153,8 +153,9 @@ impl Group {
         either!(self, group => group.leave(leaving, now))
     }
 
-    /// Checks whether an OffsetCommit is allowed. Removes from `commits` the offsets that are meant for a dropped topic
-    /// of the same name: those succeed, but must not be stored.
+    /// Checks whether an OffsetCommit is allowed. If a topic was dropped and recreated under the same name, a KIP-848
+    /// group removes from `commits` the offsets that are meant for the old topic. The client is told that they
+    /// succeeded, but they must not be stored.
     pub(crate) fn check_commit(
         &mut self,
         claim: &MemberClaim,

@@ -18,7 +18,8 @@ pub(super) const NEVER: Millis = Millis::MAX;
 
 /// Maximum number of protocols of a member. Real clients send only a few.
 const MAX_PROTOCOLS: usize = 100;
-/// Maximum size of a member's protocols and their metadata. Kafka stores at most 1 MiB for a whole group.
+/// Maximum size of a member's protocols and their metadata. This is generous: by default, Apache Kafka stores at most 1
+/// MiB for a whole group.
 pub(super) const MAX_METADATA_BYTES: usize = 4 << 20;
 
 /// An assignment protocol that a member supports, with the member's metadata for it.
@@ -169,7 +170,8 @@ pub(super) struct RemovedMember {
 /// Approximate memory of a member without its strings and bytes: numbers, map entries, waiting requests.
 pub(super) const MEMBER_BYTES: usize = 512;
 
-/// Approximate memory of the fields that classic and KIP-848 members have in common. It exceeds their encoded size.
+/// Approximate memory of the fields that classic and KIP-848 members have in common, in bytes. The result is also an
+/// upper bound on the size of those fields in storage.
 pub(super) fn member_bytes(
     id: &str,
     instance: Option<&str>,

@@ -33,11 +33,11 @@ pub struct PartitionCommit {
 
 impl Coordinator {
     /// Commits the offsets of an OffsetCommit request, for all partitions or for none. The caller must check
-    /// `GroupConfig::max_offset_metadata`. For an unknown group, returns [`GroupError::UnknownGroup`], unless the
-    /// request has no generation.
+    /// `GroupConfig::max_offset_metadata`. If the request names a generation but the group does not exist, returns
+    /// [`GroupError::UnknownGroup`].
     ///
-    /// A group's offsets are charged to the user that last made them grow. Commits that need more memory than this
-    /// user may have are refused.
+    /// A group's offsets are charged to the user that last made them grow. Commits that need more memory than this user
+    /// may have are refused.
     pub async fn commit(
         &self,
         address: &GroupAddress,
@@ -70,7 +70,8 @@ impl Coordinator {
             changes.push(ReaderChange::ChargeTo(address.account));
         }
         let reader = reader_name(&address.group);
-        // Run the change in its own task: it must finish, and stay pending until then, even if the client disconnects.
+        // Run the commit in its own task, so that a client's disconnect does not cancel it. Offset fetches then keep
+        // waiting for the commit until it has really finished.
         let broker = self.broker.clone();
         let work = tokio::spawn(Origin::current().scope(async move {
             let changed = broker.committed_offsets.change_in(term, scope, &reader, changes).await;

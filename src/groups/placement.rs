@@ -1,7 +1,8 @@
 //! Decides which node coordinates a group: the leader of the coordinator range of the group's scope.
+//! [`auth::group_names`] resolves a name to its group scope.
 //!
-//! [`auth::group_names`] resolves a name to its group scope. A store without namespaces has no range for groups, and no
-//! topic to read. The catalog's leader then keeps the groups in memory, and their members rejoin once a range exists.
+//! A store without namespaces has no coordinator range yet, and also no topics. The catalog's leader then coordinates
+//! the groups, in memory only. Their members rejoin once a coordinator range exists.
 
 use super::results::GroupError;
 use broker::Broker;
@@ -13,8 +14,8 @@ use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 
 /// A group's committed offsets are stored under a reader name, which is this prefix followed by the group id.
 const GROUP_PREFIX: &str = "kafka:";
-/// Maximum length of a reader's name in bytes. The name is stored with the committed offsets. The reader name of every
-/// group fits.
+/// Maximum length in bytes of a reader's name, under which its committed offsets are stored. It has room for `kafka:`
+/// followed by the longest group id.
 pub const MAX_READER_NAME: usize = GROUP_PREFIX.len() + MAX_GROUP_ID;
 
 /// A coordinator range, and a term in which this node leads it.

@@ -35,7 +35,8 @@ impl Coordinator {
             live.group.join(join.clone(), waiter, &topics, now);
             Ok(response)
         };
-        // Only a join without a member id may create the group, because a group without members knows no member id.
+        // Only a join without a member id may create the group. A join with a member id would be refused by a new group
+        // anyway, because that id is unknown to it.
         let response = if join.member_id.is_empty() {
             self.on_joining(address, GroupMetadata::default(), step).await?
         } else {

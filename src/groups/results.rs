@@ -21,7 +21,8 @@ pub enum GroupError {
     /// Invalid: the heartbeat's member epoch is not the current one. The member must give up its partitions.
     #[error("not the member's current epoch")]
     FencedEpoch,
-    /// Rejected: the member did not own one of the commit's partitions in the epoch that the commit names (KIP-1251).
+    /// Rejected: an offset commit carries an old member epoch, and includes a partition that the member did not own in
+    /// that epoch (KIP-1251).
     #[error("the member epoch is stale")]
     StaleEpoch,
     /// Invalid: the joining static member's instance id is still in use by another active member.
@@ -73,8 +74,8 @@ pub enum GroupError {
     /// Rejected: this node is becoming the group's coordinator.
     #[error("the coordinator is loading")]
     CoordinatorLoading,
-    /// The group has no coordinator now, or this node has no memory for the group. The request may or may not take
-    /// effect (error class Rejected or Unknown).
+    /// Rejected or Unknown: the group has no coordinator now, or this node has no memory for the group. The request may
+    /// or may not take effect.
     #[error("no coordinator is available")]
     CoordinatorNotAvailable,
     /// Invalid: the user has no permission for the group.

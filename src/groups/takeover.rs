@@ -17,7 +17,8 @@ use std::time::Duration;
 /// How long a confirmation of the leadership is trusted, in milliseconds. Far below any session timeout.
 const CONFIRMATION_LIFETIME: Millis = 1_000;
 /// If the leadership of a coordinator range can't be confirmed for this many milliseconds, its groups are removed from
-/// memory. This node refuses heartbeats during that time, so it would otherwise expire healthy members.
+/// memory. This node refuses heartbeats while it is unconfirmed. If it kept the groups, it would expire the sessions of
+/// healthy members.
 const MAX_UNCONFIRMED_MS: Millis = 2_000;
 /// The pause before a new coordinator retries loading its groups.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -29,8 +30,8 @@ pub(super) struct Confirmation {
     at: Millis,
 }
 
-/// Loads the groups of each group scope that this node begins to coordinate. A request loads its own group, but a group
-/// whose members have all died gets no requests, and those members must expire, too.
+/// Loads all groups of each group scope that this node begins to coordinate. Loading a group at its first request is
+/// not enough: a group whose members have all died gets no requests, so their sessions would never expire.
 pub(super) async fn run(coordinator: Weak<Coordinator>) {
     let Some(groups) = coordinator.upgrade() else { return };
     let mut routes = groups.broker.routes().changed();
@@ -119,8 +120,8 @@ impl Coordinator {
         Ok(term)
     }
 
-    /// Like [`Self::coordinated`], but trusts no earlier confirmation. Use it for responses that a client treats as
-    /// final.
+    /// Like [`Self::coordinated`], but always confirms the leadership with a majority, even if that was done recently.
+    /// Use it for responses that a client treats as final.
     pub(super) async fn coordinated_now(&self, group_scope: Scope) -> Result<u64, GroupError> {
         match (self.placement.term(group_scope), self.placement.storage(group_scope)) {
             (term @ Err(GroupError::NotCoordinator), _) | (term, None) => term,

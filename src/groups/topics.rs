@@ -91,7 +91,8 @@ impl TopicView {
             let partitions = topic.partitions.len() as u32;
             (topic.id, SubscribedTopic { name, partitions })
         };
-        // If a topic is both matched and named, the name that the member gave wins.
+        // A topic may both match the pattern and be listed by name. It then keeps the name under which the member
+        // listed it.
         matched
             .chain(named)
             .filter(|(topic, _)| permissions.may(Action::Describe, AccessTarget::Topic(topic)))
@@ -135,7 +136,8 @@ fn build(pattern: &str) -> Result<Regex, regex::Error> {
         .build()
 }
 
-/// Replaces `\Q..\E`, which Java's `Pattern.quote` writes and the `regex` crate lacks, with escapes.
+/// Rewrites each quoted section `\Q..\E` of a pattern as escaped characters. Java's `Pattern.quote` produces that
+/// syntax, but the `regex` crate does not support it.
 fn unquote(mut pattern: &str) -> String {
     let mut plain = String::new();
     while let Some((before, escaped)) = pattern.split_once('\\') {

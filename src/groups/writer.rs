@@ -20,7 +20,8 @@ use storage::planted::{self, Bug};
 use storage::tasks;
 use tokio::sync::watch;
 
-/// How long a response waits for its write. Without a majority, a write neither succeeds nor fails.
+/// How long a response waits for the group's changes to be stored. Without a quorum, a write neither succeeds nor
+/// fails, so the response would wait forever.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause before a failed write is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);

@@ -1,9 +1,10 @@
 //! Keeps connections of the HTTP port available for health checks, metrics and the store's owners.
 //!
-//! At its connection limit, the port evicts a connection that is not running a script. Running scripts may occupy only
-//! two thirds of the connections, which is also less than the connection limit for one client address. So there is
-//! always a connection to evict for a new one, from any address. Each database may use only a share of the limit on
-//! running scripts.
+//! At its connection limit, the port makes room for a new connection by evicting one that is not running a script. To
+//! ensure that such a connection exists, scripts may run on at most two thirds of the port's connections. One client
+//! address may open more connections than that, so an address at its own limit also has a connection to evict.
+//!
+//! Each database may use only a share of the limit on running scripts.
 
 use super::server::HttpClient;
 use super::{HttpContext, response};

@@ -63,8 +63,9 @@ fn is_cross_origin(headers: &HeaderMap) -> bool {
 
 /// Authenticates a request. Returns its caller, or the response that refuses it.
 ///
-/// Cross-origin requests with an unsafe method are refused. A browser would let any page send scripts to this node,
-/// with the password that the browser remembers. A store without users would not even need a password.
+/// Cross-origin requests with an unsafe method, such as POST, are refused. Otherwise any web page could send scripts to
+/// this node, and the browser would add the password that it remembers. A store without users would run them even
+/// without a password.
 pub(super) async fn caller(shared: &HttpContext, request: &Parts) -> Result<Caller, Response> {
     if !request.method.is_safe() && is_cross_origin(&request.headers) {
         let message = "pages of other sites may not run scripts; a proxy must forward the Host header";

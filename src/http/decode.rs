@@ -46,7 +46,7 @@ struct DecodeRequest {
     parts: Vec<Encoded>,
 }
 
-/// A key or a value. Bytes are hexadecimal, as `READ` shows them.
+/// A record's key or value that is to be decoded. Its bytes are given in hexadecimal, as `READ` shows them.
 #[derive(Deserialize)]
 struct Encoded {
     is_key: bool,

@@ -203,7 +203,7 @@ pub(super) async fn discard(mut body: Body) {
             }
         }
     };
-    // The refusal is sent in any case.
+    // Ignore a timeout: the error response is sent even if part of the body is still unread.
     let _ = timeout(DISCARD_TIMEOUT, discarded).await;
 }
 
@@ -237,7 +237,7 @@ async fn run(
     };
     let _running = InProgress::new(&shared.metrics.scripts_running, 1);
     let scripts = shared.scripts.clone();
-    // If the client disconnects, the server drops this future.
+    // If the client disconnects, the server drops this future. This guard then cancels `caller.disconnected`.
     let _connected = caller.disconnected.clone().drop_guard();
     let mut waiting = WaitingClient {
         origin: Origin::current(),

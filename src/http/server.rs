@@ -26,8 +26,8 @@ use tokio_util::sync::CancellationToken;
 
 /// Time limit for a request's head, also on a kept-alive connection.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time after the start in which requests wait until the node is ready. Most nodes are ready within it, so a client
-/// that connects right after the start sees no error.
+/// For this long after the port starts, a request waits for the node to become ready instead of failing. Most nodes are
+/// ready within this time, so a client that connects right after the start sees no error.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// The reason why the node is not ready yet. All clones share the same value.
@@ -114,8 +114,8 @@ async fn not_started(State(reason): State<NotReadyReason>, request: Request) -> 
     response::refusal(ql::Code::Unavailable, &format!("{}; try again", reason.text()))
 }
 
-/// Closes the connection after `response`. A connection keeps the router that it began with, so only a new connection
-/// reaches the node once it is ready.
+/// Closes the connection after `response`, which is sent while the node starts. A connection keeps the router that it
+/// began with, so it would go on responding "not ready" even once the node is ready.
 async fn closing(response: Response) -> impl IntoResponse {
     ([(header::CONNECTION, "close")], response)
 }
@@ -196,7 +196,8 @@ impl Protocol for HttpPort {
             );
         let mut connection = pin!(connection);
         let origin = Origin::current();
-        // Poll the connection first, so that a health check still gets its response if this member's tenure has ended.
+        // The end of this member's tenure shuts the connection down. Poll the connection before checking for that, so
+        // that a health check that has already arrived still gets its response.
         let ended = tokio::select! {
             biased;
             ended = self.stopping.run_until_cancelled(connection.as_mut()) => ended,

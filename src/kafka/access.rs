@@ -48,7 +48,7 @@ fn bits(kind: ResourceKind, may: impl Fn(Action) -> bool) -> i32 {
 pub(crate) struct Access<'s> {
     call: &'s KafkaCall,
     state: &'s CatalogState,
-    /// `None`: the user has changed since the request was admitted, so the caller has no permissions.
+    /// `None` if the caller's user was dropped or changed after the request began. The caller then has no permissions.
     permissions: Option<Permissions<'s>>,
     /// Resolves topic names as this caller uses them.
     pub names: Cow<'s, TopicNames>,
@@ -106,8 +106,8 @@ impl<'s> Access<'s> {
         })
     }
 
-    /// Whether an invalid topic name is reported as invalid rather than as unknown. With plain names, that happens only
-    /// for the requests in which Kafka validates names.
+    /// Whether an invalid topic name is reported as invalid rather than as unknown. Always true without plain names.
+    /// With plain names, true only for Metadata and the config requests, because Kafka validates names in those.
     fn reports_invalid(&self) -> bool {
         use ApiKey::{AlterConfigs, DescribeConfigs, IncrementalAlterConfigs, Metadata};
         let is_validated = matches!(
@@ -161,7 +161,8 @@ impl<'s> Access<'s> {
         Ok(topic)
     }
 
-    /// The name to show for a topic that the request did not name; `None` if the topic is hidden on this port.
+    /// The name under which a response lists a topic that the request did not name. `None` if this caller has no name
+    /// by which to refer to the topic.
     pub(crate) fn listed_name(&self, topic: &Topic) -> Option<TopicName> {
         let name = self.names.listed_name(topic)?;
         Some(TopicName(StrBytes::from_string(name)))
@@ -177,8 +178,8 @@ impl<'s> Access<'s> {
         }
     }
 
-    /// The caller as the requester of a catalog command. The command fails if the caller's permissions change before it
-    /// is applied.
+    /// Identifies the caller in a catalog command. The command fails if the caller's permissions change before the
+    /// command is applied.
     pub(crate) fn requester(&self) -> Requester {
         Requester::from(self.permissions.as_ref().and_then(Permissions::user))
     }

@@ -23,8 +23,8 @@ pub(crate) async fn before(call: &KafkaCall) -> Result<(), RequestError> {
     Ok(())
 }
 
-/// Runs after the handler of each request. Fails if the handler has denied something by permissions that may be
-/// outdated.
+/// Runs after the handler of each request. If the handler has denied access, checks that the permissions in this
+/// member's catalog are up to date. Fails if that can't be confirmed, because the denial may then be wrong.
 pub(crate) async fn after(call: &KafkaCall) -> Result<(), RequestError> {
     let denied_at_version = call.peer.denied_at_version.lock().take();
     if let Some(permissions_version) = denied_at_version

@@ -154,13 +154,15 @@ pub(crate) struct KafkaPeer {
     /// If the running request was denied a permission: the catalog's permissions version at the first denial.
     /// `barrier::after` uses it to check that the denial was not based on outdated permissions.
     pub denied_at_version: Mutex<Option<u64>>,
-    /// The refused batches that the producers of this connection must send again.
+    /// The record batches of this connection that were refused and must be sent again. Batches pipelined behind them
+    /// get a retriable error, so that the producer resends them all in order.
     pub refused_batches: RefusedBatches,
     pub redirects: Redirects,
     pub subscribed: SubscribedNames,
     pub share_sessions: ShareSessions,
-    /// Which of the requested partitions the connection's next fetch serves first. It rotates, so that a quota starves
-    /// no partition. Used only for fetches that have no session and are limited by a quota.
+    /// The index, among the requested partitions, of the one that the connection's next fetch serves first. It rotates,
+    /// because the first partitions could otherwise use up the quota every time. Used only for fetches that have no
+    /// session and are limited by a quota.
     pub next_fetch_index: AtomicUsize,
     /// The client library, as the connection's first ApiVersions request named it.
     pub library: OnceLock<ClientLibrary>,
@@ -181,7 +183,8 @@ pub(crate) struct KafkaCall {
     pub throttle: Duration,
     /// Whether another member has forwarded the request. Such a request must not be forwarded again.
     pub is_forwarded: bool,
-    /// The error for the groups in the request, if their coordinator can't be reached.
+    /// If set, the handler returns this error for each group in the request instead of running it. Set when the request
+    /// can't be forwarded to the groups' coordinator.
     pub refused: Option<consumer_groups::GroupError>,
     /// The memory reserved for the response. A handler must enlarge the reservation before it adds data whose size
     /// depends on stored state.

@@ -1,8 +1,9 @@
-//! The client libraries that need more than one broker in Metadata.
+//! Recognises the client libraries that need more than one broker in Metadata.
 //!
-//! A client that loses the connection to its only broker forgets all metadata and bootstraps again (KIP-899). If all
-//! members share one address, that happens at every restart of a member, and it harms two libraries. Metadata shows
-//! these libraries each member as a separate broker at that address, so that they only reconnect.
+//! Members that share one address are normally reported as a single broker. A client that loses the connection to its
+//! only broker forgets all metadata and bootstraps again (KIP-899). Behind a shared address, that happens at every
+//! restart of a member, and it harms the Java client and librdkafka. So Metadata shows these two libraries each member
+//! as a separate broker at that address. They then only reconnect.
 
 use kafka_protocol::messages::MetadataRequest;
 
@@ -44,8 +45,8 @@ impl ClientLibrary {
     }
 
     /// Whether the Metadata response lists [the aliases](crate::endpoints::Brokers::aliases): extra brokers for the
-    /// members that share one address. Only requests that look like a consumer's get them, because an admin tool would
-    /// ask each of these brokers for the same groups.
+    /// members that share one address. They are listed only if `request` seems to come from a consumer. An admin tool
+    /// would ask each extra broker for its groups, and get the same groups several times.
     pub fn needs_aliases(self, request: &MetadataRequest) -> bool {
         let named = request.topics.as_ref().map(Vec::len);
         match self {

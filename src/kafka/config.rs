@@ -9,7 +9,8 @@ use std::time::Duration;
 pub struct KafkaConfig {
     /// Resolves topic names.
     pub names: TopicNames,
-    /// Topics are created by their first use until their database has this many. Default `None`: never.
+    /// A missing topic is created automatically on first use, as long as its database has fewer topics than this.
+    /// `None`, the default, disables automatic creation.
     pub auto_create_limit: Option<u32>,
     /// Partitions of a topic that is created without a number (`num.partitions`). Default 1.
     pub partitions: u32,

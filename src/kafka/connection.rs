@@ -41,7 +41,7 @@ use std::time::Duration;
 use tokio::io::AsyncRead;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
-/// Completed responses are written together up to this size.
+/// Responses that are ready are combined into one write to the socket, until it has at least this many bytes.
 const WRITE_BATCH: usize = 64 << 10;
 
 #[derive(Debug, thiserror::Error)]
@@ -197,8 +197,8 @@ async fn read<R: AsyncRead + Unpin>(
             Ok(arrival)
         });
         let mut arrival = opened.unwrap_or_else(|refusal| Arrival::Responded(KafkaResponse::Close(refusal), None));
-        // The check may wait for the memory to decode this request. Run it before reading the next frame, which could
-        // otherwise take that memory.
+        // `dispatch::check` may wait for the memory to decode this request. Call it before reading the next frame,
+        // which could otherwise take that memory.
         if let Arrival::Request(request) = &mut arrival
             && !request.bare_token
         {
@@ -434,8 +434,8 @@ async fn start(request: Box<Request>) -> Pending {
     if Origin::current().is_late() {
         return (Slot::Ready(Some(KafkaResponse::Close(RequestError::Late))), Some(hold));
     }
-    // Two requests need no reservation: a produce's response only repeats the request, and a fetch reserves its own
-    // memory.
+    // Produce and Fetch need no memory reservation here. A produce's response only lists the partitions of its request,
+    // and a fetch reserves its own memory.
     if !matches!(call.api.key, ApiKey::Produce | ApiKey::Fetch) {
         call.reservation = call
             .shared

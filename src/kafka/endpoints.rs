@@ -36,7 +36,7 @@ pub(crate) struct Brokers {
     listed: Vec<Endpoint>,
     /// The members that are not listed as brokers, because they share their address with a listed broker of a lower id.
     aliases: Vec<Endpoint>,
-    /// The reported broker for each member that has an address.
+    /// For each member that has a Kafka address: the broker id that clients see at that address.
     at_address: BTreeMap<NodeId, i32>,
     members: Arc<MemberStatus>,
 }
@@ -78,8 +78,10 @@ impl Brokers {
         brokers
     }
 
-    /// Lists the address of each live member. A node without a majority can't tell whether other members are dead or it
-    /// is cut off itself. It then lists all members, because a client that knows only this node would never leave it.
+    /// Lists the address of each live member as a broker.
+    ///
+    /// A node without a majority can't tell whether the other members are dead or it is cut off itself. It then lists
+    /// all members, so that its clients have other brokers to try.
     fn list<'m>(&mut self, joined: impl Iterator<Item = (NodeId, &'m Arc<Member>)>, listener: &Listener) {
         let mut alive = Vec::new();
         for (node, member) in joined {
@@ -129,8 +131,9 @@ impl Brokers {
         self.at_address.contains_key(&node)
     }
 
-    /// If only one broker is listed, returns the other members behind its address. [Some
-    /// clients](crate::client_library) get them as further brokers, which lead no partition.
+    /// If only one broker is listed, returns the other members that share its address. [Some
+    /// clients](crate::client_library) bootstrap again when they lose their only broker. To prevent that, they are
+    /// shown these members as extra brokers that lead no partition.
     pub fn aliases(&self) -> &[Endpoint] {
         if self.listed.len() == 1 { &self.aliases } else { &[] }
     }

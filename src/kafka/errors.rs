@@ -97,7 +97,8 @@ pub(crate) fn append(error: &AppendError) -> ResponseError {
         // OUT_OF_ORDER_SEQUENCE_NUMBER (45).
         AppendError::DuplicateSequence => ResponseError::OutOfOrderSequenceNumber,
         AppendError::NotEnoughReplicas => ResponseError::NotEnoughReplicas,
-        // The batch may be a retry of a stored batch, so the error must be retriable.
+        // Use a retriable error. The batch may be a retry of one that is already stored, and a final error would tell
+        // the producer that it was not stored.
         AppendError::StorageQuota => ResponseError::KafkaStorageError,
         AppendError::Gone => ResponseError::UnknownTopicOrPartition,
     }

@@ -212,12 +212,12 @@ impl FetchSession<'_> {
         self.back = true;
         let bytes = wants.bytes() + idle.bytes();
         let mut kept = self.sessions.kept.lock();
-        // If a full fetch has removed the session meanwhile, it stays removed.
+        // Another fetch may have closed the session while this one was using it. In that case, do not store it again.
         let Some(mut entry) = kept.by_number.remove(&self.number) else {
             return;
         };
-        // A session in constant use is never evicted for its age. So drop it here if its tenant is now above its share
-        // of the session limits. That share shrinks when other tenants use more.
+        // Drop the session if its tenant is now above its share of the session limits. That can happen because the
+        // share shrinks when other tenants use more. Eviction would not free this session: it removes only unused ones.
         if entry.slot.is_above_share() || entry.memory.is_above_share() {
             return;
         }

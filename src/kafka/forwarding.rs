@@ -77,7 +77,8 @@ pub(super) async fn respond<Q: GroupRequest>(
     call.encode_charged(response).await
 }
 
-/// The coordinator of each group in the request; `None` stands for this node. Empty if the request is never forwarded.
+/// The coordinator of each group in the request; `None` stands for this node. Empty if the request was already
+/// forwarded or there are no other members: this node then handles all of it.
 fn coordinators<Q: GroupRequest>(call: &KafkaCall, request: &Q) -> Vec<Option<NodeId>> {
     if call.is_forwarded || !call.broker().forward().has_peers() {
         return Vec::new();
@@ -173,7 +174,8 @@ fn refused(call: &KafkaCall) -> KafkaCall {
     }
 }
 
-/// Forwards a request, and decodes the response. The timeout is too short for requests that wait for a rebalance.
+/// Forwards a request, and decodes the response. Waits at most `RESPONSE_TIMEOUT`, so do not use it for requests that
+/// wait for a rebalance.
 async fn forward_and_decode<T: Decodable>(call: &KafkaCall, node: NodeId, body: &Bytes) -> Result<T, ForwardError> {
     let mut response = forward_request(call, node, body, RESPONSE_TIMEOUT).await?;
     let header = 8 + usize::from(call.api.response_header(call.version) > 0);
@@ -281,9 +283,9 @@ pub(super) fn serve_members(shared: &Arc<KafkaContext>) {
 async fn run(call: &KafkaCall, mut body: Bytes) -> Result<Bytes, RequestError> {
     let mut permit = BytePermit::default();
     dispatch::check(call, &mut body, &mut permit).await?;
-    // Release the memory permit of a forwarded JoinGroup or SyncGroup. Clients control how long these wait, and this
-    // member can't close their connections to get the memory back. The forwarding member still holds a permit of the
-    // same size.
+    // Release the memory permit of a forwarded JoinGroup or SyncGroup. These requests can wait as long as their clients
+    // choose, and this member can't close the clients' connections to get the memory back. The memory stays limited,
+    // because the forwarding member holds a permit of the same size.
     if matches!(call.api.key, ApiKey::JoinGroup | ApiKey::SyncGroup) {
         permit.shrink_to(0);
     }

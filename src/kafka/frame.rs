@@ -86,7 +86,8 @@ impl FrameReader {
     ) -> Result<KafkaFrame, FrameError> {
         let prefix = self.length(source, activity).await?;
         let length = i32::from_be_bytes(prefix);
-        // Check for TLS explicitly: with a high limit, the first bytes of a ClientHello are a valid length.
+        // Check for TLS explicitly. Read as a length, the first bytes of a TLS ClientHello could pass a high frame size
+        // limit.
         let tls = std::mem::take(&mut self.first) && prefix.starts_with(&TLS_PREFIX);
         if length <= 0 || length as usize > limit || tls {
             let hint = hint(prefix);

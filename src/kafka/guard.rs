@@ -7,8 +7,8 @@
 use super::schema::{Field, Shape};
 use super::table::Api;
 
-/// Maximum memory of a decoded request, plus the part of its response that repeats the request. Records stay in the
-/// frame, and do not count. The limit is enough for about 200,000 partitions.
+/// Maximum memory in bytes for a decoded request and for the fields that its response copies from it. Records stay in
+/// the frame, and do not count. The limit is enough for about 200,000 partitions.
 const MAX_DECODED: usize = 128 << 20;
 /// The longest string. Kafka has this limit for compact strings, too.
 const MAX_TEXT: usize = i16::MAX as usize;
@@ -42,8 +42,8 @@ pub(crate) enum InvalidFrame {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Checked {
-    /// Upper bound on the memory of the decoded request, plus the part of its response that repeats the request. The
-    /// frame itself does not count.
+    /// Upper bound, in bytes, on the memory for the decoded request and for the fields that its response copies from
+    /// it. The frame itself does not count.
     pub memory: usize,
     /// Length of the body. Further bytes may follow.
     pub len: usize,
@@ -69,8 +69,8 @@ impl Head {
     }
 }
 
-/// Decodes the rest of the header. Returns the range of the client id, which is never compact, and the start of the
-/// body.
+/// Decodes the request header after its fixed part. Returns the byte range of the client id in `frame`, and the byte
+/// position of the body. The client id has a 16-bit length even in flexible versions.
 pub(crate) fn header_rest(
     api: &Api,
     version: i16,
@@ -224,8 +224,8 @@ impl<'a> FrameWalker<'a> {
         self.charge(TEXT_COPIES * length)
     }
 
-    /// Reads the number of elements of an array, and charges their memory. Each element takes at least one byte of the
-    /// remaining frame, and decodes to `size` bytes.
+    /// Reads the number of elements of an array, and adds `size` bytes for each decoded element to the memory estimate.
+    /// Fails if the number exceeds the bytes left in the frame, because each element needs at least one byte.
     fn count(&mut self, size: usize) -> Result<usize, InvalidFrame> {
         let wide = true;
         let count = self.length(wide)?;

@@ -1,12 +1,12 @@
 //! Decides when a client is redirected to another member. Usually there is no need, because any member forwards any
 //! request. There are three exceptions:
 //!
-//! - This member is leaving the store. It returns "not leader" for what other members lead, so that the client connects
-//!   to them while it still knows a live broker.
+//! - This member is leaving the store. It returns "not leader" for partitions and groups that other members lead. The
+//!   client then connects to those members before this one disappears.
 //! - This member has lost a leadership. It returns "not leader" for a moment, or names the new leader in a successful
-//!   response. Forwarding alone would hide the new leader from the client.
-//! - This member has no majority. It responds and then closes the connection (`barrier.rs`), because clients keep
-//!   asking for leaders on the connections that they have.
+//!   response. If it only forwarded requests, the client would not learn of the new leader.
+//! - This member has no majority. It responds and then closes the connection (`barrier.rs`). Otherwise the client would
+//!   keep asking this member for leaders.
 
 use crate::call::KafkaCall;
 use cluster::catalog::MemberPhase;
@@ -73,8 +73,9 @@ impl Redirects {
 }
 
 impl KafkaCall {
-    /// Whether the client must send a request to `leader` directly, instead of having it forwarded. `request` is `None`
-    /// if a refusal could harm the client.
+    /// Whether the client must send a request to `leader` directly, instead of having it forwarded. `request` is the
+    /// kind of request, or `None` if it is not safe to refuse. With `None`, the client is redirected only if this
+    /// member is leaving the store.
     pub(crate) fn must_redirect(&self, leader: NodeId, request: Option<Repeatable>) -> bool {
         if !self.can_reach(leader) {
             return false;
@@ -94,12 +95,12 @@ impl KafkaCall {
         lost.is_some_and(|lost| self.peer.redirects.should_redirect(request, leader, lost))
     }
 
-    /// Whether the response for a stored batch names `leader` as a hint (KIP-951). A producer without idempotence gets
-    /// a hint instead of a refusal, because it would reorder refused batches. librdkafka follows the hint, although
-    /// Kafka sends it only with errors.
+    /// Whether a successful produce response names `leader` as the partition's new leader (KIP-951). This hint
+    /// redirects producers without idempotence: refusing their batches could reorder them. librdkafka follows the hint,
+    /// although Kafka sends it only with errors.
     ///
-    /// The producer's next batch then goes to the leader, and would overtake batches that still wait here. So only the
-    /// response to the connection's latest request has a hint.
+    /// Only the response to the connection's latest request has the hint. Otherwise the producer's next batch would go
+    /// to the leader, and overtake batches that still wait here.
     pub(crate) fn hints_at(&self, leader: NodeId) -> bool {
         let lost = self.broker().routes().table().lost_leadership_to(leader);
         let is_last = self.peer.redirects.last_request.load(Relaxed) == self.correlation;

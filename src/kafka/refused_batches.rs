@@ -1,21 +1,23 @@
 //! Error codes for batches that were pipelined behind a refused batch.
 //!
 //! A client has several batches of a partition in flight. While the leader changes, the first batch may be refused, and
-//! the following batches reach the new leader with a sequence gap. Apache Kafka refuses all of them with
-//! NOT_LEADER_OR_FOLLOWER. After OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka would start a new producer epoch and resend
-//! all unacknowledged batches of every partition. That would duplicate batches that were stored but not acknowledged
-//! yet. So the following batches get the same code as the first batch, and the client resends them in order. A client
-//! may have given up on the first batch, so this rule holds only for [`RESEND_TIME`].
+//! the following batches reach the new leader with a sequence gap. They must not get OUT_OF_ORDER_SEQUENCE_NUMBER.
+//! librdkafka would start a new producer epoch and resend all unacknowledged batches of every partition, which
+//! duplicates those that were already stored.
+//!
+//! So the following batches get NOT_LEADER_OR_FOLLOWER, as in Apache Kafka, and the client resends them in order. A
+//! client may have given up on the first batch, so this rule holds only for [`RESEND_TIME`].
 //!
 //! In a store with several members, the first batch may also be in flight to another member: a client connects to a new
-//! leader at once, and resends the batches of the old connection later. A connection that has not stored any batch of
-//! the producer and partition can't distinguish this case from a real gap. For [`IN_FLIGHT_TIME`] it assumes that the
-//! batch is in flight.
+//! leader at once, and resends the batches of the old connection later. Until the new connection has stored a batch of
+//! that producer and partition, it can't distinguish this case from a real gap. For [`IN_FLIGHT_TIME`] it assumes that
+//! the missing batch is in flight.
 //!
-//! A producer that wrote to a dropped topic continues with its next sequence in the new topic of the same name. Only
-//! the first batch on the connection may start with any sequence; the following batches wait for it. In a store with
-//! several members, that first batch must follow the last batch that the connection stored in the dropped topic.
-//! Otherwise it is refused until no earlier batch can still be in flight.
+//! If a topic is dropped and created again, its producers continue their old sequence numbers. So a producer's first
+//! batch on the connection may start with any sequence, and later batches must follow it. With several members, a
+//! preceding batch may be in flight to another member. The first batch is then accepted at once only if it directly
+//! follows the last batch that this connection stored in the dropped topic. Otherwise it is refused until
+//! [`IN_FLIGHT_TIME`] has passed.
 
 use parking_lot::Mutex;
 use record::BatchHeader;
@@ -28,11 +30,11 @@ use tokio::time::Instant;
 /// Maximum number of pairs of producer and partition that a connection tracks.
 const MAX_PRODUCERS: usize = 4096;
 
-/// How long a missing batch may be on its way to another member: longer than an election
-/// and the timeout for an unreachable member.
+/// How long a batch that is missing from a producer's sequence is assumed to be on its way to another member. This is
+/// longer than an election and the timeout for an unreachable member.
 const IN_FLIGHT_TIME: Duration = Duration::from_secs(30);
-/// How long a client may keep sending later batches without resending the refused batch. Clients pause for at most a
-/// second between tries.
+/// How long the batches behind a refused batch get a retriable error. If the client has not resent the refused batch by
+/// then, it is assumed to have given it up: clients pause for at most a second between tries.
 const RESEND_TIME: Duration = Duration::from_secs(3);
 
 /// Where a producer wrote before the current topic existed. Such a producer continues with its old sequence numbers.
@@ -138,9 +140,9 @@ impl RefusedBatches {
         });
     }
 
-    /// True if the batch may be its producer's first in this partition, and so may start at any sequence. For a
-    /// producer that wrote to `predecessor`: a dropped topic of the same name, or a replaced store. Until that batch is
-    /// stored, the batches behind it don't count as first.
+    /// True if `batch` may be its producer's first in this partition, and so may start at any sequence. Call it for a
+    /// producer that continues its sequence numbers from `predecessor`: a dropped topic of the same name, or a replaced
+    /// store. Once a batch counts as first, this returns false for the batches sent after it.
     ///
     /// `has_peers`: the store has other members, to which preceding batches may be in flight.
     pub(crate) fn may_begin(&self, batch: Sequenced, predecessor: Predecessor, has_peers: bool) -> bool {
@@ -186,9 +188,11 @@ impl RefusedBatches {
         since.is_some_and(|since| since.elapsed() < RESEND_TIME)
     }
 
-    /// True if the sequence gap between `expected` and the start of `batch` is due to a batch that this connection has
-    /// refused. `expected` may be the start of any refused batch, because batches with an unknown outcome may in fact
-    /// have been stored. It may also be 0, if the partition has no state for the producer.
+    /// True if the sequence gap before `batch` is due to a batch that this connection has refused. `expected` is the
+    /// sequence number that the partition expects next.
+    ///
+    /// `expected` may lie beyond the first refused batch, because a batch with an unknown outcome may in fact have been
+    /// stored. It is 0 if the partition has no state for the producer.
     fn is_gap_after_refusal(&self, batch: Sequenced, expected: i32) -> bool {
         let known = self.known.lock();
         let missing = known.get(&batch.key()).and_then(|known| known.missing);

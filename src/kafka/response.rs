@@ -14,8 +14,8 @@ pub(crate) const SMALL_RESPONSE: usize = 512;
 pub(crate) enum KafkaResponse {
     /// A framed response in one buffer.
     Whole(BytesMut),
-    /// A framed response in several pieces, so that stored batches are sent without copying, and the permit for its
-    /// memory.
+    /// A framed response in several pieces, so that stored batches are sent without copying. The permit covers the
+    /// memory of the pieces.
     Pieces(Vec<Piece>, BytePermit),
     /// A framed response after which the connection closes, and the reason.
     Last(BytesMut, RequestError),

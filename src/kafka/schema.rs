@@ -27,7 +27,7 @@ pub(super) struct Field {
     pub shape: Shape,
     pub from: i16,
     pub to: i16,
-    /// The tag of an optional field that the codec decodes.
+    /// The field's tag, if it is a tagged field (KIP-482) that the codec knows.
     pub tag: Option<u32>,
 }
 

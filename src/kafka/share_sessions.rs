@@ -21,14 +21,15 @@ pub(crate) const CLOSE_EPOCH: i32 = -1;
 const MAX_SESSIONS: usize = 32;
 /// Maximum number of partitions in all share sessions of a connection.
 const MAX_PARTITIONS: usize = 10_000;
-/// The number of partitions that the sessions of a connection may always have. Larger sessions need a permit of
-/// [`SessionCapacity`].
+/// The sessions of a connection may have this many partitions in total without a permit. Beyond that, they need a
+/// permit from the node-wide [`SessionCapacity`].
 const FREE_PARTITIONS: usize = 256;
 /// Maximum total number of partitions in the node's large share sessions ([`SessionCapacity`]). A partition takes about
 /// 100 bytes.
 const SHARED_PARTITIONS: usize = 500_000;
 
-/// The node's limit on the total number of partitions in large share sessions.
+/// The node's limit on the total number of partitions in share sessions. It applies only to connections whose sessions
+/// have more than `FREE_PARTITIONS`.
 #[derive(Debug)]
 pub(crate) struct SessionCapacity(SharedLimit);
 
@@ -57,9 +58,9 @@ pub(crate) struct ShareSession {
 }
 
 impl ShareSession {
-    /// Remembers partitions whose records must be released when the session ends. Call it before an acquisition,
-    /// because the result may be lost. Beyond `MAX_PARTITIONS`, partitions are not remembered, and their locks only
-    /// expire.
+    /// Remembers partitions in which the session may lock records, so that they are released when the session ends.
+    /// Call it before acquiring records: an acquisition may lock records even if its response is lost. Once
+    /// `MAX_PARTITIONS` are remembered, further calls add none. Locks in those partitions are left to expire.
     pub fn note_use(&mut self, targets: &[QueuePartition]) {
         if self.used.len() < MAX_PARTITIONS {
             self.used.extend(targets);

@@ -1,7 +1,7 @@
-//! The topic names to which a connection's consumer subscribes.
+//! Remembers the topic names to which a connection's consumer subscribes, so that Metadata can report the same names.
 //!
-//! A topic can have a short and a full name. KIP-848 assigns topics by id, and librdkafka then asks Metadata for their
-//! names, on the connection to the coordinator. The application expects the name that it has subscribed to.
+//! A topic can have a short and a full name. KIP-848 assigns topics by id. librdkafka then asks Metadata for their
+//! names, on its connection to the coordinator. The application expects the name that it has subscribed to.
 
 use kafka_protocol::messages::TopicName;
 use parking_lot::Mutex;

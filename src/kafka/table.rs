@@ -14,8 +14,10 @@ pub struct Api {
     pub min: i16,
     /// Highest version that is served.
     pub max: i16,
-    /// Lowest version that is decoded. It differs from `min` only for Produce: librdkafka before 2.11.1 disables
-    /// compression if version 0 is not listed (KAFKA-18659). A request with a lower version closes the connection.
+    /// Lowest version that is decoded. A request with a lower version closes the connection.
+    ///
+    /// It is above `min` only for Produce, which advertises version 0 without supporting it. librdkafka before 2.11.1
+    /// would otherwise disable compression (KAFKA-18659).
     pub decoded_from: i16,
     /// First version with compact lengths and tagged fields (KIP-482).
     pub flexible_from: i16,
@@ -35,9 +37,9 @@ pub(super) enum Consistency {
     /// The request runs on this member's catalog, which may be behind. Clients retry if a topic is missing, so a read
     /// barrier is needed only before permission is denied.
     Local,
-    /// Needs no read barrier, like `Local`, but is for requests that clients repeat at the same member until they find
-    /// a leader. A member without a majority closes the connection after an incomplete response, so that the client
-    /// asks another member.
+    /// For requests with which clients look for a leader or coordinator. Like `Local`, they take no read barrier.
+    /// Clients repeat them at the same member until they succeed. So a member without a majority closes the connection
+    /// after an incomplete response, which makes the client ask another member.
     Discovery,
 }
 
@@ -63,8 +65,8 @@ const NEVER_FLEXIBLE: i16 = i16::MAX;
 
 const fn entry_bytes(key: ApiKey) -> usize {
     match key {
-        // These requests reserve less memory for each list entry. They either hold that memory for a long time, or list
-        // many partitions of which few appear in the response.
+        // These requests reserve less memory for each list entry than the usual 512 bytes. They either hold that memory
+        // for a long time, or list many partitions of which few appear in the response.
         ApiKey::Fetch | ApiKey::SyncGroup | ApiKey::ConsumerGroupHeartbeat => 128,
         _ => 512,
     }

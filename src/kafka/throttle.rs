@@ -11,8 +11,8 @@ use cluster::catalog::QuotaKind;
 use kafka_protocol::messages::ApiKey;
 use std::time::Duration;
 
-/// The longest time for which a quota delays a fetch, or makes the client wait before its next fetch. The client then
-/// tries again, so no fetch times out, and all consumers that share a quota are served.
+/// The longest time for which a quota delays a fetch, or makes the client wait before its next fetch. It is short, so
+/// that no fetch times out, and each consumer that shares the quota soon gets another turn.
 const MAX_FETCH_DELAY: Duration = Duration::from_millis(500);
 
 /// Converts a delay to the value of `throttle_time_ms`.
@@ -26,9 +26,8 @@ impl KafkaCall {
         QuotaClient { subject, id }
     }
 
-    /// Charges a produce of this size to the write quota when it arrives. Other requests are not charged. The
-    /// connection must then read nothing for [`Self::throttle`], so that the client's next requests take no memory
-    /// here.
+    /// Charges an arriving produce of `bytes` to the write quota. Other requests are not charged. The connection must
+    /// then read nothing for [`Self::throttle`], so that the client's next requests take no memory on this node.
     ///
     /// # Errors
     /// The client is too far above its quota, and the connection must close. The client then resends its in-flight
@@ -44,8 +43,9 @@ impl KafkaCall {
         Ok(())
     }
 
-    /// Waits briefly if the read quota is in debt. Returns the maximum bytes of records for the response, which is the
-    /// quota for one second, or `None` while the debt lasts.
+    /// Returns how many bytes of records the fetch may return: the read quota for one second. If the client has
+    /// exceeded its quota, first waits for at most `MAX_FETCH_DELAY`. Returns `None` if that is too short to pay off
+    /// the excess.
     pub async fn fetch_quota(&self) -> Option<usize> {
         let quotas = &self.shared.auth.quotas;
         let client = self.quota_client(&self.subject);
@@ -57,8 +57,9 @@ impl KafkaCall {
         if !delay.is_zero() {
             tokio::time::sleep(delay.min(MAX_FETCH_DELAY)).await;
         }
-        // Admit the fetch based on the quota debt before the sleep. Other consumers may have added debt during the
-        // sleep. If that counted, the fastest consumer would always get the whole quota.
+        // Decide by the delay that was computed before the sleep, and do not check the quota again. Other consumers may
+        // have used it during the sleep. If that counted against this fetch, the fastest consumer would always get the
+        // whole quota.
         (delay <= MAX_FETCH_DELAY).then(|| rate.try_into().unwrap_or(usize::MAX))
     }
 

@@ -1,8 +1,8 @@
 //! Topic, broker and group configurations, as reported to Kafka clients and set by them.
 //!
 //! A topic accepts every topic key of Kafka, and keeps the value to report it back. Some keys also set a field of the
-//! topic ([`fields`]). The other keys have no effect. A value is refused only if ignoring it would break a promise to
-//! the client.
+//! topic ([`fields`]). The other keys have no effect. A valid value is refused only if the client would rely on a
+//! guarantee that the store does not give, as with a `min.insync.replicas` above the majority.
 
 mod fields;
 mod keys;
@@ -49,8 +49,9 @@ pub(crate) fn settings(topic: &Topic) -> TopicSpec {
     }
 }
 
-/// The settings of a topic as they take effect. `min.insync.replicas` is lowered to the majority if it exceeds that,
-/// which can happen after the topic has gained replicas.
+/// The settings of a topic as they take effect. Writes wait only for a majority of the replicas, so a higher
+/// `min.insync.replicas` is reported as that majority. For example, a value of 3 is valid with one replica (it is
+/// capped at 1), but is reported as 2 once the topic has three replicas.
 pub(crate) fn effective_settings(state: &CatalogState, topic: &Topic) -> TopicSpec {
     let mut settings = settings(topic);
     let namespace = state.namespace_by_id(topic.namespace);

@@ -17,8 +17,8 @@ use super::partition::PartitionLog;
 /// clock was set back. Smaller steps may be normal skew: members' clocks may differ by up to two minutes.
 const SET_BACK_MS: i64 = 180_000;
 
-/// Maximum number of clock setbacks that a partition records. Afterwards its append times never decrease, so retention
-/// may be late.
+/// Maximum number of times that a partition records a clock being set back. After that, its append times no longer
+/// follow a clock backwards. They may then stay in the future, which delays retention.
 const MAX_SETBACKS: usize = 256;
 
 /// Assigns append times to the batches of one partition. It is replicated state, and is deleted with the partition.
@@ -49,8 +49,8 @@ impl AppendClock {
         setback.map_or(append_ms, |(_, floor_ms)| append_ms.max(*floor_ms))
     }
 
-    /// Adapts the clock to a copy of the partition that is truncated at the offset `end`. Clock setbacks that were
-    /// recorded beyond `end` move to `end`.
+    /// Returns the clock for a copy of the partition that is truncated at the offset `end`. Clock setbacks that were
+    /// recorded at later offsets are kept, but now take effect at `end`.
     pub fn truncated(mut self, end: Offset) -> Self {
         for (first, _) in &mut self.setbacks {
             *first = end.min(*first);

@@ -46,20 +46,23 @@ pub struct Compaction {
     /// The delete horizon for tombstones that this pass compacts for the first time: the time from which they may be
     /// removed.
     pub delete_horizon_ms: i64,
-    /// Tombstones from this offset on are kept, because some replica may still need them. Below it, this replica is
-    /// compacted, and the tombstones of all other replicas have expired ([`PartitionLog::expired_end`]).
+    /// Tombstones from this offset on are kept, because another replica may still need them to learn of the deletion.
+    /// Below this offset, all replicas are compacted, and the tombstones on the other replicas have expired
+    /// ([`PartitionLog::expired_end`]).
     pub compacted_everywhere: Offset,
     /// Segments are merged up to this size in bytes, and never beyond the maximum size of a segment.
     pub merge_bytes: Option<u64>,
-    /// Segments are merged only if their newest records are in the same period of this length. Otherwise repeated
-    /// merges could keep a segment too young for retention for ever.
+    /// Time is divided into periods of this many milliseconds. Segments are merged only if their newest records fall
+    /// into the same period. Otherwise old records could be merged with new ones again and again, and retention would
+    /// never delete them.
     pub merge_ms: Option<u64>,
     /// Maximum number of distinct record keys that one compaction pass tracks in memory, at least 1.
     pub max_keys: usize,
 }
 
 impl Compaction {
-    /// Whether a tombstone may be removed. The last record of a log stays, so that consumers reach the log end.
+    /// Whether the tombstone with this delete horizon and offset may be removed. The last record of a log always stays,
+    /// so that consumers can reach the log end.
     fn removes(&self, (horizon_ms, offset): (i64, Offset), log_end: Offset) -> bool {
         horizon_ms <= self.now_ms && offset < self.compacted_everywhere.min(log_end - 1)
     }
@@ -106,8 +109,8 @@ impl PartitionLogState {
         let mut end = Offset(0);
         for (number, segment) in self.segments.iter().enumerate().skip(self.held_segments()) {
             end = segment.marks.compacted_end.max(end);
-            // Stop at the first segment that is not fully compacted, even if later segments are. That can happen after
-            // a repair has brought obsolete records back into this segment.
+            // Stop at the first segment that is not fully compacted, even if later segments are. Such a segment results
+            // from a repair that has brought obsolete records back.
             if end < self.segment_end(number) {
                 break;
             }
@@ -169,20 +172,22 @@ impl PartitionLog {
         !CompactionPass::new(self, rules, &|_| Ok(())).plan().0.is_empty()
     }
 
-    /// Runs a pass if one is due, and returns the bytes saved. Blocks; calls must not overlap.
+    /// Runs a compaction pass if one is due, and returns the bytes saved. Blocks; calls must not overlap.
     ///
     /// # Errors
     /// `Interrupted` if the log was trimmed or closed meanwhile; otherwise damage or I/O errors. A batch that can't be
-    /// decoded is an error, too: its keys would outlive their tombstones. Segments that were rewritten before the error
-    /// stay rewritten.
+    /// decoded is an error, too. If it were skipped, its records would remain after the tombstones that delete them are
+    /// gone. Segments that were rewritten before the error stay rewritten.
     pub fn compact(self: &Arc<Self>, rules: &Compaction, throttle: OnRead<'_>) -> RewriteResult<u64> {
         let mut pass = CompactionPass::new(self, rules, throttle);
         let (mut segments, dirty_end) = pass.plan();
         if let Some(dirty_end) = dirty_end {
             pass.read_keys(dirty_end)?;
-            // After a repair, segments may be marked as compacted beyond the end of this pass, although their keys
-            // still have obsolete records in the repaired segment. So rewrite the last segment of the pass first, and
-            // mark it as only partly compacted. Otherwise a crash could leave a log that wrongly counts as compacted.
+            // A repair can bring obsolete records back into a segment, while later segments stay marked as compacted.
+            // If this pass ends before those later segments, it does not see their keys, so some obsolete records
+            // remain. The old marks must then no longer count. So mark the last segment of the pass as only partly
+            // compacted, and rewrite it first. In any other order, a crash could leave a log that wrongly counts as
+            // compacted.
             let is_overtaken = self
                 .state
                 .lock()
@@ -336,8 +341,9 @@ impl<'a> CompactionPass<'a> {
     fn rewrite(&self, segments: &[Candidate]) -> RewriteResult<u64> {
         let ids: Vec<SegmentId> = segments.iter().map(|segment| segment.id).collect();
         let end = segments[segments.len() - 1].end;
-        // Verify the old segments first: the rewrite would copy wrong append times from a damaged index into a valid
-        // new one. Once the damage is recorded, `throttle` can interrupt the compaction so that a repair runs first.
+        // Verify the old segments first. Otherwise the new index would hide the damage of an old index, and its lost
+        // append times would never be repaired. Recording the damage lets the caller's `throttle` callback interrupt
+        // the compaction, so that a repair runs first.
         for id in &ids {
             if let Err(damage) = self.log.verify_files(*id) {
                 self.log.note_damage(id.base.max(self.log.log_start()), &damage);
@@ -365,9 +371,10 @@ impl<'a> CompactionPass<'a> {
         if header.base_offset >= self.end {
             return Ok(Some(batch.clone()));
         }
-        // A batch that this replica has not compacted yet may have been copied from another replica, with that
-        // replica's delete horizon. This replica has served the deleted values until now, so clear the horizon to
-        // restart the retention of the batch's tombstones.
+        // A batch that was copied from another replica may carry that replica's delete horizon. If this replica
+        // compacts the batch for the first time, clear the horizon, so that the tombstones get their full retention
+        // from now. Consumers may have read the deleted values from this replica until now, and need time to see the
+        // tombstones.
         let is_dirty = self.dirty_start < self.end.min(header.base_offset + header.offset_count());
         let batch = if is_dirty {
             without_delete_horizon(*header, batch)

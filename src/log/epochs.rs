@@ -36,7 +36,8 @@ impl Epochs {
         self.list.last().map(|(epoch, _)| *epoch)
     }
 
-    /// See [`super::PartitionLog::epoch_end`]. An epoch before the first known epoch ends where that first epoch
+    /// Returns the newest leader epoch that is not above `epoch`, and the offset at which it ends, as
+    /// [`super::PartitionLog::epoch_end`] does. An epoch older than all known epochs ends where the oldest known epoch
     /// begins.
     pub fn end(&self, epoch: i32, log_end: Offset) -> Option<(i32, Offset)> {
         let latest = self.latest()?;

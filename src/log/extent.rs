@@ -1,10 +1,11 @@
-//! References to batches whose records stay in the write-ahead log.
+//! References to extents. For a batch whose records stay in the write-ahead log (WAL), the partition's segment file
+//! stores only this reference. The leading numbers are byte positions:
 //!
 //! ```text
-//!   0 the batch's header, with magic 0x82 instead of 2 | 61 segment of the log u64 | 69 position u32 | 73
+//!   0 the batch's header, with magic 0x82 instead of 2 | 61 WAL segment u64 | 69 position u32 | 73
 //! ```
 //!
-//! The batch's checksum also reveals a damaged reference.
+//! A reference needs no checksum of its own: if it points to the wrong bytes, the batch's checksum fails.
 
 use super::partition::PartitionLog;
 use super::scan::compare_crc;
@@ -140,7 +141,8 @@ impl PartitionLog {
         let state = self.state.lock();
         let mut needed = state.stored_start();
         for segment in &state.segments {
-            // Stop at a missing segment file too, because the batches of that segment may still need their extents.
+            // Stop at the first segment that was not rewritten. Also stop at a gap between segments, which means that a
+            // file is missing: its batches may still need their extents.
             match segment.rewrite.filter(|_| segment.base <= needed) {
                 Some(rewrite) => needed = needed.max(rewrite.end),
                 None => break,

@@ -46,7 +46,7 @@ pub(super) struct SegmentId {
 }
 
 impl SegmentId {
-    /// The id of a segment that appends have written, and not compaction.
+    /// The id of a segment that was written by appends, rather than by compaction.
     pub fn appended(base: Offset) -> Self {
         Self { base, rewrite: None }
     }
@@ -61,8 +61,8 @@ impl SegmentId {
     }
 }
 
-/// Identifies a segment that compaction wrote. Such a segment replaces all segments of a lower generation within its
-/// offsets.
+/// Identifies a segment that compaction wrote. Such a segment replaces all older segments (those of a lower
+/// `generation`) in its offset range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Rewrite {
     /// The offset after the segment.
@@ -159,7 +159,8 @@ impl FileId {
     }
 }
 
-/// Index entry: a batch boundary. All batches from here to the next entry have the same append time in milliseconds.
+/// An index entry. It marks the start of a batch in the segment file. All batches from there to the next entry have the
+/// same append time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct IndexEntry {
     /// Offset of the batch's first record. In the last entry of a closed segment: the next segment's first offset.

@@ -137,9 +137,11 @@ impl StampedBatch {
         }
     }
 
-    /// Creates filler batches: batches without records that stand for offsets that compaction has removed. With
-    /// fillers, each stored batch begins where the previous batch ends. That reveals damage to base offsets, which no
-    /// checksum covers. Reads skip fillers.
+    /// Creates filler batches: batches without records that stand for offsets that compaction has removed. Reads skip
+    /// them.
+    ///
+    /// With fillers, each stored batch must begin at the offset where the previous batch ends. A damaged base offset
+    /// breaks that rule, and so is detected although no checksum covers it.
     pub fn fillers(gap: Range<Offset>, append_ms: i64) -> impl Iterator<Item = Self> {
         (gap.start.0..gap.end.0)
             .step_by(i32::MAX as usize)

@@ -19,15 +19,15 @@ use storage::threads::{self, Thread};
 use storage::wal::Extents;
 use tokio::sync::watch;
 
-/// With this many files to sync or more, the whole file system is synced instead, if possible. With 2,000 files on
-/// ext4, that takes half the time and almost no CPU.
+/// If at least this many files need a sync, the whole file system is synced in one call instead, if possible. With
+/// 2,000 files on ext4, that takes half as long as syncing each file, and almost no CPU.
 const VOLUME_SYNC: usize = 32;
 
 /// Number of threads that sync files concurrently. The file system combines concurrent syncs into one journal commit.
 const SYNC_THREADS: usize = 8;
 
-/// Maximum size of a segment of a compacted topic. Compaction writes a new segment before it deletes the old segment,
-/// so a whole segment must fit into the headroom of a full disk.
+/// Maximum size of a segment of a compacted topic. Compaction writes a new segment before it deletes the old one. To
+/// work on a full disk, it needs segments that fit into the node's headroom.
 pub const COMPACTED_SEGMENT_BYTES: u64 = 64 << 20;
 
 /// All partition logs of a node.
@@ -167,14 +167,16 @@ impl Logs {
     }
 
     /// Removes a partition and deletes its files in the background. Reads that have already returned keep access to
-    /// their data. A new partition with the same id may store records only after a checkpoint without the old partition
-    /// is durable.
+    /// their data.
+    ///
+    /// Before a new partition with the same id stores records, a checkpoint that no longer lists the old partition must
+    /// be durable.
     pub fn drop_partition(&self, id: PartitionId) {
         self.remove(id, |_| ());
     }
 
-    /// Like [`Logs::drop_partition`], but for partitions that were reassigned to other members. Their traffic still
-    /// counts, because the counters of a topic must not decrease. `exists` tells whether a topic is still declared.
+    /// Like [`Logs::drop_partition`], but for partitions that were reassigned to other members. Keeps their traffic
+    /// counters, because the totals of a topic must not decrease. `exists` tells whether a topic is still declared.
     pub fn drop_moved(&self, partitions: Vec<PartitionId>, exists: impl Fn(TopicId) -> bool) {
         for id in partitions {
             self.remove(id, |traffic| self.moved.lock().entry(id).or_default().add(traffic));
@@ -278,8 +280,9 @@ impl Drop for Logs {
     }
 }
 
-/// Syncs files. If they are synced one by one, write-back starts for all of them first. The syncs then find little left
-/// to do, and the file system's journal combines commits.
+/// Syncs the changed files of `logs`. If there are many, syncs the whole file system instead, if possible. Otherwise
+/// starts write-back for all files before it syncs any. Each sync then has little left to do, and the file system can
+/// combine their journal commits.
 fn sync(shared: &LogContext, logs: &[Arc<PartitionLog>]) -> io::Result<()> {
     let work: Vec<_> = logs
         .iter()

@@ -64,8 +64,7 @@ pub(super) struct PartitionLogState {
     pub checkpoint_end: Offset,
     /// How often compaction has replaced segments.
     pub rewrites: u32,
-    /// An upper bound on the offsets of the tombstones that compaction or repairs have removed since the log was opened
-    /// (exclusive).
+    /// All tombstones that compaction or repairs have removed since the log was opened had offsets below this one.
     pub purged_end: Offset,
     /// Records below this offset were written before the log was opened, or were copied from another member.
     pub inherited_end: Offset,
@@ -157,8 +156,8 @@ impl PartitionLog {
         })
     }
 
-    /// Appends a batch at the log end. Only the range's state machine calls this. Waits while too many bytes are
-    /// unwritten; a multi-thread runtime moves the worker's other tasks away meanwhile.
+    /// Appends a batch at the log end. Only the range's state machine calls this. Blocks while too many appended bytes
+    /// are not yet written to files. A multi-thread runtime meanwhile runs this thread's other tasks on another thread.
     ///
     /// # Panics
     ///
@@ -305,14 +304,14 @@ impl PartitionLog {
     }
 
     /// Closes the active segment if its oldest batch was appended more than `max_age_ms` before `now_ms`, or if it has
-    /// `max_bytes` or more. So retention can delete it even if the partition is idle. The next append starts a new
-    /// segment.
+    /// `max_bytes` or more. This lets retention delete the segment even if no further append comes to close it. The
+    /// next append starts a new segment.
     pub fn roll_if(&self, now_ms: i64, max_age_ms: Option<u64>, max_bytes: Option<u64>) {
         let state = &mut *self.state.lock();
         let log_end = state.log_end;
         let Some(last) = state.segments.back_mut() else { return };
-        // Also close a segment whose time is far in the future, because a leader's clock may have been ahead. Such a
-        // segment would otherwise stay open.
+        // Also close a segment whose first append time is far in the future, as after a leader's clock was ahead.
+        // Otherwise the segment would stay open until that time has come.
         let far = |first, age| is_older(first, now_ms, age) || is_older(now_ms, first, age);
         let old = max_age_ms.is_some_and(|age| last.first_append_ms.is_some_and(|first| far(first, age)));
         let large = max_bytes.is_some_and(|bytes| last.data_len() >= bytes);

@@ -97,15 +97,15 @@ pub struct Slice {
     /// The offset at which the next read begins: after the last returned batch, and after any offsets directly behind
     /// it that compaction has removed.
     pub next: Offset,
-    /// Whether the caller should prefetch for its next reads: the next batch is not in the page cache, or the reader
-    /// has advanced far into the batches that were last prefetched.
+    /// Whether the caller should prefetch for its next reads. True if the next batch is not in the page cache. Also
+    /// true if the reader has consumed enough of the last prefetch that the next one should start.
     pub is_next_cold: bool,
 }
 
 impl Slice {
-    /// If a read that began at `from` has found only offsets whose records were removed, adds a filler that covers
-    /// them. A client advances its offset only past batches that it receives, so it would otherwise never get past a
-    /// gap at the end of a log.
+    /// Adds a filler if the read, which began at `from`, found only offsets whose records were removed. A client
+    /// advances its offset only past batches that it receives. Without the filler, it would never get past a gap at the
+    /// end of the log.
     pub fn cover_gap(&mut self, from: Offset, limit: ReadLimit) {
         if self.bytes == 0
             && let Some(filler) = StampedBatch::fillers(from..self.next, UNKNOWN_TIME).next()

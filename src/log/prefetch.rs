@@ -127,9 +127,9 @@ impl PartitionLog {
                 file.preload(from, to.saturating_sub(from));
             }
         };
-        // Also load `max_bytes` of the segment file and the needed part of its index, or a non-blocking read would
-        // consider them uncached. The preceding read may have loaded less, because a batch in an extent takes only a
-        // few bytes of the segment file.
+        // Also load `max_bytes` of the segment file and the needed part of its index. A non-blocking read requires both
+        // to be cached. The read above may have loaded less, because a batch in an extent takes only a few bytes of the
+        // segment file.
         if let Some(range) = view.index_range() {
             load(FileKind::Index, range);
         }

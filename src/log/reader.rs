@@ -137,8 +137,8 @@ impl PartitionLog {
         })
     }
 
-    /// Reads batches from consecutive segment files, and then the batches that are still only in memory. An error
-    /// includes the offset at which the read failed, which is after `from` if the read skipped fillers.
+    /// Reads batches from consecutive segment files, and then the batches that are still only in memory. An error comes
+    /// with the offset at which the read failed. That offset may be after `from`, because fillers are skipped.
     fn read_segments(
         &self,
         hold: Option<Offset>,

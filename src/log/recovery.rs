@@ -1,10 +1,12 @@
-//! Recovery: truncates every log to its checkpoint. Costs one directory listing and a few calls per partition.
+//! Recovery: truncates every log to its checkpoint. Costs one directory listing and a few system calls per partition.
 //!
-//! A trim or the installation of a snapshot deletes files before the next checkpoint, and the replay of the Raft log
-//! repeats that deletion. So the first segments of a log may be missing, or all of them. Reads of their records fail
-//! until the replay has deleted those records. If the replay never does, the files were lost. Recovery does not repair
-//! damage: reads report it, and repairs fix it. If the active segment is damaged or missing, appends go to a new
-//! segment.
+//! A trim (the deletion of a log's oldest records) or the installation of a snapshot deletes files without waiting for
+//! the next checkpoint. After a crash, the checkpoint may therefore refer to segments that no longer exist: the first
+//! segments of a log, or all of them. Reads of their records fail until the replay of the Raft log has repeated the
+//! deletion. If the replay does not repeat it, the files were lost.
+//!
+//! Recovery does not repair damage: reads report it, and repairs fix it. If the active segment is damaged or missing,
+//! appends go to a new segment.
 //!
 //! Compaction replaces only segments that a checkpoint covers. If a crash leaves both the old segments and their
 //! replacement, recovery keeps the replacement.
@@ -22,7 +24,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
 use storage::ids::PartitionId;
 
-/// Lengths of a segment's two files; `None` if missing.
+/// The lengths in bytes of a segment file and of its index file. A length is `None` if that file is missing.
 #[derive(Clone, Copy, Default)]
 struct SegmentFiles {
     segment: Option<u64>,
@@ -107,8 +109,8 @@ impl Listing {
             let is_active = rewrite.is_none() && Some(base) == checkpoint.segment;
             let is_needed = match rewrite {
                 Some(rewrite) => rewrite.end > log_start,
-                // The checkpoint names no active segment. If the log has records nevertheless, its files were missing
-                // when the checkpoint was taken and have been put back since. Keep those that overlap the log's
+                // The checkpoint names no active segment. If it says that the log has records, the segment files were
+                // missing when it was taken, and have been put back since. Keep the segments that overlap the log's
                 // offsets.
                 None if checkpoint.segment.is_none() => log_start < log_end && base < log_end && next > log_start,
                 None => is_active || Some(base) < checkpoint.segment && next > log_start,
@@ -140,8 +142,8 @@ impl Listing {
                     opened => opened?,
                 }
             } else {
-                // Assume at least the length of the file header. If the file is shorter, a later read reports the
-                // damage.
+                // Count the segment as at least as long as a file header. If the file is really shorter, a later read
+                // reports the damage.
                 Segment::found(base, len.max(FILE_HEADER), indexed)
             };
             segment.rewrite = rewrite;
@@ -199,7 +201,7 @@ fn remove_replaced(
     let present = found.iter().filter(|(_, lens)| lens.segment.is_some());
     let bases: HashSet<Offset> = present.map(|(id, _)| id.base).collect();
     let mut found = Vec::from_iter(found);
-    // In this order, a rewritten segment comes before all segments that it replaces.
+    // Sort so that a rewritten segment comes before all the segments that it replaces.
     found.sort_by_key(|(id, _)| (id.base, Reverse(id.rewrite)));
     let mut kept = Vec::new();
     let mut replaced_to = Offset::MIN;
@@ -236,7 +238,8 @@ fn remove_replaced(
     Ok(kept)
 }
 
-/// Whether a closed segment has its file header, and the length that the last entry of its index records.
+/// Whether a closed segment's file is complete: it has a file header, and its length matches the last entry of its
+/// index.
 fn is_complete(files: &FileCache, id: FileId, lens: SegmentFiles) -> bool {
     let index_id = id.segment.file(id.partition, FileKind::Index);
     let last = index::entry(files, index_id, lens.entries().saturating_sub(1));
@@ -262,8 +265,9 @@ fn damaged(files: &FileCache, id: FileId, why: &str) -> io::Error {
     malformed(format!("{}: {why}", files.path(id).display()))
 }
 
-/// Opens the active segment, whose file position and offset at the checkpoint are `end`. Truncates its index, and scans
-/// the batches after the last index entry. Returns `InvalidData` if the segment file or the index is damaged.
+/// Opens the active segment. `end` is where the segment ended at the checkpoint, as a byte position and an offset.
+/// Truncates the index to that point, and scans the batches after the last index entry. Returns `InvalidData` if the
+/// segment file or the index is damaged.
 fn open_active(
     files: &FileCache,
     id: FileId,
@@ -302,7 +306,8 @@ fn open_active(
     Ok(segment)
 }
 
-/// Truncates the index after its last valid entry within the segment, and returns that entry.
+/// Finds the last intact index entry that points into `segment`. Truncates the index after that entry, and returns the
+/// entry.
 fn truncate_index(files: &FileCache, id: FileId, segment: &mut Segment) -> io::Result<Option<IndexEntry>> {
     let found = std::mem::take(&mut segment.indexed);
     let is_damage = |e: &io::Error| matches!(e.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof);

@@ -41,12 +41,12 @@ impl Logs {
         plan.collect()
     }
 
-    /// Each extent file has a list of the extents in it that partitions use. Rebuilds the damaged lists from the batch
-    /// headers of all segments, and returns how many were rebuilt. Blocks.
+    /// Rebuilds the damaged extent lists, and returns their number. An extent list says which extents of one extent
+    /// file are in use by partitions. The lists are rebuilt from the batch headers of all segments. Blocks.
     ///
     /// # Errors
-    /// A segment, or an extent of a damaged list, can't be read, so the lists would be incomplete. No list is changed
-    /// then.
+    /// Fails if it can't read a segment, or an extent that belongs in a damaged list. The new lists would be
+    /// incomplete, so no list is changed.
     pub fn rebuild_extent_lists(&self) -> RewriteResult<usize> {
         let Some(extents) = &self.shared.config.extents else {
             return Ok(0);
@@ -83,8 +83,8 @@ impl Logs {
 }
 
 impl PartitionLog {
-    /// The offsets of the whole segments that must be copied to free all extents up to the offset `last`. `None` if
-    /// these segments have more than `max_bytes`, or are compacted.
+    /// Selects and closes the segments that must be rewritten to free all extents up to the offset `last`, and returns
+    /// their offsets. `None` if these segments have more than `max_bytes` in total, or if one of them is compacted.
     fn plan_relocation(&self, last: Offset, max_bytes: u64) -> Option<Range<Offset>> {
         let needed = self.first_needed_extent();
         let state = &mut *self.state.lock();
@@ -110,8 +110,9 @@ impl PartitionLog {
         Some(state.segments[first].base..end)
     }
 
-    /// Copies the batches with these offsets into new segments, as far as a checkpoint covers them. Only the settings
-    /// for merging segments are taken from `rules`. Blocks, and must not overlap with a compaction or a repair.
+    /// Rewrites the segments with these offsets so that they contain their records themselves, and no longer need
+    /// extents. Only segments that a checkpoint covers are rewritten. Of `rules`, only the settings for merging
+    /// segments apply. Blocks, and must not overlap with a compaction or a repair.
     ///
     /// # Errors
     /// As for [`Self::compact`].
@@ -128,8 +129,8 @@ impl PartitionLog {
         self.copy_segments(offsets.start, &rules, throttle)
     }
 
-    /// Finds the extents that this partition's segments refer to, and adds each to the entry of its extent file in
-    /// `lists`. Extents in files without an entry are skipped.
+    /// Finds the extents that this partition's segments refer to. Adds each to the list of its extent file in `lists`,
+    /// or skips it if that file has no list there.
     fn collect_claims(&self, lists: &mut BTreeMap<u64, Vec<Claim>>) -> RewriteResult<()> {
         let mut at = self.first_needed_extent();
         loop {

@@ -44,8 +44,8 @@ pub struct Repair {
     marks: CompactionMarks,
     /// The offsets that have yet to be written to the replacement segment.
     rest: Range<Offset>,
-    /// Whether the intact batches of the local replica are reused. This needs an intact index, because only the index
-    /// has their append times.
+    /// Whether the repair reuses the intact batches of the local replica. It can do so only if the segment's index is
+    /// intact, because only the index has the append times of these batches.
     takes_own: bool,
     /// Whether all segments before the damaged one have already been replaced with another replica's batches. Set by
     /// [`Self::distrust_own`].
@@ -118,7 +118,8 @@ impl Repair {
             for batch in split_batches(slice.load()?) {
                 let (header, batch) = batch.map_err(malformed)?;
                 if header.base_offset < self.rest.end {
-                    // Verify again: `load` has read the bytes from the file a second time since the log verified them.
+                    // Verify the checksum again. The log has verified the batch, but `load` has then read it from the
+                    // file a second time.
                     check_crc(&batch).map_err(malformed)?;
                     self.push(&StampedBatch::stored(&header, &batch, times.at(header.base_offset)))?;
                 }
@@ -128,8 +129,9 @@ impl Repair {
         Ok(self.rest.clone())
     }
 
-    /// Whether the sender of `chunk` has compacted further than this replica. The sender may then have dropped the
-    /// tombstones of records that this replica still holds, so mixing their batches would revive deleted keys.
+    /// Whether the member that sent `chunk` has compacted further than this replica. That member may have dropped a
+    /// tombstone whose key still has an older record in this replica. Mixing the batches of both replicas would then
+    /// revive the deleted key.
     ///
     /// # Errors
     /// `InvalidData` if the chunk is malformed.
@@ -157,13 +159,13 @@ impl Repair {
         self.rest.end
     }
 
-    /// Adds batches that another member has read with [`PartitionLog::read_chunk`] to the replacement segment. That
-    /// member may still have records that compaction had removed here, so the log counts as not compacted from these
-    /// offsets on.
+    /// Adds a chunk of another member's batches, from [`PartitionLog::read_chunk`], to the replacement segment. The
+    /// chunk may contain records that compaction had already removed on this member. The log therefore counts as not
+    /// compacted from the chunk's offsets on.
     ///
     /// # Errors
-    /// `InvalidData` if the chunk is empty or does not continue at the first missing offset; otherwise I/O errors of
-    /// the new files.
+    /// `InvalidData` if the chunk is empty or malformed, or if its batches do not fit the missing offsets; otherwise
+    /// I/O errors of the new files.
     pub fn add_chunk(&mut self, chunk: Bytes) -> RewriteResult<()> {
         let from = self.rest.start;
         let (log_start, batches) = decode_chunk(chunk)?;
@@ -181,8 +183,9 @@ impl Repair {
                 let rest = &self.rest;
                 return Err(malformed(format!("offsets {base}..={last} do not continue {rest:?}")).into());
             }
-            // Prefer the locally known leader epoch. The batch's checksum does not cover the epoch, and a sender that
-            // is salvaging a damaged data directory can't verify it either.
+            // If this replica knows the batch's leader epoch, use that instead of the epoch in the batch. The batch's
+            // checksum does not cover the epoch. The sender may not have verified it either, if it is salvaging a
+            // damaged data directory.
             if let Some(epoch) = self.log.state.lock().epochs.at(batch.base_offset) {
                 batch.set_leader_epoch(epoch);
             }

@@ -147,9 +147,9 @@ impl SegmentDraft {
             for kind in [FileKind::Index, FileKind::Draft] {
                 self.open(kind)?.sync_data().inspect_err(|error| shared.fail(error))?;
             }
-            // The thread that deletes trimmed segments waits for this lock. Hold it until the new segment is in the
-            // log's state, where a trim can find it. Otherwise the segments after it could be deleted while its file
-            // remains.
+            // The thread that deletes trimmed segments waits for this lock. Hold the lock until the new segment is in
+            // the log's state, where a trim can find it. Otherwise that thread could delete later segments while the
+            // new file remains, which would leave a gap in the log.
             let _io = log.io.lock();
             if log.state.lock().segment(self.first).is_none() {
                 return Err(RewriteError::Interrupted);
@@ -180,7 +180,8 @@ impl SegmentDraft {
         state.segments.insert(from, std::mem::take(&mut self.segment));
         state.size = state.size - before + after;
         state.rewrites += 1;
-        // A rewrite copies no records below the log start, so holds can no longer read those records.
+        // A hold keeps deleted records, below the log start, readable for the backup. The new segment may lack these
+        // records, so holds can now read only from the log start.
         if self.first.base < state.log_start && state.held_start.is_some() {
             state.held_start = Some(state.log_start);
         }

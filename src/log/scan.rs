@@ -26,7 +26,8 @@ pub(super) struct BatchLocation {
     pub is_filler: bool,
     /// Set if the records are in the write-ahead log.
     pub reference: Option<Reference>,
-    /// The batch's size for readers, in bytes. It differs from `len` if the file has only a reference.
+    /// The size of the whole batch in bytes, as readers get it. It differs from `len` if the records are in an extent,
+    /// because the segment file then stores only their location.
     pub size: usize,
 }
 
@@ -37,7 +38,7 @@ impl BatchLocation {
     }
 }
 
-/// Damage in a file, and its position.
+/// Describes the damage that a scan found in a file, with the byte position at which it occurs.
 #[derive(Debug)]
 pub(super) struct Damage {
     pub position: u64,
@@ -64,14 +65,15 @@ pub(super) struct BatchScanner<'a> {
     end: (u64, Offset),
     window: Vec<u8>,
     window_at: u64,
-    /// The number of bytes that the scanner reads ahead when it next reads the file.
+    /// The number of bytes that the scanner will read ahead in its next read of the file.
     ahead: usize,
     /// The scanner does not read ahead beyond this file position.
     ahead_to: u64,
 }
 
 impl<'a> BatchScanner<'a> {
-    /// Scans between two batch boundaries, each given as its position and the offset that begins there.
+    /// Creates a scanner for the batches of `file` between `from` and `end`. Each is a batch boundary, given as a byte
+    /// position and the offset that begins there.
     pub fn new(file: &'a dyn File, from: (u64, Offset), end: (u64, Offset)) -> Self {
         Self {
             file,
@@ -84,8 +86,8 @@ impl<'a> BatchScanner<'a> {
         }
     }
 
-    /// Stops the scanner from reading ahead beyond the byte `position`. The caller passes the end of the part that it
-    /// expects in the page cache, so that reading ahead does not block.
+    /// Stops the scanner from reading ahead beyond the byte `position`. The caller expects the file to be in the page
+    /// cache only up to there, and reading ahead further could block.
     pub fn read_ahead_to(&mut self, position: u64) {
         self.ahead_to = position;
     }

@@ -48,8 +48,8 @@ impl PartitionLog {
         Scrubbed { next, bytes, damage }
     }
 
-    /// Finds the end of the damage at `damaged`: the next offset that can be read, or `end`. The search doubles its
-    /// step, so it may skip a run of intact batches that is shorter than the damage before it.
+    /// Returns the next readable offset after `damaged`, or `end` if there is none. The search doubles its step each
+    /// time, so it may skip a run of intact batches that is shorter than the damage before it.
     fn next_readable(&self, mut damaged: Offset, end: Offset) -> Offset {
         let is_intact = |offset| offset >= end || self.is_readable(offset);
         let mut step = 1;
@@ -82,8 +82,9 @@ impl PartitionLog {
         is_damaged
     }
 
-    /// Reports that a reader needs the lost append time of `offset`. Verifies the segment's files once, so that the
-    /// repair of a damaged index need not wait for the scrubber. Blocks.
+    /// Called when a reader finds that the append time of `offset` is lost, which may mean that the segment's index is
+    /// damaged. The first call for a segment verifies its files, so that a repair need not wait for the scrubber.
+    /// Blocks.
     pub fn note_lost_time(&self, offset: Offset) {
         let (Some(id), _) = self.segment_around(offset) else {
             return;
@@ -111,8 +112,8 @@ impl PartitionLog {
         });
     }
 
-    /// The segment that contains `offset`, and the offset after that segment. The segment is `None` if its file and all
-    /// earlier files are missing.
+    /// Returns the segment that contains `offset`, and the offset after that segment. The segment is `None` if the
+    /// log's first segment files are missing and `offset` was in one of them.
     pub(super) fn segment_around(&self, offset: Offset) -> (Option<SegmentId>, Offset) {
         let state = self.state.lock();
         match state.segment_of(offset) {

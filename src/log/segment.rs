@@ -1,8 +1,7 @@
 //! In-memory state of a segment.
 //!
-//! ```text
-//!   FILE_HEADER <= written <= len       bytes in the file, bytes assigned (the difference is in the tail)
-//! ```
+//! `written` counts the bytes in the segment file. `len` also counts the appended batches that are still only in
+//! memory. Once the file exists, `FILE_HEADER <= written <= len`.
 
 use super::format::{CompactionMarks, FILE_HEADER, IndexEntry, Rewrite, SegmentId};
 use super::{Offset, StampedBatch};
@@ -25,8 +24,8 @@ pub(super) struct Segment {
     pub indexed: u64,
     /// Index entries that are not written yet.
     pub pending: Vec<IndexEntry>,
-    /// The newest append time and the largest timestamp. For a segment that was already closed when the node started,
-    /// `None` until its index is read.
+    /// The newest append time and the largest record timestamp in the segment. If the segment was already closed when
+    /// the node started, this is `None` until its index is read.
     pub times: Option<SegmentTimes>,
     /// Append time of the segment's first batch. `None` if the segment is empty, or was already closed when the node
     /// started.
@@ -44,7 +43,7 @@ pub(super) struct Segment {
     pub dirty: bool,
     /// Index entries were written since the last sync.
     pub index_dirty: bool,
-    /// The file position up to which write-back has been started.
+    /// The byte position up to which the kernel has been asked to start writing the file's dirty pages to disk.
     pub write_back_to: u64,
 }
 

@@ -22,8 +22,8 @@ use tokio::sync::watch;
 /// if the bytes are spread over many partitions.
 const ROUND_BYTES: usize = 4 << 20;
 
-/// The writer thread waits for this many unwritten bytes per queued partition on average, so that its writes are large.
-/// Per byte, writes of 4 KiB cost more than twice as much as writes of 64 KiB.
+/// The writer thread lets appends accumulate until the partitions with unwritten batches have this many bytes each, on
+/// average. That keeps its writes large: per byte, writes of 4 KiB cost more than twice as much as writes of 64 KiB.
 const PARTITION_BYTES: usize = 64 << 10;
 
 /// The longest time that the writer thread waits for more appends before it writes a batch to its segment file.
@@ -52,9 +52,9 @@ pub(super) struct LogContext {
     pub health: watch::Sender<LogHealth>,
     /// Known damage: the first unreadable offset of each damaged segment, by partition and the segment's base offset.
     pub damaged: Mutex<BTreeMap<(PartitionId, Offset), Offset>>,
-    /// How many damaged segments were found since the start.
+    /// How many damaged segments were found since the node started.
     pub damage_found: AtomicU64,
-    /// How often records were deleted since the start.
+    /// How many times records were deleted from a log since the node started.
     pub deletions: AtomicU64,
     /// The remaining memory budget, in bytes, for the buffers from which small extents are sent
     /// ([`Piece::Buffered`](crate::Piece::Buffered)).
@@ -138,7 +138,8 @@ impl LogContext {
         }
     }
 
-    /// Waits until fewer than `tail_bytes` are unwritten, or until writing has ended for good.
+    /// Waits until the logs have fewer unwritten bytes than the configured limit `tail_bytes`. Also returns if a write
+    /// has failed or the logs are closing.
     pub fn wait_for_capacity(&self) {
         let full = || self.unwritten.load(Ordering::Acquire) >= self.config.tail_bytes.max(1);
         if !full() {
@@ -157,7 +158,7 @@ impl LogContext {
         self.unwritten.load(Ordering::Relaxed)
     }
 
-    /// Adds to the unwritten bytes.
+    /// Adds `cost` to the node's count of appended bytes that are not yet written to a segment file.
     pub fn charge_tail(&self, cost: usize) {
         self.unwritten.fetch_add(cost, Ordering::AcqRel);
     }
@@ -172,7 +173,8 @@ impl LogContext {
         }
     }
 
-    /// Notifies the writer thread of an append. `log` is the partition, or `None` if the partition is already queued.
+    /// Notifies the writer thread of an append. `log` is the partition to add to the thread's queue, or `None` if it is
+    /// already in that queue.
     pub fn appended(&self, log: Option<Arc<PartitionLog>>) {
         let mut wake = self.is_round_due();
         if let Some(log) = log {
@@ -265,8 +267,8 @@ impl LogContext {
         }
     }
 
-    /// Runs a step of compaction that creates, renames or deletes files. `Interrupted` once the logs are closed: the
-    /// directory may have another owner by then.
+    /// Runs a step of compaction that creates, renames or deletes files. Once the logs are closed, returns
+    /// `Interrupted` instead, because another process may be using the directory by then.
     pub fn while_open<T, E: Into<RewriteError>>(&self, step: impl FnOnce() -> Result<T, E>) -> RewriteResult<T> {
         let _open = self.compacting.read();
         if self.closing.load(Ordering::Acquire) {
@@ -287,7 +289,7 @@ impl LogContext {
         self.removals_changed.notify_all();
     }
 
-    /// Waits until the files of a dropped partition with the same id are deleted.
+    /// If a partition with this id was dropped earlier, waits until its files are deleted.
     pub fn wait_for_removal(&self, id: PartitionId) {
         let mut removals = self.removals.lock();
         while removals.dropped.contains(&id) && !removals.closed {

@@ -58,8 +58,8 @@ impl Tail {
         self.batches.iter()
     }
 
-    /// Adds batches from `slice.next` on to `slice`, within `limit`. Returns the end of the last added batch, or `None`
-    /// if no batch was added.
+    /// Adds unwritten batches to `slice`, beginning at the offset `slice.next`, as long as they fit within `limit`.
+    /// Returns a cursor that points after the last added batch, or `None` if no batch was added.
     pub fn read(&self, slice: &mut Slice, limit: ReadLimit) -> Option<Cursor> {
         let mut end = None;
         for tail in self.from(slice.next) {

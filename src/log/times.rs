@@ -15,7 +15,8 @@ pub const UNKNOWN_TIME: i64 = i64::MAX;
 /// index entry need only one search.
 pub(super) struct AppendTimes<'a> {
     log: &'a PartitionLog,
-    /// The last append time that was found, and the offset before which all further batches have that time.
+    /// The result of the last lookup: an append time, and the offset up to which (exclusive) the following batches
+    /// share that time.
     known: (i64, Offset),
 }
 
@@ -123,15 +124,19 @@ impl PartitionLog {
         self.append_time(offset).map(|(append_ms, _)| append_ms)
     }
 
-    /// Like [`Self::append_ms`], but also for trimmed records that a hold keeps readable. Also returns an offset before
-    /// which all further batches have the same append time.
+    /// Like [`Self::append_ms`], but also works for deleted records that a hold keeps readable. The second value is an
+    /// offset: all batches from `offset` up to there (exclusive) have the same append time.
     fn append_time(&self, offset: Offset) -> Option<(i64, Offset)> {
         self.between_rewrites(|| self.indexed_time(offset))
     }
 
-    /// Looks up an append time in the index. An entry's time applies to all batches up to the next entry. The index of
-    /// a closed segment ends with a closing entry, so if a search finds no next entry, the index was truncated.
-    /// Recovery has already checked the active segment's index against the checkpoint.
+    /// Looks up the append time of `offset` in the segment's index. Returns that time, and the offset at which it stops
+    /// applying.
+    ///
+    /// An index entry's time applies to all batches up to the next entry. A closed segment's index always ends with an
+    /// entry that marks the segment's end. If no entry follows there, the index was truncated, and the time is
+    /// `UNKNOWN_TIME`. In the active segment, the last entry's time is valid, because recovery has checked that index
+    /// against the checkpoint.
     fn indexed_time(&self, offset: Offset) -> Option<(i64, Offset)> {
         let unknown = (UNKNOWN_TIME, offset + 1);
         let view = {
@@ -238,8 +243,8 @@ impl PartitionLog {
         let last = view.indexed.checked_sub(1);
         let last = last.and_then(|n| index::entry(&self.shared.files, index, n).ok());
         // The final index entry has the segment's last append time. If that entry is missing, use the first append time
-        // of the next segment as an upper bound. Do the same if the directly following segment is lost, because its
-        // records must not expire with this segment.
+        // of the next segment as an upper bound. Do the same if a lost segment follows this one. The lost records are
+        // newer, and must not expire together with this segment.
         let closing = last.filter(|last| (last.position, last.offset) == (view.end.0, end));
         let last_append_ms = closing.map(|last| last.append_ms).or_else(|| self.append_ms(end));
         let last_append_ms = last_append_ms.unwrap_or(UNKNOWN_TIME);

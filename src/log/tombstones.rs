@@ -19,13 +19,13 @@ const READ_BYTES: usize = 256 << 10;
 pub(super) struct TombstoneExpiry {
     /// All tombstones below this offset have expired.
     end: Offset,
-    /// The delete horizon of the first tombstone that had not expired, in milliseconds since the epoch. The search
-    /// resumes at that time.
+    /// The time, in milliseconds since the epoch, at which the next tombstone expires (its delete horizon). The search
+    /// for expired tombstones pauses until then.
     due_ms: i64,
 }
 
 impl PartitionLogState {
-    /// The first offset that is not compacted, or that may have a tombstone which has not expired.
+    /// The offset below which the log is compacted and all tombstones are known to have expired.
     fn expired_end(&self) -> Offset {
         let from = self.expiry.end.max(self.log_start);
         let compacted_end = self.compacted_end();
@@ -36,7 +36,8 @@ impl PartitionLogState {
 }
 
 impl PartitionLog {
-    /// Below this offset, the log is compacted, and [`Self::find_expired`] has seen all its tombstones expire.
+    /// The offset below which the log is compacted and all tombstones have expired, as far as [`Self::find_expired`]
+    /// has checked.
     pub fn expired_end(&self) -> Offset {
         self.state.lock().expired_end()
     }
@@ -45,14 +46,15 @@ impl PartitionLog {
     pub fn may_have_expired(&self, now_ms: i64) -> bool {
         let state = &mut *self.state.lock();
         let compacted_end = state.compacted_end();
-        // Move the search back if less of the log counts as compacted than before. That happens when a repair brings
-        // obsolete records back.
+        // Move the search for expired tombstones back if the compacted part of the log has shrunk. That happens when a
+        // repair brings back records that compaction had removed.
         state.expiry.end = state.expiry.end.min(compacted_end);
         state.expiry.due_ms <= now_ms && state.expired_end() < compacted_end
     }
 
-    /// Raises [`Self::expired_end`] to the first batch whose horizon is after `now_ms`. Reads only segments with
-    /// tombstones, and continues where the last call ended. Blocks; it must not overlap with a compaction.
+    /// Searches for expired tombstones, and raises [`Self::expired_end`] to the first batch whose delete horizon is
+    /// after `now_ms`. Reads only segments with tombstones, and continues where the last call ended. Blocks, and must
+    /// not overlap with a compaction.
     ///
     /// # Errors
     /// `throttle` returned an error, or the log can't be read.

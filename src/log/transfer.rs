@@ -32,14 +32,15 @@ impl PartitionLog {
         }
     }
 
-    /// Whether compaction has removed tombstones in the part of the log that was not yet compacted at `mark`, when a
-    /// transfer to another member began. The batches sent since then may contain a deleted key, but lack its tombstone.
+    /// Whether compaction has overtaken a transfer to another member, which began at `mark`. That is the case if it has
+    /// removed tombstones from the part of the log that was not yet compacted at `mark`. The receiver may then have got
+    /// a record, but not the tombstone that deletes it.
     pub fn has_overtaken(&self, mark: TransferMark) -> bool {
         let state = self.state.lock();
         state.rewrites != mark.rewrites && state.purged_end > mark.compacted_end
     }
 
-    /// The offset from which on the log is certain not to have dropped expired tombstones. There, a tombstone is
+    /// Compaction may have dropped expired tombstones only below this offset. From this offset on, a tombstone is
     /// missing only if a newer record of its key has replaced it.
     pub fn purged_end(&self) -> Offset {
         let state = self.state.lock();
@@ -109,14 +110,15 @@ impl PartitionLog {
         Ok(encode(log_start, batches))
     }
 
-    /// A response without batches to another member's request for the batches up to `to`. It is used if this member no
-    /// longer has the partition, because its topic was dropped.
+    /// Builds a chunk without batches, as the response to a member that requests the batches up to `to`. It is sent if
+    /// the partition's topic has been dropped on this member.
     pub fn empty_chunk(to: Offset) -> Bytes {
         encode(to, Vec::new())
     }
 
-    /// Appends a chunk from another member's [`Self::read_chunk`] at the log end. If the other log begins later, clears
-    /// this log first. Returns the new log end, at most `to`. Only for the installation of a snapshot.
+    /// Appends a chunk from another member's [`Self::read_chunk`] at the log end. If the sender's log starts after this
+    /// log's end, clears this log first. Returns the new log end, at most `to`. Only for the installation of a
+    /// snapshot.
     ///
     /// # Errors
     ///
@@ -151,7 +153,8 @@ impl PartitionLog {
         Ok(self.log_end())
     }
 
-    /// Ends a transfer: sets the log start and the leader epochs of the snapshot.
+    /// Completes the copying of batches for a snapshot: sets the log start and the leader epochs to the snapshot's
+    /// values.
     pub fn finish_transfer(self: &Arc<Self>, log_start: Offset, epochs: Vec<(i32, Offset)>) {
         self.trim(log_start);
         let state = &mut *self.state.lock();
@@ -181,8 +184,8 @@ pub fn decode_chunk(chunk: Bytes) -> io::Result<(Offset, impl Iterator<Item = io
     Ok((Offset(log_start), batches))
 }
 
-/// Whether a chunk of batches from another member has batches whose append times that member has lost. Another replica
-/// may still have those times.
+/// Whether `chunk` has batches whose append times the sending member has lost. Another replica may still have those
+/// times.
 pub fn has_lost_times(chunk: &Bytes) -> bool {
     let is_lost = |sent: &ChunkBatch| sent.append_ms == super::UNKNOWN_TIME && sent.batch.len() > record::HEADER_LEN;
     Chunk::decode(chunk.clone()).is_ok_and(|chunk| chunk.batches.iter().any(is_lost))

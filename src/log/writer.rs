@@ -14,15 +14,18 @@ use storage::fs::{File, is_full};
 /// Maximal number of buffers per write: the limit of one system call.
 const RUN_SLICES: usize = 1024;
 
-/// Maximum bytes per write, so that readers and trims see progress. Larger writes save nothing, and are slow in a
-/// virtual machine: Linux allocates page cache in blocks as large as the write, up to 2 MiB, and the machine returns
-/// free blocks of that size to its host. Faulting them in again cost more than twice as much as the rest of a produce.
+/// Maximum bytes per write to a segment file. The limit lets readers and trims see the writer's progress.
+///
+/// Larger writes save nothing, and are slow in a virtual machine. Linux allocates page cache in blocks as large as the
+/// write, up to 2 MiB. A virtual machine returns free blocks of 2 MiB to its host, so using one again causes page
+/// faults. These faults cost more than twice as much as all other work of a produce request.
 const RUN_BYTES: usize = 256 << 10;
 
 /// Index entries are buffered in memory, and are written once a segment has this many, or at the next sync.
 const INDEX_RUN: usize = 100;
 
-/// Start write-back after this many bytes, so that a checkpoint has little left to sync.
+/// After this many bytes are written to a segment, ask the kernel to start writing them to disk. A checkpoint then has
+/// little left to sync.
 const WRITE_BACK: u64 = 4 << 20;
 
 enum WriteJob {
@@ -31,7 +34,7 @@ enum WriteJob {
     Entries(SegmentId, u64, Vec<IndexEntry>),
 }
 
-/// Batches for one write.
+/// Consecutive batches that are written to a segment file with one system call.
 struct BatchRun {
     segment: SegmentId,
     position: u64,
@@ -146,9 +149,8 @@ impl PartitionLog {
         ids
     }
 
-    /// Syncs one file. The file may have been closed and reopened since the write: Linux 4.17 and later reports a
-    /// write-back error to the first sync after it, even through a newly opened descriptor. If a trim has removed the
-    /// file, no sync is needed.
+    /// Syncs one file, unless a trim has removed it. It is safe if the file was closed and reopened since the write:
+    /// Linux 4.17 and later reports a write-back error to the next sync, even through a new descriptor.
     pub(super) fn sync(&self, id: FileId) -> io::Result<()> {
         let done = self.shared.files.open(id).and_then(|file| file.sync_data());
         match done {

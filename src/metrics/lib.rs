@@ -29,8 +29,8 @@ pub type ByName<M> = Family<Names, M>;
 /// Labels with the names of a topic or a group. Text from clients must be [`escape`]d.
 pub type Names = Vec<(&'static str, Arc<str>)>;
 
-/// Defines structs whose fields are metrics. A field needs an initialiser only if its label values are known in
-/// advance; all other fields start with their default.
+/// Defines structs whose fields are metrics. A field starts with its default value, unless it has an initialiser.
+/// Initialisers are for metrics whose label values are known in advance.
 macro_rules! metrics {
     (@new) => { Default::default() };
     (@new $new:expr) => { $new };
@@ -80,7 +80,7 @@ metrics! {
         disk_slow: Gauge,
         /// Bytes that the scrubber has yet to verify in its current round.
         scrub_remaining_bytes: Gauge,
-        /// Expiry time of the certificate for clients, and of the certificate for members or its CA.
+        /// Expiry time of each certificate: the one presented to clients, and the one used between members or its CA.
         certificate_expiry_timestamp_seconds: ByLabel<Gauge>,
         /// Size of the write-ahead log, from the oldest entry that is still needed.
         write_ahead_log_bytes: Gauge,
@@ -100,9 +100,9 @@ metrics! {
         unreachable_members: Gauge,
         /// 1 while this member can't reach a majority, so that nothing can be stored.
         no_majority: Gauge,
-        /// Broken links between members, whose calls are relayed. Each direction counts.
+        /// Broken links between two members, whose calls a third member relays. Each direction counts as one link.
         broken_links: Gauge,
-        /// 1 while this member has lacked a change of the catalog for several seconds.
+        /// 1 while this member's copy of the catalog has been out of date for several seconds.
         catalog_lags: Gauge,
         /// Ranges whose state on this member differs from their state on the other members.
         diverged_ranges: Gauge,
@@ -114,7 +114,7 @@ metrics! {
         elections_won: Counter,
         /// Partitions of the store without a leader that clients can reach.
         leaderless_partitions: Gauge,
-        /// Partitions led by this member of which a replica is unreachable or behind.
+        /// Partitions that this member leads and that have an unreachable or lagging replica.
         under_replicated_partitions: Gauge,
         /// Bytes that the slowest follower lacks in a range led by this member.
         replication_lag_bytes: Gauge,
@@ -169,7 +169,8 @@ metrics! {
         read_bytes: Counter,
         /// Bytes of appends that are not acknowledged yet.
         append_in_flight_bytes: Gauge,
-        /// Time from an append to its acknowledgement by a majority. Counted where the client is connected.
+        /// Time from an append to its acknowledgement by a majority. Measured by the member that the client is
+        /// connected to.
         append_seconds: Durations,
     }
 
@@ -183,7 +184,7 @@ metrics! {
         topic_read_bytes: ByName<Counter>,
         /// Bytes that a topic takes on this member's disk.
         topic_size_bytes: ByName<Gauge>,
-        /// Topics without metrics of their own, because there are too many.
+        /// Topics that get no per-topic metrics, because the number of topics exceeds the limit for these metrics.
         topics_left_out: Gauge,
     }
 
@@ -191,9 +192,9 @@ metrics! {
     GroupMetrics {
         /// Consumer lag of a group that this member coordinates, in the topics where it has committed offsets.
         group_lag_records: ByName<Gauge>,
-        /// Groups with members that this member coordinates, by type (classic, consumer, share) and state.
+        /// Non-empty groups that this member coordinates, by type (classic, consumer, share) and state.
         groups: ByName<Gauge>,
-        /// Groups without metrics of their own, because there are too many.
+        /// Groups that get no per-group metrics, because the number of groups exceeds the limit for these metrics.
         groups_left_out: Gauge,
         /// Records that wait for a worker, in the queues of the databases that this member coordinates.
         queue_waiting_records: ByName<Gauge>,
@@ -201,7 +202,7 @@ metrics! {
         queue_held_records: ByName<Gauge>,
         /// The age of a queue's oldest unfinished record.
         queue_oldest_age_seconds: ByName<Gauge>,
-        /// Records that a queue has stopped delivering as failed, since it was declared.
+        /// Failed records that a queue no longer delivers, counted since the queue was created.
         queue_dead_letters: ByName<Gauge>,
         /// Records of a queue whose dead letters are not written yet.
         queue_unwritten_dead_letters: ByName<Gauge>,
@@ -258,7 +259,8 @@ metrics! {
     }
 }
 
-/// Creates a counter at zero for each label value, so that a rate includes the counter's first event.
+/// Creates a counter at zero for each label value. If a series first appeared with the value 1, Prometheus's `rate`
+/// would miss that first event.
 fn counters(label: &'static str, values: &[&'static str]) -> ByLabel<Counter> {
     let counters = ByLabel::default();
     for value in values {
@@ -381,7 +383,7 @@ impl Drop for Timer {
     }
 }
 
-/// The present values of all metrics in the OpenMetrics text format.
+/// Returns the current values of all metrics in the OpenMetrics text format.
 pub fn print(collectors: &[Collector]) -> String {
     let mut registry = Registry::with_prefix("tessaridb");
     collectors.iter().for_each(|collect| collect(&mut registry));

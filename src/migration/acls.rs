@@ -1,4 +1,5 @@
-//! Turns Kafka's ACLs into grants. An ACL blocks the migration unless the store can give the same access to records.
+//! Converts Kafka's ACLs into grants. If the store can't give the same access to records as an ACL does, that ACL
+//! blocks the migration.
 
 use crate::review::{Destination, Review, is_from};
 use auth::topic_names::TopicNames;
@@ -155,13 +156,13 @@ fn creation(acl: &SourceAcl) -> AclCreation {
 
 struct AclTrial<'r> {
     review: &'r mut Review,
-    /// A copy of the catalog with the grants converted so far. It has a placeholder for each user that an ACL names but
-    /// the store lacks.
+    /// A copy of the catalog with the grants converted so far. If an ACL names a user who does not exist in the store,
+    /// the copy has a placeholder for that user.
     state: CatalogState,
     names: &'r TopicNames,
     database: Scope,
-    /// The full names of the topics that do not come from the migrating Kafka cluster: the database's topics, and the
-    /// hidden topics of running restores.
+    /// The full names of the store's topics that do not come from the Kafka cluster being migrated. Only these count:
+    /// the destination database's topics, and the hidden topics of running restores.
     other_topics: Vec<String>,
 }
 

@@ -1,5 +1,5 @@
-//! Copies the groups' committed offsets from Kafka to the migrating topics, which are still hidden from clients. The
-//! groups' committed offsets in other topics are not changed.
+//! Copies the groups' committed offsets from Kafka to the migrating topics, which are still hidden from clients. Also
+//! deletes committed offsets in these topics that Kafka does not have. Those in other topics are not changed.
 
 use crate::review::Review;
 use crate::{MigrationService, PARALLEL_STEPS, Result, ended, not_stored, unavailable};
@@ -21,9 +21,11 @@ impl MigrationService {
         let group_scope = review.group_scope.key();
         let wanted = self.wanted_offsets(review, topics)?;
         let present = self.present_offsets(group_scope, topics).await?;
-        // Check that the topics are still hidden from clients, which proves that no client has committed any of the
-        // offsets just read. Each change applies only if the stored offset is still the one that was read, so a delayed
-        // change can't undo a client's later commit.
+        // Check that the topics are still hidden from clients. If so, none of the offsets just read was committed by a
+        // client, and they may be overwritten.
+        //
+        // A change below may be delayed until clients use the topics. It can't undo a client's commit, because it
+        // applies only if the stored offset is still the one that was read.
         let state = self.current_catalog().await?;
         if topics.iter().any(|topic| state.migrating_topic(topic.id).is_none()) {
             return Err(ended());
@@ -76,8 +78,8 @@ impl MigrationService {
         Ok(wanted)
     }
 
-    /// The store's committed offsets in these topics. A topic that is still migrating has some only if an interrupted
-    /// `Finish` request stored them.
+    /// Returns the committed offsets that the store has for these topics. A topic that is still migrating normally has
+    /// none, but an interrupted `Finish` request may have stored some.
     pub(crate) async fn present_offsets(&self, group_scope: ScopeKey, topics: &[Arc<Topic>]) -> Result<ReaderOffsets> {
         let group_scopes = BTreeSet::from([group_scope]);
         let mut present = ReaderOffsets::new();

@@ -90,8 +90,8 @@ impl MigrationService {
         if review.is_blocked() || review.topics.is_empty() {
             return Ok(review.findings);
         }
-        // The topics are declared again next, because their settings and log starts in Kafka may have changed since the
-        // last round of copying. `Finish` must not create topics, so check first that they all exist.
+        // `Finish` must not create topics, so check that they all exist before declaring them again. They are declared
+        // again because their settings and log starts in Kafka may have changed since the last round of copying.
         review.hidden_topics(&state)?;
         let topics = self.declare_topics(caller, &review).await?;
         self.check_complete(&review, &topics).await?;
@@ -121,8 +121,9 @@ impl MigrationService {
         Ok(review.findings)
     }
 
-    /// Checks that each partition has exactly the offsets that the migrator announced, and ends where Kafka's partition
-    /// ends. Any write that is still in flight is then a duplicate.
+    /// Checks that the copy of each partition is complete: it has exactly the offsets that the migrator announced, and
+    /// ends where Kafka's partition ends. After this check, a migrator's write that is still in flight can only repeat
+    /// stored records.
     async fn check_complete(&self, review: &Review, topics: &[Arc<Topic>]) -> Result<()> {
         let stored = self.stored_offsets(topics).await?;
         for ((topic, migrating), stored) in topics.iter().zip(&review.topics).zip(stored) {

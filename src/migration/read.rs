@@ -18,8 +18,8 @@ use tokio::time::{Instant, sleep};
 const MAX_QUERIES: usize = 1000;
 /// The approximate bytes of batches in one response.
 const READ_BYTES: usize = 1 << 20;
-/// How long a query waits for partitions to have leaders. The wait is needed because a store creates its ranges only
-/// with its first topic.
+/// How long a query waits for partitions to have leaders. A store creates its data ranges only when it gets its first
+/// topic, so they may not have elected leaders yet.
 const LEADER_WAIT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 

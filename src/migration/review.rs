@@ -45,8 +45,8 @@ impl Destination {
         Some(state.database(&self.namespace, &self.database)?.id)
     }
 
-    /// The topic naming by which the resource names in ACLs are interpreted. It uses plain names, so that `*` and
-    /// prefixes match only topics of this database.
+    /// The rules for interpreting the topic names in Kafka's ACLs. They are read as plain names, so that `*` and
+    /// prefixes match only topics of the destination database.
     pub fn names(&self) -> TopicNames {
         TopicNames::plain(Some((self.namespace.clone(), self.database.clone())))
     }

@@ -1,5 +1,6 @@
-//! Writes records to the hidden topics of a migration from Kafka, and raises their log starts. Neither may pass the
-//! offsets that the migrator has declared for the partition.
+//! Writes records to the hidden topics of a migration from Kafka, and raises their log starts. The migrator first
+//! declares a start and an end offset for each partition. The log start is never raised beyond that start, and no
+//! record is written beyond that end.
 
 use crate::declare::declared_offsets;
 use crate::{MigrationService, PARALLEL_STEPS, Result, blocking, ended, not_stored, unavailable};
@@ -21,7 +22,7 @@ const MAX_PARTS: usize = 10_000;
 /// with this value is stored with the append time of the preceding batch.
 const EARLIEST_MS: i64 = 1;
 
-/// A valid [`WritePart`].
+/// One part of a `Write` request (a [`WritePart`]) that has passed validation.
 struct ValidPart {
     topic: Arc<Topic>,
     index: u32,
@@ -79,9 +80,9 @@ impl MigrationService {
         try_join_all(steps).await.map(drop)
     }
 
-    /// Raises a partition's log start to `start` with a trim, the command that deletes records. No other command may do
-    /// that, because crash recovery finds deletions by looking for trims. A trim can't pass the log end, so fillers
-    /// first extend the log from `end` to `start`.
+    /// Raises a partition's log start to `start` with a trim, the command that deletes records. It must be a trim,
+    /// because crash recovery finds deletions by looking for trims. A trim can't go beyond the log end `end`, so a
+    /// shorter log is first extended to `start` with fillers.
     async fn raise_start(&self, topic: &Arc<Topic>, index: u32, mut end: Offset, start: Offset) -> Result<()> {
         // Append fillers until the log reaches `start`. This may take several attempts: if another migrator has moved
         // the log end meanwhile, the range skips these fillers and returns the new end.
@@ -155,8 +156,9 @@ fn stamp(
         stamped.push(StampedBatch::stored(&header, &batch, append_ms));
         next = end;
     }
-    // The trailing fillers normally inherit the append time of the preceding batch. If no batch precedes them, give
-    // them the current time. Otherwise retention would delete them at once, and so raise the log start.
+    // Fillers after the last batch normally inherit its append time. If the partition has no batch before them, give
+    // them the current time. With the earliest possible time, retention would delete them at once, and so raise the log
+    // start.
     let append_ms = if next.0 <= declared.start { now_ms } else { EARLIEST_MS };
     stamped.extend(StampedBatch::fillers(next..Offset(to), append_ms));
     Ok(stamped)

@@ -107,7 +107,7 @@ pub struct SourceTopic {
     pub starts_anew: bool,
 }
 
-/// The offsets of a partition.
+/// The span of offsets in a partition, from `start` up to but not including `end`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bounds {
     /// The first offset.
@@ -138,7 +138,8 @@ pub struct SourceAcl {
 }
 
 /// One part of a `Write` request: consecutive offsets of one partition. Offsets without a record become gaps. The store
-/// skips batches that do not continue the partition, so the migrator continues from the log end in the response.
+/// skips batches that do not begin at the partition's log end. The response has the log end, from which the migrator
+/// must continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WritePart {
@@ -175,7 +176,7 @@ pub struct MigratedTopic {
     /// For each partition, the highest start and end offsets that the migrator has reported from Kafka with `Declare`.
     /// Once the migration is finished, they are Kafka's offsets at the cut-over.
     pub declared: Vec<Bounds>,
-    /// The log start and the log end of the store's copy of each partition that the migrator has declared.
+    /// The log start and the log end that the store currently has, for each partition that the migrator has declared.
     pub stored: Vec<Bounds>,
 }
 

@@ -1,8 +1,9 @@
 //! The addresses that a member announces for its clients, and the warning if it has none for Kafka clients.
 //!
-//! A node that listens on a wildcard address can't announce that address. While the node is alone, clients get the
-//! address that they connected to. In a store with several members, the other members would tell clients that they lead
-//! this node's partitions. If no member has an address, each member names itself the leader of all partitions.
+//! A node that listens on a wildcard address, such as `0.0.0.0`, can't announce that address. That is harmless in a
+//! single-node store, where the node advertises the address that the client connected to. In a store with several
+//! members, the others can't direct clients to this node. Each of them then names itself as the leader of this node's
+//! partitions. If no member has an address, each member names itself the leader of all partitions.
 
 use crate::config::Config;
 use cluster::catalog::{Catalog, CatalogState, KafkaAddress, ReportedAddresses};
@@ -34,8 +35,8 @@ pub(super) fn announced(config: &Config, http: Option<SocketAddr>, kafka: &[Sock
     announced
 }
 
-/// Waits until this node has other members, and logs a warning if the Kafka `listener` has neither an `announced` nor a
-/// declared address. Run it in its own task.
+/// Waits until the store has other members. Then logs a warning if they know no address for this node's Kafka
+/// `listener`: neither from `announced` nor from the catalog. Run it in its own task.
 pub(super) async fn warn(catalog: Catalog, node: NodeId, announced: ReportedAddresses, listener: Option<String>) {
     let (flag, clause) = match &listener {
         None if announced.kafka.is_none() => (String::new(), String::new()),
@@ -50,8 +51,8 @@ pub(super) async fn warn(catalog: Catalog, node: NodeId, announced: ReportedAddr
     );
 }
 
-/// Whether the node belongs to a store with other members, but has no configured or announced address for Kafka
-/// clients. A member that was declared with `KAFKA NONE` has no address on purpose, so the result is false for it.
+/// Whether the store has other members, and the catalog has no address at which Kafka clients reach this node's
+/// `listener`. False for a member that was declared with `KAFKA NONE`, which has no address on purpose.
 fn lacks_kafka_address(state: &CatalogState, node: NodeId, listener: Option<&str>) -> bool {
     let own = state.member(node);
     let unnamed = own.is_some_and(|own| {

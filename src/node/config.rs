@@ -176,8 +176,8 @@ pub struct Kafka {
     #[arg(long, env = "TESSARIDB_KAFKA_PLAIN_NAMES")]
     pub kafka_plain_names: bool,
 
-    /// Create a missing topic automatically when a client with permission to create it requests it, or appends to it
-    /// with XADD (Kafka's auto.create.topics.enable).
+    /// Create a missing topic when a client requests it, or appends to it with XADD (Kafka's
+    /// auto.create.topics.enable). The client needs permission to create the topic.
     #[arg(long, env = "TESSARIDB_KAFKA_AUTO_CREATE")]
     pub kafka_auto_create: bool,
 
@@ -197,8 +197,8 @@ pub struct Kafka {
           value_parser = listeners::advertised)]
     pub kafka_advertise: Vec<PerListener<(String, u16)>>,
 
-    /// Deprecated. With header, a node stores batches whose records it has not validated, and these can block
-    /// consumers.
+    /// Deprecated. How to validate produced batches. With "header", the node does not validate the records, and an
+    /// invalid record can block consumers.
     #[arg(
         long,
         value_enum,
@@ -265,9 +265,9 @@ pub struct Cluster {
     #[arg(long, value_name = "FILE", env = "TESSARIDB_CLUSTER_AUTHORITY")]
     pub cluster_authority: Option<PathBuf>,
 
-    /// Cluster addresses of all members of the store, including this one. A node with an empty data directory asks them
-    /// before it creates a store: if they have one, it waits to join it. A member also looks here for members that have
-    /// moved.
+    /// Cluster addresses of all members of the store, including this one. A node with an empty data directory contacts
+    /// them first: if they already have a store, it waits to join that store instead of creating one. A member also
+    /// uses these addresses to find members that have moved.
     #[arg(long, value_name = "HOST:PORT,..", env = "TESSARIDB_CLUSTER_MEMBERS", value_parser = address,
           value_delimiter = ',')]
     pub cluster_members: Vec<String>,
@@ -311,8 +311,8 @@ pub struct Storage {
           value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub retention_check_seconds: u64,
 
-    /// Batches of at least this many bytes stay in the files of the write-ahead log, so that they are written once. 0:
-    /// copy all batches, for a write-ahead log on a small disk of its own.
+    /// Batches of at least this many bytes stay in the write-ahead log's files instead of being copied to segments,
+    /// which saves a second write. 0: copy all batches; use this if the write-ahead log has a small disk of its own.
     #[arg(long, value_name = "BYTES", env = "TESSARIDB_EXTENT_BYTES",
           default_value_t = WalConfig::default().extent_bytes)]
     pub extent_bytes: usize,
@@ -323,8 +323,8 @@ pub struct Storage {
           value_parser = clap::value_parser!(u64).range(1_000..))]
     pub scrub_bytes_per_second: u64,
 
-    /// Minimum pause of the scrubber between two rounds, in seconds. After a long round it pauses up to 180 times as
-    /// long.
+    /// Minimum pause of the scrubber between two full scans, in seconds. After a long scan, the pause grows to at most
+    /// 180 times this value.
     #[arg(long, value_name = "SECONDS", env = "TESSARIDB_SCRUB_PAUSE_SECONDS",
           default_value_t = ScrubConfig::default().pause.as_secs(),
           value_parser = clap::value_parser!(u64).range(1..=31_536_000))]
@@ -383,7 +383,8 @@ pub struct Script {
 #[derive(Clone, derive_more::Debug)]
 pub struct Credentials {
     pub name: String,
-    /// Never taken from a command-line argument, which other users of the machine could read.
+    /// The password. It is never taken from a command-line argument, because other users of the machine could read it
+    /// there.
     #[debug(skip)]
     pub password: Zeroizing<String>,
 }
@@ -407,10 +408,10 @@ impl Config {
     }
 }
 
-/// The password from TESSARIDB_PASSWORD, if there is a user.
+/// Returns the password for `user` from `TESSARIDB_PASSWORD`. `None` if no user is given.
 ///
 /// # Errors
-/// The variable is not set, and `can_ask` is false, which means that there is no terminal for a password prompt.
+/// The variable is not set, and there is no terminal for a password prompt (`can_ask` is false).
 pub fn password(user: Option<&str>, can_ask: bool) -> anyhow::Result<Option<Zeroizing<String>>> {
     if user.is_none() {
         return Ok(None);

@@ -26,13 +26,13 @@ use storage::wal::Wal;
 pub struct DataDir {
     pub files: Arc<dyn FileSystem>,
     pub dir: PathBuf,
-    /// Keeps other processes out.
+    /// The lock that prevents other processes from using the data directory.
     pub lock: fs::Lock,
 }
 
 impl DataDir {
-    /// Locks the data directory. Creates a store only for a node or with `--create`. Otherwise a mistyped command would
-    /// open an empty store.
+    /// Locks the data directory. A missing store is created only if the process runs as a node, or with `--create`.
+    /// This keeps a command with a mistyped path from opening a new, empty store.
     ///
     /// # Errors
     /// Another process uses the data directory; it has no store and none may be created; it contains other files; or
@@ -49,7 +49,7 @@ impl DataDir {
         Self::claim_at(dir)
     }
 
-    /// Like [`Self::claim`], for any data directory that has a store.
+    /// Like [`Self::claim`], but locks the data directory `dir`, which must already contain a store.
     pub fn claim_existing(dir: &Path) -> anyhow::Result<Self> {
         anyhow::ensure!(
             is_store(&Disk, dir)?,
@@ -82,8 +82,8 @@ impl DataDir {
 /// Whether a data directory contains a store; `false` if it is missing or empty.
 ///
 /// # Errors
-/// The directory contains other files but no store. If a store were created there, deleting the store or those files
-/// would endanger both.
+/// The directory contains unrelated files but no store. No store may be created there, because someone who later
+/// deletes the store or the unrelated files could delete both by mistake.
 fn is_store(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<bool> {
     let entries = match files.list(dir) {
         Ok(entries) => entries,
@@ -157,8 +157,8 @@ pub fn former_node_id(files: &dyn FileSystem, dir: &Path, meta: Option<&MetaStor
     stored.or_else(|| Some(NodeFile::read(files, dir).ok()?.ids[0]))
 }
 
-/// Writes the node id of an empty data directory. `configured`, the value of `--node-id`, is stored as well, so that
-/// the node still starts with that flag even if it differs from `id`.
+/// Writes `id` as the node id of an empty data directory. Also stores `configured`, the value of `--node-id`, which may
+/// differ from `id`. Later starts then still accept that flag.
 pub fn replace_node_id(files: &dyn FileSystem, dir: &Path, id: NodeId, configured: Option<NodeId>) -> io::Result<()> {
     NodeFile::new([id, configured.unwrap_or(id)]).write(files, dir)
 }
@@ -172,8 +172,8 @@ pub const META_ANCHOR: &str = "meta.anchor";
 /// Opens the metadata store, or creates it for a new node.
 ///
 /// # Errors
-/// Damage: the store fails its checks or belongs to another node. Or it is missing, but the write-ahead log no longer
-/// has the entries that its checkpoint covers.
+/// The metadata store is damaged or belongs to another node. Or it is missing and can't be rebuilt, because the
+/// write-ahead log no longer has its oldest entries.
 pub fn metadata_store(
     files: Arc<dyn FileSystem>,
     dir: &Path,

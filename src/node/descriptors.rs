@@ -10,7 +10,7 @@ use std::io;
 /// The kernel refuses. The limit is unchanged.
 pub fn raise() -> io::Result<u64> {
     let mut limit = getrlimit(Resource::Nofile);
-    // macOS reports no hard limit, but may refuse more than its `OPEN_MAX`.
+    // macOS reports the hard limit as unlimited, but may refuse a soft limit above its `OPEN_MAX`.
     let system = if cfg!(target_os = "macos") { 10_240 } else { u64::MAX };
     let now = limit.current.unwrap_or(u64::MAX);
     let highest = limit.maximum.unwrap_or(system).min(system);

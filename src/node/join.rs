@@ -10,7 +10,7 @@ use storage::version::SUPPORTED_STORE_VERSION;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
-/// How long a node waits for the catalog before it reports why it is not ready.
+/// How long a starting node waits for the catalog before it reports this wait as its reason for not being ready.
 pub(super) const CATALOG_WAIT: Duration = Duration::from_secs(10);
 /// Interval between requests to the catalog's leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -28,8 +28,8 @@ const NO_ENTRIES: &str = "the catalog's leader can't reach this node, or its dis
 pub(super) async fn catch_up(catalog: &Catalog, id: NodeId, reason: &NotReadyReason) -> anyhow::Result<()> {
     let mut wait = Instant::now() + CATALOG_WAIT;
     while catalog.view().members().nth(1).is_some() {
-        // A repeated `JoinNode` changes nothing. Once this node has applied the command, it has applied all earlier
-        // entries.
+        // Propose `JoinNode` as a barrier; repeating it changes nothing. Once this node has applied the command, it has
+        // also applied all earlier entries.
         match catalog.propose_at(CatalogCommand::JoinNode { node: id }).await {
             Ok((index, _)) => match timeout(RETRY_INTERVAL, catalog.wait_applied(index)).await {
                 Ok(()) => return Ok(()),
@@ -54,25 +54,25 @@ pub(super) async fn catch_up(catalog: &Catalog, id: NodeId, reason: &NotReadyRea
     Ok(())
 }
 
-/// Raises the store version if this node is the only member. Without a peer port, no controller runs that would raise
-/// it.
+/// Raises the store version if this node is the only member. Normally the controller does that, but it does not run on
+/// a node without a port for other members.
 pub(super) async fn raise_version_if_alone(catalog: &Catalog) {
     let view = catalog.view();
     if view.members().count() == 1
         && let Some(raise) = view.version_to_raise(|_| Some(SUPPORTED_STORE_VERSION))
         && let Err(error) = catalog.propose(CatalogCommand::Member(raise)).await
     {
-        // A node on a full disk must still start, so that space can be freed.
+        // Only warn: the disk may be full, and the node must still start so that space can be freed.
         tracing::warn!(%error, "can't raise the store version; the next start tries again");
     }
 }
 
-/// The first producer id of a new store: the time in microseconds.
+/// The first producer id of a new store: the current time in microseconds.
 ///
-/// Producers may outlive a deleted store and keep their ids: Java's client and librdkafka request a new id only after
-/// 32,767 errors. If a new store issued the same ids again, the records of one producer would count as duplicates of
-/// another producer's records. The time is above all ids of an earlier store, and below 2^53, so that JavaScript can
-/// represent it.
+/// A producer may outlive a deleted store, and keep its id when it connects to the new one. Java's client and
+/// librdkafka request a new id only after 32,767 errors. If the new store gave that id to a second producer, the
+/// records of one would count as duplicates of the other's. Starting at the current time avoids this, because it is
+/// above all ids that an earlier store has issued. It is also below 2^53, so JavaScript can represent it.
 fn first_producer_id() -> i64 {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     i64::try_from(now.as_micros()).unwrap_or(0)

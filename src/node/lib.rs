@@ -125,7 +125,7 @@ impl Node {
         })
     }
 
-    /// Stops everything below the protocol servers. Acknowledged data is already durable.
+    /// Stops all parts of the node except the protocol servers. Acknowledged data is already durable.
     async fn close(mut self) {
         self.tasks.shutdown().await;
         self.groups.close();

@@ -103,7 +103,7 @@ impl LocalStore {
         reason: &NotReadyReason,
     ) -> anyhow::Result<Self> {
         let DataDir { files, dir, .. } = data_dir;
-        // First finish emptying the data directory, if the node crashed while it did so to join another store.
+        // A node empties its data directory to join another store. If a crash interrupted that, finish it first.
         let adopted = adoption::adopted(&**files, dir)?;
         let id = identify(&**files, dir, settings.node_id).map_err(mark_damage)?;
         let node_file = NodeFile::read(&**files, dir).map_err(mark_damage)?;
@@ -239,8 +239,8 @@ impl LocalStore {
         self.broker.forward().stop();
         self.broker.stop();
         self.broker.catalog().close();
-        // No checkpoint is taken at shutdown, so record the current store version here. A build that is too old for
-        // this version then refuses the data directory before it opens any file.
+        // Record the current store version here, because no checkpoint does so at shutdown. A build that is too old for
+        // this version can then refuse the data directory before it opens any file.
         self.meta
             .version()
             .require(self.broker.catalog().view().store_version());

@@ -20,12 +20,12 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
-/// When members of another store begin to call this node, it waits this long for their explicit request to join.
-/// Without such a request, the node concludes that it already was a member of that store.
+/// When members of another store begin to call this node, it waits this long for them to ask it to join. If they don't
+/// ask, the node concludes that it is already a member of that store, and has lost its data.
 const ADOPTION_GRACE: Duration = Duration::from_secs(1);
 
-/// How long a node reports its damaged data directory to the other members before it stops to rejoin as a new node. The
-/// delay keeps two members from doing so at the same time.
+/// A node with a damaged data directory reports the damage to the other members, and waits this long before it discards
+/// its data and rejoins. Two damaged members thus learn of each other, and do not both discard their data at once.
 const ANNOUNCE_DELAY: Duration = Duration::from_secs(2);
 
 /// Why a running node ends.
@@ -56,8 +56,8 @@ pub struct PeerPort {
     pub seeds: Vec<String>,
     /// The node's addresses for clients.
     pub announcement: ReportedAddresses,
-    /// The id of another store whose members have called this node as their member, while it ran an empty store of its
-    /// own. `None` if there was no such call.
+    /// The id of another store that regards this node as its member. The node learns this from calls by that store's
+    /// members, while it runs an empty store of its own. `None` if there was no such call.
     pub claimed: Option<Uuid>,
     /// Tells the client ports when this node was out of contact with the other members.
     pub tenures: Tenures,
@@ -202,8 +202,9 @@ impl ClusterLinks {
         self.running = Some(self.membership.start(self.store.clone()));
     }
 
-    /// Resolves when the node must restart: another store asks it to join, or already calls it as a member, or the node
-    /// should discard its damaged data directory. Fails when the node was dropped from its store.
+    /// Resolves when the node must restart, for one of three reasons: another store asks it to join; another store
+    /// already treats it as a member; or it should discard its damaged data directory. Fails when the node was dropped
+    /// from its store.
     pub async fn stop_reason(&self, damage: DataDirDamage) -> anyhow::Result<StopReason> {
         tokio::select! {
             () = self.must_rejoin(damage) => Ok(StopReason::Damaged),
@@ -239,8 +240,8 @@ impl ClusterLinks {
     /// declarations.
     async fn claimed(&self) -> Uuid {
         let store = wait_for_store(self.claimed.clone()).await;
-        // Wait for an explicit request to join first. A node that was just declared as a member of the calling store
-        // gets calls from its members shortly before that request.
+        // The callers may be adding this node as a new member. Their first calls then arrive shortly before their
+        // request to join, so give that request time to arrive.
         tokio::time::sleep(ADOPTION_GRACE).await;
         if has_declarations(&self.store.catalog.view(), self.store.peers.node()) {
             std::future::pending().await

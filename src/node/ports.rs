@@ -14,7 +14,8 @@ pub(super) async fn bind(address: &str) -> anyhow::Result<TcpListener> {
     listen(reserve(address).await?)
 }
 
-/// Binds a port without listening: clients are refused at once and try other members.
+/// Binds a port, but does not listen on it yet. Until the node listens, connections are refused at once, so clients try
+/// other members instead of waiting.
 pub(super) async fn reserve(address: &str) -> anyhow::Result<TcpSocket> {
     let context = || format!("can't listen on {address}");
     let mut port = Err(io::Error::new(

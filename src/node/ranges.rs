@@ -53,9 +53,9 @@ fn local_ranges(host: &RangeHost, broker: &Broker) -> Result<BTreeSet<RangeId>, 
 /// Chooses how to start a range without local state: an initial voter creates the Raft group, and any other node joins
 /// it.
 ///
-/// `left` is true if this node had the range before, and removed its replica. Such a node always joins, although after
-/// a crash its outdated catalog may still list it as an initial voter. If it created the range again, two Raft groups
-/// would exist, and members could follow the empty one.
+/// `left` is true if this node had the range before, and removed its replica. Such a node must always join. After a
+/// crash, its outdated catalog may still list it as an initial voter. If it then created the range again, two Raft
+/// groups would exist, and members could follow the empty one.
 fn start_mode(row: &RangeRow, node: NodeId, left: bool) -> Start {
     if row.founders.contains(&node) && !left {
         Start::CreateWith(row.founders.iter().copied().collect())
@@ -131,8 +131,8 @@ struct ReassignedRanges {
     /// Stopped ranges whose local data is being removed. This process can't start them again, because their partition
     /// logs are ahead of their last checkpoint.
     removing: BTreeSet<RangeId>,
-    /// Ranges that received an entry while they were being stopped, so a leader may still count on this replica. They
-    /// stay stopped and keep their data until the node restarts.
+    /// Ranges that received an entry while they were being stopped for removal. The entry shows that a leader may still
+    /// count on this replica. These ranges stay stopped, and keep their data until the node restarts.
     kept: BTreeSet<RangeId>,
 }
 
@@ -179,8 +179,9 @@ impl ReassignedRanges {
         self.remove(host, broker).await
     }
 
-    /// Stops the ranges in `due`, and marks them for removal. A range whose last entry differs from the one in `due`
-    /// keeps its data, because a leader may still count on this replica.
+    /// Stops the ranges in `due`, and marks them for removal. `due` also has the last Raft entry that was seen in each
+    /// range. If a range has received a newer entry, it keeps its data, because a leader may still count on this
+    /// replica.
     async fn stop(&mut self, host: &RangeHost, due: Vec<(RangeId, LastEntry)>) {
         let stops = join_all(due.iter().map(|(id, _)| host.stop(*id))).await;
         for ((id, last), stopped) in due.into_iter().zip(stops) {

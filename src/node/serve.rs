@@ -62,13 +62,13 @@ pub async fn serve(config: &Config) -> anyhow::Result<()> {
     }
 }
 
-/// Serves until the node is stopped or must join another store. `claimed` is the id of a store whose members already
-/// call this node as their member, although the node has not joined that store yet.
+/// Serves until the node is stopped or must join another store. `claimed` is the id of a store that already treats this
+/// node as its member, although the node has not joined it yet.
 async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signal; 2]) -> anyhow::Result<StopReason> {
     let first = Config::initial_user()?;
     raise_descriptor_limit(config);
     let reason = NotReadyReason::default();
-    // Bind the ports first, so that a port in use leaves no trace in the data directory.
+    // Bind the ports first. If one is already in use, the start then fails before it changes the data directory.
     let mut ports = ClientPorts::bind(config, &reason).await?;
     let announced = advertise::announced(config, ports.http_address, &ports.kafka_addresses);
     let tenures = ports.shared.tenures.clone();
@@ -80,7 +80,8 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
     let open = async {
         let node = Node::open(config, &data_dir, port.as_ref(), &reason).await?;
         if let Some(first) = &first {
-            // Declare the owner before any port opens, so that no client can declare the first user.
+            // Create the initial owner before the ports serve clients. Otherwise any client could create the store's
+            // first user.
             node.require_owner(first, &reason).await?;
         }
         anyhow::Ok(node)
@@ -156,7 +157,8 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
     end
 }
 
-/// Logs what SIGHUP does. The reload itself is not done here: each certificate has its own listener for the signal.
+/// Logs a message for each SIGHUP, which reloads the TLS certificates. The reload is not done here: each certificate
+/// has its own listener for the signal.
 async fn log_hangups(mut hangups: Signal) {
     while hangups.recv().await.is_some() {
         tracing::info!("SIGHUP: reloading the certificates, if there are any; other settings need a restart");
@@ -210,7 +212,8 @@ impl ClientPorts {
         })
     }
 
-    /// Starts the protocol servers, and sets `ready`. A changed certificate is read again as long as `self` exists.
+    /// Starts the protocol servers, and sets `ready`. Keep `self` alive afterwards: the TLS certificate is reloaded on
+    /// a change only while `self` exists.
     fn serve(&mut self, config: &Config, node: &Node, ready: &watch::Sender<bool>) -> anyhow::Result<Vec<Port>> {
         let tls = self.tls.as_ref();
         let broker = &node.broker;
@@ -280,9 +283,10 @@ impl ClientPorts {
 }
 
 impl Node {
-    /// Ensures that a node whose settings name an initial owner never serves clients while the store has no users. A
-    /// single node creates that user. A member of a cluster does not, because the first user would lock out the
-    /// anonymous clients of the other members. It only replicates until an operator creates a user.
+    /// Returns once the store has a user. A node with a configured initial `owner` must not serve clients before that.
+    ///
+    /// A single node creates `owner` itself. A member of a cluster does not, because the first user would lock out the
+    /// anonymous clients of the other members. It replicates, and waits for an operator to create a user.
     async fn require_owner(&self, owner: &Credentials, reason: &NotReadyReason) -> anyhow::Result<()> {
         let catalog = self.broker.catalog();
         if catalog.view().members().nth(1).is_none() {
@@ -301,9 +305,10 @@ impl Node {
 }
 
 impl LocalStore {
-    /// Builds the check behind `/ready`. `serving` is true while all ports are open. A node with a full or slow disk is
-    /// reported as not ready only if most members have healthy disks. Otherwise it stays ready, because it still serves
-    /// consumers and requests that free space.
+    /// Builds the check behind `/ready`. `serving` is true while all ports are open.
+    ///
+    /// A node with a full or slow disk reports "not ready" if most members have healthy disks, so that clients use
+    /// those members. If they don't, the node stays ready: it can still serve consumers, and requests that free space.
     pub fn readiness(&self, serving: watch::Receiver<bool>) -> http_api::ReadinessCheck {
         let broker = self.broker.clone();
         let host = self.host.clone();

@@ -191,7 +191,8 @@ fn port(shared: &PortLimits, connections: usize) -> PortLimits {
     }
 }
 
-/// The limits that all client ports share, including their memory budget and the node's tenures.
+/// The settings that all client ports share: their limits, their memory budget, and the tenures, which tell the ports
+/// when the node was cut off from the other members.
 pub fn ports(config: &Config) -> PortLimits {
     let limits = &config.limits;
     PortLimits {

@@ -1,4 +1,4 @@
-//! The statements of a parsed script. Parameters are replaced by their values.
+//! The syntax tree of a parsed script. The parser has already replaced the script's parameters by their values.
 
 use super::error::Span;
 use super::value::{Object, Value};
@@ -20,7 +20,7 @@ pub struct LocatedStatement {
     pub statement: Statement,
 }
 
-/// A topic name in a statement. `Display` prints it as source.
+/// A topic name in a statement. `Display` prints it in TessariQL syntax.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicName {
     /// Namespace and database, if the statement names them. Otherwise the selection of `USE` applies.
@@ -39,7 +39,8 @@ impl TopicName {
     }
 }
 
-/// A statement. `Display` prints source that parses to the same statement, except for secrets.
+/// A TessariQL statement. `Display` prints text that parses back to the same statement, except that secrets are
+/// redacted.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Statement {
     /// `USE`: selects a namespace or a database for the rest of the script, or both.
@@ -197,8 +198,8 @@ pub struct Read {
 pub enum ReadStart {
     /// `AFTER 3`: after this position of a single partition.
     After(MessagePosition),
-    /// `AFTER [3, 7]`: the list has one position for each partition, and the read begins after it. Partitions beyond
-    /// the end of the list are read from their beginning.
+    /// `AFTER [3, 7]`: each partition is read after its own position in the list. A partition that has no entry in the
+    /// list is read from its beginning.
     AfterEach(Vec<MessagePosition>),
     /// `SINCE`: at the first message that was appended at this time or later.
     Since(PointInTime),
@@ -383,7 +384,7 @@ pub struct Grant {
     pub user: String,
 }
 
-/// What follows `ON` in a grant. `Display` prints it as source.
+/// The resource that follows `ON` in a grant. `Display` prints it in TessariQL syntax.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GrantTarget {
     /// A topic, which need not exist.

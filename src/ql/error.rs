@@ -127,13 +127,13 @@ pub enum ErrorKind {
     /// The tenant has used up its share of a limit.
     #[error("{0}")]
     NoCapacity(String),
-    /// The state of the bucket does not allow the statement.
+    /// The statement can't run because of the state of the backup's bucket. The text says why.
     #[error("{0}")]
     Backup(String),
     #[error("{0} is the last owner of the store; declare another one first")]
     LastOwner(String),
-    /// The first user is not an owner of the store. Declaring that user ends anonymous access, so no user could
-    /// administer the store.
+    /// The statement would create the store's first user, but not as an owner of the store. The first user ends
+    /// anonymous access, so no one could administer the store afterwards.
     #[error(
         "the first user must own the whole store, or no user could administer it; declare an owner first: \
          DEFINE USER root ROLE owner PASSWORD '..'"

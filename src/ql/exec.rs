@@ -79,8 +79,8 @@ pub const RESPONSE_BYTES: usize = 16 * 1024 * 1024;
 
 /// Approximate memory of one object in a response, including the temporary memory to build it.
 const OBJECT_BYTES: usize = 1024;
-/// If the memory for a script's parsed statements is not free, the script waits only if it needs at most this many
-/// bytes. A larger script is refused.
+/// When memory for a script's parsed statements is not available, a script that needs at most this many bytes waits for
+/// it. A larger script is refused.
 const MAX_AWAITED_SCRIPT_MEMORY: usize = 4 << 20;
 /// Maximum number of partitions that all READs with WAIT may watch together. Each takes about 200 bytes on this node
 /// and on the partition's leader.
@@ -105,12 +105,12 @@ pub trait Scripts: Send + Sync + 'static {
     ///
     /// # Errors
     /// The client is not authenticated, the script has a syntax error (nothing was applied), or a statement failed.
-    /// Earlier statements remain applied, except for declarations in an uncommitted group.
+    /// Earlier statements remain applied, except for declarations after a `BEGIN` that was not committed.
     fn execute(&self, caller: Caller, script: Bytes, parameters: Parameters) -> Execution<'_>;
 }
 
-/// Parses a script, and reserves the memory of its statements. If memory is short, waits until other responses are
-/// sent, or the connections of their slow clients are closed.
+/// Parses a script, and reserves memory for its statements. If memory is short, waits for other responses to free
+/// theirs. A response does so once it is sent, or its slow client is disconnected.
 async fn parse_within(
     reservation: &ResponseReservation,
     script: &Bytes,
@@ -153,8 +153,8 @@ impl Scripts for Engine {
             let mut outcomes = Vec::with_capacity(statements.len());
             for LocatedStatement { span, statement } in statements {
                 if caller.reservation.shared_bytes() > 0 {
-                    // This script holds memory of the shared response pool, which other requests may need. So its
-                    // remaining READs must not wait for new messages.
+                    // This script holds memory of the shared response pool, which other requests may need. To release
+                    // that memory soon, its remaining READs do not wait for new messages.
                     run.waits_until = Instant::now();
                 }
                 match run.confirmed_statement(statement).boxed().await {
@@ -331,8 +331,8 @@ impl ScriptRun<'_> {
             }
             Statement::Read(read) => {
                 permissions.topic(&read.topic, Action::Read)?;
-                // Fail now if the response is already full. Once the read has advanced a reader's committed offsets, an
-                // error would lose messages.
+                // Fail before reading if the response is already full. A read advances the reader's committed offsets,
+                // so failing after it would make the reader miss those messages.
                 if self.budget.left == 0 {
                     return Err(ErrorKind::ResponseTooLarge(engine.response_bytes));
                 }
@@ -348,8 +348,9 @@ impl ScriptRun<'_> {
                 let outcome = audited(entry, self.read(read).boxed()).await?;
                 quotas::charge_read(engine, &self.caller.subject, before - self.budget.left);
                 if let Outcome::Records { next, .. } = &outcome {
-                    // The response also has the next position to read in each partition. Count these towards its size
-                    // limit, because a topic may have many partitions, and a script many statements.
+                    // The response also lists the next position to read in each partition. Count this list towards the
+                    // response's size limit, because it can be large: a topic may have many partitions, and a script
+                    // many reads.
                     self.budget.left = self.budget.left.saturating_sub(size_of_val(&next[..]));
                 }
                 return Ok(outcome);
@@ -398,8 +399,8 @@ impl ScriptRun<'_> {
             Statement::Administer(change) => {
                 let line = permissions.audit_line(Statement::Administer(change.clone()));
                 let command = permissions.administer(change, &engine.broker, &engine.auth).await?;
-                // Allow changes of members even on a member without the role `writable`. Otherwise, once no member had
-                // that role, it could never be given back.
+                // Allow statements that change members even if this member lacks the role `writable`. Otherwise, if no
+                // member had that role, no statement could grant it again.
                 if !matches!(command, CatalogCommand::Member(_)) {
                     check_writable(&engine.broker)?;
                 }
@@ -442,9 +443,10 @@ impl ScriptRun<'_> {
         }
     }
 
-    /// Proposes a command on behalf of `by`. The catalog refuses the command if the user has changed since the
-    /// permissions were checked, as can happen while a password is hashed. Writes `audit_lines` unless nothing was
-    /// changed.
+    /// Proposes a command on behalf of the user `by`. Writes `audit_lines` unless nothing was changed.
+    ///
+    /// The user's account may change after the permission check, for example while a password is hashed. The catalog
+    /// then refuses the command.
     async fn propose(&self, by: Requester, command: CatalogCommand, audit_lines: Vec<String>) -> Result<(), ErrorKind> {
         let broker = &self.engine.broker;
         let dropped = match &command {
@@ -459,7 +461,7 @@ impl ScriptRun<'_> {
         let entries: Vec<_> = audit_lines.into_iter().map(|line| self.begin_audit(line)).collect();
         let proposed = retry_without_leader(broker, || async {
             let done = match &dropped {
-                // Dropping a topic through the deleter also deletes its records.
+                // Drop the topic through the deleter, so that its records are deleted as well.
                 Some(topic) => with_commit_timeout(broker.deleter.drop_topic(topic.clone(), by)).await?,
                 None => with_commit_timeout(broker.declarations.declare(command.clone()))
                     .await?

@@ -37,8 +37,9 @@ pub(super) fn serialize_object<S: Serializer>(fields: &Object, serializer: S) ->
 /// The name of the record header that carries [`Document::types`].
 pub const TYPES_HEADER: &str = "tessari.types";
 
-/// The types header of a message (`Document::types`) may be at most this many times as large as the size limit of the
-/// message's JSON. The header lists paths of values, and a path is rarely longer than twice its value.
+/// Limits the size of a message's types header (`Document::types`) to this multiple of the size limit for the message's
+/// JSON. That is ample: the header lists the paths of some values, and a path is rarely more than twice as long as its
+/// value.
 const TYPES_TO_JSON: usize = 8;
 
 /// The stored form of a message.
@@ -146,7 +147,7 @@ struct TypePaths {
     kinds: Kinds,
     /// The path of the current value.
     path: String,
-    /// The bytes that further paths may take. Every method returns `None` once they are used up.
+    /// How many more bytes of paths may be collected. Every method returns `None` once this limit is exceeded.
     left: usize,
 }
 
@@ -162,8 +163,8 @@ impl TypePaths {
         present.try_for_each(|(name, value)| self.collect(&name.replace('~', "~0").replace('/', "~1"), value))
     }
 
-    /// Records the path of each value within `value` whose type JSON lacks. The path of `value` itself is `self.path`
-    /// followed by `step`.
+    /// Finds the values within `value` that have a type unknown to JSON, and records their paths. The path of `value`
+    /// itself is `self.path` followed by `step`.
     fn collect(&mut self, step: &str, value: &Value) -> Option<()> {
         let length = self.path.len();
         self.path.push('/');

@@ -7,8 +7,8 @@ const MAX_TYPOS: usize = 3;
 /// Maximum number of names to compare.
 pub(super) const MAX_CANDIDATES: usize = 10_000;
 
-/// The candidate with the smallest edit distance to `name`, ignoring case. The distance may be at most a third of the
-/// name's letters, and at most `MAX_TYPOS`.
+/// The candidate with the smallest edit distance to `name`, ignoring case. `None` if that distance exceeds a third of
+/// the length of `name`, or exceeds `MAX_TYPOS`.
 pub(super) fn nearest<C: AsRef<str>>(name: &str, candidates: impl IntoIterator<Item = C>) -> Option<C> {
     if name.len() > MAX_LENGTH {
         return None;

@@ -51,8 +51,8 @@ pub fn parse(script: &str, parameters: &Parameters) -> Result<Vec<LocatedStateme
     parse_measured(script.as_bytes(), parameters).map(|(statements, _)| statements)
 }
 
-/// Parses a script from bytes. Also returns the approximate memory of its statements, including results that echo their
-/// values.
+/// Parses a script from bytes. Also returns the approximate bytes of memory that the parsed statements take. This
+/// includes room for results that repeat the statements' values.
 pub(crate) fn parse_measured(script: &[u8], parameters: &Parameters) -> Result<(Vec<LocatedStatement>, usize), Error> {
     let script = text(script)?;
     if script.len() > MAX_SCRIPT {

@@ -12,7 +12,7 @@ use std::io;
 /// Attribute bit 6: the base timestamp is the time from which the batch's tombstones may be removed (KIP-534).
 const DELETE_HORIZON: i16 = 0x40;
 
-/// The limit on a batch's uncompressed records, in bytes. Decoding fails for a larger batch.
+/// The limit on the size of a batch's records after decompression, in bytes. Decoding fails for a larger batch.
 const MAX_RECORDS_BYTES: u64 = BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES;
 
 impl BatchHeader {
@@ -87,8 +87,9 @@ pub fn without_delete_horizon(mut header: BatchHeader, batch: &Bytes) -> Bytes {
 /// Returns the batch with only the records for which `keep` is true, or `None` if no record is left. Offsets,
 /// timestamps, producer and codec do not change.
 ///
-/// If a tombstone remains and the batch has no delete horizon yet, the horizon becomes `horizon_ms`. Timestamps are
-/// encoded relative to the horizon, so no horizon is set if that encoding would make the records unreadable.
+/// If a tombstone remains and the batch has no delete horizon (KIP-534) yet, the horizon becomes `horizon_ms`. The
+/// horizon replaces the batch's base timestamp, so all timestamp deltas change. No horizon is set if a delta would then
+/// overflow, or the records would exceed their size limit.
 ///
 /// `keep` is called several times for each record, and must return the same result each time.
 ///

@@ -13,7 +13,7 @@ use std::hash::Hasher;
 use twox_hash::XxHash32;
 
 const MAGIC: u32 = 0x184D_2204;
-/// Maximal expansion of an lz4 block.
+/// An lz4 block decompresses to at most this many times its compressed size.
 const MAX_RATIO: usize = 255;
 
 pub(super) struct Lz4Frame<'a> {

@@ -15,7 +15,8 @@ use super::fault::RecordFault;
 use super::lz4::reserve;
 
 pub(super) const XERIAL_MAGIC: &[u8] = b"\x82SNAPPY\0";
-/// An upper bound on how much a snappy block expands: a copy element of 3 bytes produces at most 64 bytes.
+/// A snappy block decompresses to at most this many times its compressed size: a copy element of 3 bytes produces at
+/// most 64 bytes.
 const MAX_RATIO: u64 = 22;
 
 pub(super) struct Snappy<'a> {

@@ -142,8 +142,8 @@ pub enum RecordBatchError {
     /// Records without a key, by their indexes in the batch.
     #[error("the topic is compacted: give each record a key")]
     NoKey(Vec<i32>),
-    /// A migrated batch still has a leader epoch or producer of its source cluster, or has a wrong `max_timestamp`,
-    /// which would mislead time lookups.
+    /// A batch that was migrated from Kafka still has the leader epoch or producer id of its source cluster. Or its
+    /// `max_timestamp` is wrong, which would mislead time lookups.
     #[error("a migrated batch needs leader epoch 0, no producer, and the largest timestamp of its records")]
     Foreign,
 }

@@ -11,7 +11,7 @@ use super::fault::RecordFault;
 use super::header::{BatchHeader, HEADER_LEN, TimestampType};
 use super::varint;
 
-/// What validation needs to know of a valid record.
+/// The facts about one well-formed record that the checks of the whole batch need.
 pub(super) struct RecordSummary {
     pub(super) timestamp: i64,
     pub(super) has_key: bool,
@@ -44,8 +44,9 @@ impl OffsetDeltas {
     }
 }
 
-/// Validates the records of `batch`, whose number and codec are in `header`. Calls `each` with every record and its
-/// index. Returns the largest timestamp, or the index of the invalid record with its fault.
+/// Validates the records of `batch`. `header` gives their count and codec, and `cap` limits their decompressed bytes.
+/// Calls `each` with every record and its index. Returns the largest timestamp, or the index of the first invalid
+/// record with its fault.
 pub(super) fn walk(
     batch: &[u8],
     header: &BatchHeader,

@@ -107,9 +107,10 @@ impl RegistryClient {
                 let mut in_context = url.clone();
                 in_context.query_pairs_mut().append_pair("subject", subject);
                 match self.schema(with_deleted(in_context.clone())).await {
-                    // The subject selects the registry context (a namespace of schema ids), but may not exist if the
-                    // producer names subjects after record types. Confluent's registry then uses the default context,
-                    // but other registries may not. So request the id again without a subject.
+                    // Request the id again, this time without a subject. The subject only selects the registry context
+                    // (a namespace of schema ids). It may not exist, for example if the producer names subjects after
+                    // record types. Confluent's registry then falls back to the default context, but other registries
+                    // may report the schema as unknown.
                     Err(SchemaFailure::Unknown) => url,
                     found => return Ok((in_context.into(), found?)),
                 }
@@ -226,7 +227,7 @@ fn not_a_registry(what: &str) -> SchemaFailure {
 }
 
 impl From<reqwest::Error> for SchemaFailure {
-    /// Adds the causes, which `reqwest` does not name itself.
+    /// Builds the message from the error and its underlying causes, because the text of a `reqwest` error omits them.
     fn from(error: reqwest::Error) -> Self {
         let error = error.without_url();
         let causes = std::iter::successors(error.source(), |cause| (*cause).source());

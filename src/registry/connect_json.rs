@@ -34,7 +34,8 @@ pub fn decode(bytes: &[u8]) -> Result<Box<RawValue>, String> {
     Ok(convert(conversion.as_ref(), envelope.payload))
 }
 
-/// How a value is converted to typed JSON. A value that stays as it is has no conversion.
+/// How to convert a value from Kafka Connect's JSON into readable JSON, such as a base64 decimal into digits. Where a
+/// value needs no change, there is no `Conversion`.
 #[derive(Debug)]
 pub(crate) enum Conversion {
     Temporal(Temporal),
@@ -140,13 +141,14 @@ impl Conversion {
     }
 }
 
-/// The typed JSON of `value`.
+/// Applies `conversion` to `value`. Returns the value unchanged if there is no conversion, or if it does not fit the
+/// value.
 pub(crate) fn convert(conversion: Option<&Conversion>, value: &RawValue) -> Box<RawValue> {
     let converted = conversion.and_then(|conversion| conversion.apply(value));
     converted.unwrap_or_else(|| value.to_owned())
 }
 
-/// The scale among the parameters of a [`DECIMAL`].
+/// Reads a decimal's scale from the `parameters` of its Kafka Connect schema.
 pub(crate) fn scale(parameters: &Value) -> Option<i64> {
     parameters["scale"].as_str()?.parse().ok()
 }

@@ -6,7 +6,8 @@ use num_bigint::{BigInt, Sign};
 /// length.
 const MAX_UNSCALED_BYTES: usize = 1000;
 
-/// The largest absolute scale. It limits the zeros that the scale may add to the text.
+/// The largest allowed scale of a decimal, positive or negative. Without a limit, a huge scale would pad the text with
+/// a huge number of zeros.
 const MAX_SCALE: i64 = 10_000;
 
 /// Formats `unscaled` / 10^`scale` without an exponent and with all digits of the scale, such as `12.30`. `unscaled` is

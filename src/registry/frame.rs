@@ -50,8 +50,8 @@ impl SchemaId {
 pub struct Frame<'a> {
     /// The schema that the key or value was written with.
     pub schema: SchemaId,
-    /// The bytes after the identifier, if the identifier came from a header. For Protobuf, they hold the message
-    /// indexes. If this is `None`, the indexes are at the start of `payload`.
+    /// If the schema id came from a record header: the rest of that header's value. For Protobuf, it holds the message
+    /// indexes, which select the message type. If this is `None`, the indexes are at the start of `payload`.
     pub header_rest: Option<&'a [u8]>,
     /// The key or value, without the identifier.
     pub payload: &'a [u8],
@@ -115,10 +115,11 @@ fn identifier(bytes: &[u8]) -> Result<(SchemaId, &[u8]), String> {
     }
 }
 
-/// Reads the path of a Protobuf message in its file. Returns the path and the remaining bytes.
+/// Reads Confluent's message indexes, which say which message type of a `.proto` file a record uses. Returns the
+/// indexes and the remaining bytes.
 ///
-/// The path is encoded as a count, and then the position of each message in its parent, all as zigzag varints. Count 0
-/// stands for the file's first message.
+/// The encoding is a count, and then one index for each level of nested types, all as zigzag varints. Count 0 stands
+/// for the file's first message type.
 pub(crate) fn message_indexes(bytes: &[u8]) -> Result<(Vec<usize>, &[u8]), String> {
     let malformed = || "the Protobuf message indexes after the schema id are cut off or malformed".to_owned();
     let (count, mut rest) = varint(bytes).ok_or_else(malformed)?;

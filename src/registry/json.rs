@@ -1,4 +1,5 @@
-//! What the typed JSON of all schema types has in common: special numbers, bytes, times, and a limit on its size.
+//! Helpers that the Avro, Protobuf and JSON Schema decoders share to produce JSON: for NaN and infinity, bytes and
+//! times, and to limit the size of the output.
 
 mod lossy;
 
@@ -153,7 +154,7 @@ pub(crate) fn double(value: f64) -> Value {
     }
 }
 
-/// Like [`double`], with the fewest digits that name the `f32`: 0.1 and not 0.10000000149011612.
+/// Like [`double`], but prints the fewest digits that identify the `f32`: 0.1, and not 0.10000000149011612.
 pub(crate) fn float(value: f32) -> Value {
     double(format!("{value:e}").parse().unwrap_or_else(|_| value.into()))
 }

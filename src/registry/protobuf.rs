@@ -143,8 +143,8 @@ fn file(name: &str, text: &str) -> Result<FileDescriptorProto, String> {
     Ok(file)
 }
 
-/// Moves the entry types that `protoc` generates for map fields behind the declared messages. Java's client defines the
-/// message indexes, and does not count entry types.
+/// Moves the entry types that `protoc` generates for map fields behind the declared message types. A record names its
+/// message type by index, and Confluent's Java client does not count generated types in these indexes.
 fn move_map_entries_last(messages: &mut [DescriptorProto]) {
     messages.sort_by_key(is_map_entry);
     for message in messages {

@@ -134,8 +134,8 @@ impl Registry {
         decoded.map_err(|what| CodecError::Record(format!("schema {id}: {what}")))
     }
 
-    /// Encodes a key or value for `topic` by the latest schema of its subject. `message` names a Protobuf message other
-    /// than the schema's first.
+    /// Encodes a key or value for `topic` with the latest schema of its subject. For Protobuf, `message` selects the
+    /// message type; the default is the schema's first.
     pub async fn encode(
         &self,
         topic: &str,

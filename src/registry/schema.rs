@@ -134,8 +134,8 @@ impl Schema {
         })
     }
 
-    /// Encodes `json` as a complete frame: the schema id, then the payload. `message` names a Protobuf message other
-    /// than the schema's first.
+    /// Encodes `json` as a record's key or value: the schema id, then the payload. For Protobuf, `message` selects the
+    /// message type; the default is the schema's first.
     ///
     /// # Errors
     /// A sentence that says what is wrong with the JSON.

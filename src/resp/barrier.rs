@@ -11,8 +11,9 @@ use crate::xread::XreadArguments;
 use auth::Action;
 use futures::FutureExt;
 
-/// Takes a read barrier on the catalog if the command needs one. Frequent commands, such as XREAD and XACK, need the
-/// barrier only if the local catalog would refuse them.
+/// Takes a read barrier on the catalog if the command needs one. Frequent commands, such as XREAD and XACK, usually
+/// skip it. They take it only if the local catalog lacks their stream, group or permission, which may just mean that it
+/// is outdated.
 pub(crate) async fn before(call: &RespCall<'_>, command: &Command) -> Result<(), RespError> {
     use CommandKind::*;
     let needs_barrier = match call.row.kind {
@@ -24,7 +25,8 @@ pub(crate) async fn before(call: &RespCall<'_>, command: &Command) -> Result<(),
                 None => !knows_stream(call, key),
             })
         }),
-        // If `xadd` would refuse the command, it takes a read barrier itself and repeats its checks.
+        // XADD needs no barrier here. Before its handler refuses a command, it takes a read barrier itself and repeats
+        // its checks.
         Xadd => false,
         Auth | Client | Command | Discard | Echo | Evalsha | Exec | Hello | Info | Multi | Ping | Quit | Reset
         | Script | Select | Set | Refused(_) => false,

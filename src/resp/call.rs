@@ -123,8 +123,9 @@ impl RespPeer {
         self.reservation.lock().clone()
     }
 
-    /// Starts a new response reservation, charged to the connection's current user. This releases the memory of the old
-    /// reservation, so write large replies to the socket first.
+    /// Replaces the connection's response reservation with a new one, charged to the current user. This releases the
+    /// old reservation's memory. The caller must first write any large reply to the socket, because that reply would no
+    /// longer be accounted for.
     pub fn renew_reservation(&self) {
         *self.reservation.lock() = self.shared.new_reservation(&self.subject(), self.remote);
     }
@@ -150,7 +151,8 @@ impl RespPeer {
                 return;
             }
             if users.changed().await.is_err() {
-                // The sender of user changes is gone, so the port is closing. Wait until it drops this connection.
+                // The channel that announces changes to users has closed, so the node is closing the port. Wait here
+                // until this connection is dropped with it.
                 std::future::pending::<()>().await;
             }
         }

@@ -33,7 +33,7 @@ use std::time::{Duration, Instant};
 use tls::ClientStream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 
-/// Size up to which buffered input needs no memory permits.
+/// A connection may buffer this many bytes of input without acquiring memory from the port's budget for requests.
 pub(super) const READ_AHEAD_BYTES: usize = 8 << 10;
 /// Completed replies are written together, up to this many bytes.
 const WRITE_BATCH_BYTES: usize = 64 << 10;
@@ -199,7 +199,8 @@ impl RespConnection<'_> {
 
     /// Reads more input. Returns the number of bytes, or 0 at the end of the input. Cancel safe.
     async fn read(&mut self) -> io::Result<usize> {
-        // A transaction that holds memory counts as an incomplete request, so the stall timeout applies.
+        // The commands that are queued since MULTI may hold memory. Treat them like a partly received request, so that
+        // a client that stalls before EXEC is timed out.
         let is_incomplete = self.session.transaction.as_ref().is_some_and(Transaction::holds_memory);
         if self.buffer.is_empty() {
             if is_incomplete {
@@ -235,8 +236,8 @@ impl RespConnection<'_> {
         Ok(got)
     }
 
-    /// Shrinks an enlarged input buffer after `command` was taken from it, and releases the buffer's permits if
-    /// possible.
+    /// Shrinks the input buffer if it has grown beyond `READ_AHEAD_BYTES`, after `command` was taken from it. If the
+    /// remaining input fits into that size, also releases the buffer's memory permits.
     fn free_buffer(&mut self, command: &Command) {
         if command.weight() > READ_AHEAD_BYTES || self.buffer_size > READ_AHEAD_BYTES {
             self.buffer = BytesMut::from(&self.buffer[..]);
@@ -307,8 +308,8 @@ impl RespConnection<'_> {
         if request.is_read() && peer.is_authenticated() {
             self.charge(QuotaKind::Read, self.out.len() - before);
         }
-        // The transaction is still open if this command was a refused MULTI, EXEC or DISCARD. In that case, count its
-        // queued commands as an incomplete request again.
+        // A transaction is still open here only if this command was a refused MULTI, EXEC or DISCARD. Treat its queued
+        // commands like a partly received request again, so that the stall timeout covers the memory that they hold.
         if let Some(transaction) = self
             .session
             .transaction
@@ -317,8 +318,8 @@ impl RespConnection<'_> {
         {
             self.activity.set_frame_length(transaction.bytes());
         }
-        // Shrink the reservation to the buffered replies. The excess was reserved for reading stored batches, or for a
-        // reply that an error has replaced.
+        // Keep only as much reserved memory as the buffered replies take. The command may have reserved more, to read
+        // stored batches or to build a reply that an error then replaced.
         peer.reservation().shrink_to(self.out.len());
         if self.out.len() >= WRITE_BATCH_BYTES || self.session.is_closing {
             self.flush().await?;
@@ -420,11 +421,13 @@ impl RespConnection<'_> {
             return Ok(None);
         }
         peer.has_ended.store(true, Relaxed);
-        // The client may have closed only its sending side, and may still wait for the reply.
+        // The input has ended, but let the command finish: the client may have closed only its sending side, and may
+        // still wait for the reply.
         Ok(Some(running.await))
     }
 
-    /// Awaits `work` while it keeps replying to pending XADDs, because `work` may wait for the memory that they hold.
+    /// Awaits `work`, and meanwhile keeps replying to pending XADDs. Otherwise `work` could wait forever for memory
+    /// that these XADDs release only with their replies.
     async fn while_replying<F: Future>(&mut self, work: F) -> io::Result<F::Output> {
         let activity = self.activity.clone();
         let work = pin!(work);
@@ -492,7 +495,8 @@ impl RespConnection<'_> {
     }
 }
 
-/// Reads ahead while a command runs, and resolves if the input ends or fails. Never resolves once the buffer is full.
+/// Reads further input into `buffer` while a command runs, to notice a disconnect. Resolves when the input ends or
+/// fails. Once the buffer is full, it stops reading and never resolves.
 async fn until_input_ends(stream: &mut (impl AsyncRead + Unpin), buffer: &mut BytesMut, activity: &ConnectionActivity) {
     while buffer.len() < READ_AHEAD_BYTES {
         let left = READ_AHEAD_BYTES - buffer.len();
@@ -504,8 +508,8 @@ async fn until_input_ends(stream: &mut (impl AsyncRead + Unpin), buffer: &mut By
     activity.watching_disconnect(std::future::pending()).await
 }
 
-/// Reserves capacity for a read of up to `bytes` if the buffer is nearly full. The capacity shrinks as commands are
-/// taken off the buffer's front.
+/// Makes room in `buffer` for a read of up to `bytes`, if little capacity is left. This is needed repeatedly, because
+/// each command that is split off the buffer's front takes capacity with it.
 fn reserve_for_read(buffer: &mut BytesMut, bytes: usize) {
     if buffer.capacity() - buffer.len() < bytes.min(READ_AHEAD_BYTES / 2) {
         buffer.reserve(bytes);

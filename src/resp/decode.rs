@@ -141,8 +141,8 @@ impl CommandDecoder {
                 Stage::Start => {
                     match buffer[..] {
                         [TLS_HANDSHAKE, TLS_VERSION, ..] => return Err(ProtocolError::Tls),
-                        // Wait for more input. A single handshake byte may be the start of a TLS handshake, and only
-                        // the second byte can tell.
+                        // Wait for more input. If there is only the byte `TLS_HANDSHAKE`, the second byte is needed to
+                        // tell whether the client speaks TLS.
                         [] | [TLS_HANDSHAKE] => return Ok(None),
                         [b'*', ..] => {}
                         _ => {

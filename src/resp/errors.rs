@@ -1,4 +1,5 @@
 //! Maps the errors of other modules to RESP errors. This is the only mapping.
+//!
 //! | class | first word | what the client should do |
 //! |---|---|---|
 //! | Rejected: surely not applied | `TRYAGAIN` | send it again |

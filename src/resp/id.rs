@@ -1,4 +1,5 @@
-//! Entry ids as text: `<time in ms>-<position>`. [`broker::entry_ids`] finds their records.
+//! Parses and builds the ids of stream entries, which have the form `<time in ms>-<position>`. [`broker::entry_ids`]
+//! finds the record for an id.
 
 use super::errors::RespError;
 use super::reply::Reply;
@@ -69,7 +70,8 @@ impl From<EntryId> for Reply {
     }
 }
 
-/// The id of a stored record. Fails if the record's append time is lost, because an id must never change.
+/// Builds the entry id of the record at `offset`. `id_ms` is the id's time part, or `None` if the record's append time
+/// was lost. That is an error: a substitute time would change an id that clients may already know.
 pub(crate) fn of_record(id_ms: Option<i64>, offset: Offset) -> Result<EntryId, RespError> {
     id_ms.map(|ms| entry_id(ms, offset)).ok_or_else(|| {
         RespError::invalid(format!(

@@ -1,4 +1,5 @@
-//! Reads the last entries of a range, for XREVRANGE. In a compacted topic, not every offset has an entry.
+//! Reads the last entries within a span of offsets, for XREVRANGE. Their start can't simply be computed from the end,
+//! because in a compacted topic not every offset has an entry.
 
 use super::call::RespCall;
 use super::errors::RespError;
@@ -18,7 +19,8 @@ impl StreamPartition {
         call: &RespCall<'_>,
         span: EntryRange,
     ) -> Result<EncodedEntries, RespError> {
-        // If the offsets have no gaps, the first read finds all requested entries.
+        // First assume that every offset has an entry, and start `span.count` offsets before the end. If gaps leave too
+        // few entries, the loop moves the start further back.
         let mut from = span
             .from
             .max(Offset(span.to.0.saturating_sub_unsigned(span.count as u64)));
@@ -68,8 +70,8 @@ impl StreamPartition {
     }
 }
 
-/// Steps back from the offset `end` over up to `count` records of `run`. Returns the offset reached, and how many of
-/// the `count` steps remain.
+/// Walks backwards from the offset `end` over up to `count` records in the batches of `run`. Returns the offset
+/// reached, and how many records are still to be passed if `run` had fewer than `count`.
 fn step_back(run: &BatchRun, end: Offset, mut count: usize) -> Result<(Offset, usize), BatchDecodeError> {
     for batch in run.batches.iter().rev() {
         let reader = || RecordReader::new(&batch.bytes, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES);
@@ -79,7 +81,8 @@ fn step_back(run: &BatchRun, end: Offset, mut count: usize) -> Result<(Offset, u
             in_batch += 1;
         }
         if in_batch >= count {
-            // Decode the batch a second time instead of storing all its offsets.
+            // The first pass only counted the records. Decode the batch again to reach the wanted one, so that the
+            // offsets of all records need not be kept in memory.
             records = reader()?;
             for _ in count..in_batch {
                 records.next()?;

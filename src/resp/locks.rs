@@ -5,7 +5,8 @@
 //!   MULTI, SET name token NX [PX ms], .., EVALSHA <release> 1 name token, EXEC
 //! ```
 //!
-//! In Redis, no other client ever sees such a lock, so it needs no state. Any other use of SET and EVALSHA is refused.
+//! Redis runs a transaction atomically, so no other client ever sees such a lock. The store therefore need not record
+//! it. Any other use of SET and EVALSHA is refused.
 
 use super::decode::Command;
 use super::dispatch::Request;
@@ -13,7 +14,8 @@ use super::errors::RespError;
 use super::reply::Reply;
 use super::table::CommandKind;
 
-/// The SHA-1 of the script with which redis-py deletes a lock if it has the token.
+/// The SHA-1 of the Lua script with which redis-py releases a lock. The script deletes the lock's key if the key holds
+/// the caller's token.
 const RELEASE_SCRIPT: &[u8] = b"c3f8721cbb97f72bc19e972846bd7aaf91901658";
 
 pub(crate) fn not_supported(command: &str) -> RespError {

@@ -1,5 +1,7 @@
-//! Reads that never block: XLEN, XRANGE, XREVRANGE, XINFO, EXISTS, TYPE. A missing topic reads as an empty stream, as
-//! in Redis, if the client may know that it is missing.
+//! Reads that never block: XLEN, XRANGE, XREVRANGE, XINFO, EXISTS, TYPE.
+//!
+//! As in Redis, a missing topic reads as an empty stream. This applies only if the client's permissions allow it to
+//! learn that the topic does not exist.
 
 use super::call::RespCall;
 use super::decode::Command;

@@ -45,7 +45,8 @@ async fn authenticate(call: &RespCall<'_>, user: &[u8], password: &[u8]) -> Resu
     }
     let before = peer.subject();
     peer.set_subject(Subject::User(authenticated?));
-    // Check the user again. If it was dropped during the authentication, this connection has missed the notification.
+    // Check that the user still exists. Connections are notified when their user is dropped, but this connection would
+    // have missed a drop that happened while the password was being checked.
     if auth::permissions_of(&shared.view(), &peer.subject()).is_err() {
         peer.set_subject(before);
         return Err(AuthenticationError::Refused.into());

@@ -126,8 +126,8 @@ impl StreamPartition {
         Ok((result.found.map_or(Offset(0), |found| found.offset), result.offsets))
     }
 
-    /// Finds the first offset whose entry id is at least `id`, without a read barrier. An outdated leader may return a
-    /// lower offset, but all entries before the result always have ids below `id`.
+    /// Finds the first offset whose entry id is at least `id`, without a read barrier. An outdated leader may therefore
+    /// return an offset that is too low. The result is never too high: all entries before it have ids below `id`.
     pub(crate) async fn lower_bound(&self, broker: &Broker, id: EntryId) -> Result<Offset, RespError> {
         if id.ms == 0 {
             return Ok(Offset(0));
@@ -216,8 +216,8 @@ impl EncodedEntries {
                     continue;
                 }
                 if record.offset >= span.to || self.len() == span.count {
-                    // The read is complete. Continue next time at this record, skipping any offsets that compaction
-                    // removed before it.
+                    // This record is past the requested offsets or count, so stop. The next read continues at this
+                    // record, and so skips any gap that compaction left before it.
                     self.next = record.offset;
                     return Ok(());
                 }

@@ -4,10 +4,11 @@
 //!   MULTI -> +OK     XADD .. -> +QUEUED     XLEN .. -> +QUEUED     EXEC -> one array with both replies
 //! ```
 //!
-//! Consecutive XADDs are submitted together. XADDs to the same partition become one command of the partition's range.
-//! They are stored atomically, with consecutive ids.
+//! Consecutive XADDs are submitted together. Those for the same partition become one Raft command, so they are stored
+//! atomically, with consecutive ids.
 //!
-//! Until EXEC, the queued commands count as an incomplete request (see `connections`).
+//! Until EXEC, the queued commands are treated like a partly received request: they use the memory budget for such
+//! requests, and a client that stalls is timed out (see `connections`).
 
 use super::call::{RespPeer, RespSession};
 use super::command_metrics::count_done;
@@ -111,8 +112,8 @@ pub(crate) async fn exec(peer: &RespPeer, session: &mut RespSession) -> Result<R
         return Err(RespError::new(ErrorWord::ExecAbort, why));
     }
     let Transaction { commands, permit, .. } = transaction;
-    // Release the permits that the queued commands held in the memory budget for incomplete requests. The connection
-    // has already reserved the same amount in the budget for complete requests.
+    // The queued commands were charged to the memory budget for partly received requests. Release that charge: for
+    // EXEC, the connection has already charged the same bytes to the budget for complete requests.
     drop(permit);
     let Some(within) = locks::without_lock(&commands) else {
         return Err(RespError::new(

@@ -118,7 +118,7 @@ impl Trim {
         Ok((to > stored.start).then_some(to))
     }
 
-    /// The least number of removable entries for which an XADD performs its trim.
+    /// An XADD skips its trim if the trim would remove fewer entries than this.
     pub(crate) fn min_entries(&self) -> i64 {
         match (self.is_approximate, self.limit) {
             (false, _) => 1,

@@ -29,8 +29,8 @@ pub(crate) struct PreparedEntry {
     batch: AppendBatch,
     /// The trim to apply after the append.
     trim: Option<Trim>,
-    /// The audit log entry for the trim. Producers repeat their trim with each XADD, so only a connection's first such
-    /// trim is logged.
+    /// The audit log entry for the trim. A producer typically sends the same trim with every XADD, so a connection logs
+    /// it only the first time. `None` for the repeats.
     audit: Option<AuditEntry>,
 }
 
@@ -42,7 +42,8 @@ pub(crate) async fn xadd(peer: &RespPeer, request: &Request) -> Result<Option<Pr
     let catalog = call.shared.broker.catalog();
     let version = catalog.view().version();
     let prepared = prepare(&call, command).await;
-    // Clients do not retry a refusal. Before refusing, take a read barrier, and try again if the catalog was outdated.
+    // Redis clients do not retry a refused XADD, so a refusal must not be based on an outdated catalog. Take a read
+    // barrier first, and validate the command again if the catalog has changed.
     if matches!(prepared, Ok(Some(_))) || Box::pin(catalog.confirm()).await?.version() == version {
         return prepared;
     }
@@ -137,7 +138,8 @@ pub(crate) async fn append(
         let mut trims = Vec::new();
         let mut responses = Vec::with_capacity(targets.len());
         for ((stream, trim, audit), appended) in targets.into_iter().zip(appended.await) {
-            // Log the trim even after an error. The client's retry may succeed, and repeated trims are not logged.
+            // Write the trim's audit entry even if the append failed. Only a connection's first XADD with this trim is
+            // logged, so a successful retry would otherwise leave no trace.
             if let Some(entry) = audit {
                 entry.finish(&appended, |_| true);
             }
@@ -156,8 +158,8 @@ pub(crate) async fn append(
     }
 }
 
-/// Trims each stream once. The entries are already stored, so a failed trim does not fail their XADD. The next XADD
-/// repeats the trim.
+/// Applies the trim clauses of XADDs whose entries were just appended, with one trim for each stream. The entries are
+/// already stored, so a failed trim does not fail their XADD. The next XADD with a trim clause makes up for it.
 async fn trim_after_append(broker: &Broker, trims: Vec<(StreamPartition, Trim, Appended)>) {
     let mut starts: BTreeMap<PartitionId, (StreamPartition, Offset)> = BTreeMap::new();
     for (stream, trim, appended) in trims {
@@ -172,8 +174,8 @@ async fn trim_after_append(broker: &Broker, trims: Vec<(StreamPartition, Trim, A
             Ok(_) => {}
             Err(error) => {
                 tracing::debug!(%error, "a stream could not be trimmed");
-                // Skip the remaining trims. The lookup may have failed because a leader is being elected, and each
-                // further lookup would wait for that election again.
+                // Looking up the new log start offset failed, perhaps because a leader is being elected. Skip the
+                // remaining trims, because each of their lookups could wait for that election again.
                 break;
             }
         }

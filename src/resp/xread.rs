@@ -204,7 +204,8 @@ async fn has_more(call: &RespCall<'_>, cursors: &[StreamCursor<'_>]) -> Result<b
 }
 
 impl StreamCursor<'_> {
-    /// Resolves the topic and checks the permission to read it. If `first`, also resolves `$` and `+`.
+    /// Resolves the topic and checks the permission to read it. `first` is true on the command's first pass, which also
+    /// resolves the start ids `$` (only new entries) and `+` (the last entry) to offsets.
     async fn look_up(&mut self, call: &RespCall<'_>, first: bool) -> Result<(), RespError> {
         let key = Key::parse(self.key);
         let Some(topic) = call.topic(Action::Read, self.key)? else {

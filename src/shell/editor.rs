@@ -56,7 +56,7 @@ impl Assistant {
     }
 }
 
-/// The last namespace that a script names.
+/// The name after the last `NAMESPACE` keyword in `script`.
 fn namespace(script: &str) -> Option<&str> {
     let words = source_words(script);
     let is_keyword = |word: &SourceWord| word.text(script).eq_ignore_ascii_case("NAMESPACE");

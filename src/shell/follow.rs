@@ -40,8 +40,8 @@ pub(super) struct Follow {
     /// wait for new messages are built from it.
     next: String,
     /// If the statement has `FOR CONSUMER`: the read that fetches the messages and advances the reader's committed
-    /// offsets. This read has no WAIT, because after Ctrl-C a waiting node would still advance the reader past the next
-    /// message.
+    /// offsets. A separate read, without the reader, does the waiting. If this read waited, the node could keep waiting
+    /// after Ctrl-C, and advance the reader past a message that the user never sees.
     take: Option<String>,
 }
 
@@ -102,8 +102,8 @@ impl Follow {
 
     /// The statement that waits for messages after these positions.
     fn continued_at(&self, positions: &str) -> String {
-        // With `FOR CONSUMER`, this statement only waits for a message, so one suffices. A separate read, `self.take`,
-        // then fetches the messages.
+        // With `FOR CONSUMER`, this statement only detects that a message has arrived, so limit it to one message. A
+        // separate read, `self.take`, then fetches the messages.
         let limit = if self.take.is_some() { " LIMIT 1" } else { "" };
         format!("{} AFTER {positions} {WAIT}{limit}", self.next)
     }

@@ -27,16 +27,17 @@ impl From<StoreError> for NotFormed {
     fn from(error: StoreError) -> Self {
         match error {
             StoreError::NotAuthenticated(why) => Self::NotAuthenticated(why),
-            // The node may be starting, and a declaration with an unknown outcome is safe to repeat.
+            // Retry after any other error. The node may still be starting. Declaring a member again is safe, even if
+            // the outcome of the last attempt is unknown.
             other => Self::Waiting(other.to_string()),
         }
     }
 }
 
 impl Shell {
-    /// Declares the nodes at these peer addresses as members, each under its name. Prints what it is waiting for until
-    /// all have joined or `timeout` has passed. If all members had already joined, this succeeds whatever the store's
-    /// health.
+    /// Declares members, each given by its name and peer address. Then waits until all have joined or `timeout` has
+    /// passed, and prints what it is waiting for. If all members had joined before this call, it succeeds even if the
+    /// store is unhealthy now.
     pub fn form(self, members: &[(String, String)], timeout: Duration) -> ShellOutcome {
         let deadline = Instant::now() + timeout;
         let mut printed = String::new();
@@ -71,8 +72,8 @@ impl Shell {
         ShellOutcome::Failed
     }
 
-    /// Asks the node at `--at` whether the members have joined. That node may be down, so without a clear response this
-    /// tries the same port on the members' hosts.
+    /// Asks the node at `--at` whether the members have joined. That node may be down. If it gives no definite
+    /// response, asks each member's host in turn, on the same port as in `--at`.
     fn formation(&self, members: &[(String, String)]) -> Formation {
         let ScriptTarget::Remote(remote) = &self.store else {
             return Formation::Unknown;

@@ -124,7 +124,8 @@ fn keywords() -> impl Iterator<Item = &'static str> {
     FORMS.split([' ', '|', '\n', '[', ']']).filter(|word| is_keywords(word))
 }
 
-/// What may come after these words of a statement: keywords, `<kind>` or examples.
+/// What may be typed next after the words in `statement`: keywords, placeholders for names such as `<topic>`, or
+/// example values.
 pub(super) fn expected(script: &str, statement: &[SourceWord]) -> Vec<&'static str> {
     let statement = without_if_not_exists(script, statement);
     let mut found = Vec::new();

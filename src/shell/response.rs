@@ -35,7 +35,7 @@ fn part(line: &str) -> Part<'_> {
     parse_literal(line).map_or(Part::Other(line), Part::Value)
 }
 
-/// The results of the `INFO` statements in a response, without its messages and notes.
+/// The values that statements such as `INFO` returned in a response, without its messages and notes.
 pub(super) fn values(response: &str) -> impl Iterator<Item = Value> {
     parts(response).filter_map(|part| match part {
         Part::Value(value) => Some(value),

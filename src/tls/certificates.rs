@@ -82,8 +82,8 @@ impl FromFiles for PeerCredentials {
         Ok(Self::new(&contents[0], &contents[1], &contents[2])?)
     }
 
-    /// Refuses a certificate that is not valid now, or that the CA did not issue. If an operator replaces the CA file
-    /// first, the node thus keeps the old CA and certificate until the files match again.
+    /// Refuses a certificate that is not valid now, or that the CA did not issue. An operator may replace the CA file
+    /// before the certificate. The node then keeps using the old CA and certificate until the files match again.
     fn check_replacement(&self) -> Result<(), CertificateError> {
         Ok(self.verify()?)
     }
@@ -105,8 +105,8 @@ pub(super) struct Certificates<T> {
 struct FileHashes {
     /// The hash of the files in use.
     active: u64,
-    /// The hash of unusable files that only the latest read has seen. Replacing several files takes a moment, so an
-    /// error is logged only if the next read finds the same contents.
+    /// The hash of files that the latest read found unusable for the first time. An operator may be halfway through
+    /// replacing them, so the error is logged only if the next read finds the same contents.
     suspect: Option<u64>,
     /// The hash of unusable files whose error is already logged.
     reported: Option<u64>,

@@ -86,8 +86,8 @@ pub fn issue(directory: &Path, nodes: &[String], also: &[String], renew: bool) -
         let key = KeyPair::generate()?;
         let certificate = node_params(node, also)?.signed_by(&key, &ca.issuer)?;
         ca.verify(certificate.der(), node)?;
-        // Write the key first. A node that reads the files between the two writes sees a mismatch, and reads them
-        // again.
+        // The key and the certificate are replaced one after the other. A running node that reads them in between sees
+        // that they don't match, and reads them again later.
         written.push(write(
             &directory.join(format!("{node}.key")),
             &key.serialize_pem(),

@@ -27,8 +27,8 @@ pub(crate) struct Commit {
 }
 
 impl Commit {
-    /// Finds the commit of the tree at `root`. The name `given` may be outdated, so it is used only if the tree does
-    /// not reveal its commit.
+    /// Finds the commit of the source tree at `root`, from git or from the file that `git archive` fills in. If that
+    /// fails, falls back to the commit name `given`, which may be outdated.
     pub fn of(root: &Path, given: &str) -> Self {
         // Ask git only if `root` itself has a `.git`. Otherwise git could find another project's repository in a parent
         // directory.

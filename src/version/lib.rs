@@ -1,7 +1,8 @@
 //! The version and the commit that `--version` prints.
 //!
-//! With a build script or a constant in a library, each commit would rebuild all dependent crates. A macro runs when
-//! its caller is compiled. Only the two `main.rs` files call this macro, so a commit rebuilds nothing else.
+//! They come from a procedural macro, to keep rebuilds small. If a library held the commit in a constant, each new
+//! commit would rebuild all crates that depend on it. A macro is evaluated in the crate that calls it. Only the two
+//! `main.rs` files call this one, so a new commit rebuilds nothing else.
 
 mod commit;
 

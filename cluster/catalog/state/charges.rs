@@ -9,10 +9,10 @@ use serde::Serialize;
 
 /// The limit on all declarations of a store, in bytes.
 pub const MAX_DECLARED_BYTES: u64 = 128 << 20;
-/// The memory that the indexes use for one row.
+/// The estimated bytes that one catalog row takes in the in-memory indexes.
 const ROW_BYTES: u64 = 64;
-/// The bytes of catalog capacity that each partition is charged, because it needs an entry in each response that lists
-/// its topic.
+/// The bytes of catalog capacity that are charged for each partition. The charge covers the partition's entry in
+/// responses that list its topic.
 const PARTITION_BYTES: u64 = 256;
 /// The bytes of catalog capacity that a namespace, a database or a user is charged. This is far more than the size of
 /// its row, to limit their number: some requests iterate over all of them.
@@ -25,8 +25,8 @@ pub fn row_bytes(row: &impl Serialize) -> u64 {
 }
 
 impl CatalogState {
-    /// The fixed charge for declaring one namespace, database or user, made to the account of `scope`. Its topics or
-    /// grants are charged separately.
+    /// The fixed charge for declaring one namespace, database or user. It goes to the account of `scope`. The topics or
+    /// grants within that object are charged separately.
     pub fn container_charge(&self, scope: Scope) -> Charge {
         (self.scope_account(scope), CONTAINER_BYTES)
     }

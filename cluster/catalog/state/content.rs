@@ -4,7 +4,7 @@ use super::CatalogState;
 use crate::reassignments::ReassignmentSettings;
 
 impl CatalogState {
-    /// Whether a statement has declared or set anything besides members.
+    /// Whether a user has declared or configured anything in the catalog, not counting members.
     pub fn has_content(&self) -> bool {
         // This pattern lists every field, so that adding one fails to compile until you decide whether it counts as
         // content.
@@ -18,7 +18,8 @@ impl CatalogState {
             is_version_held,
             reassignments,
             backup,
-            // These fields hold data only while there is a namespace.
+            // These fields need no check of their own: they hold data only if a namespace exists, which already counts
+            // as content.
             databases: _,
             topics: _,
             ranges: _,

@@ -23,7 +23,8 @@ pub(super) struct Dropped(Vector<Arc<DroppedTopic>>);
 pub(super) struct DroppedTopic {
     pub(super) id: TopicId,
     name: String,
-    /// For each partition number, the range that last held this partition of a topic with this name.
+    /// For each partition number, the range that held this partition. If an older topic of the same name had more
+    /// partitions, their ranges are listed too.
     pub(super) ranges: Vec<RangeId>,
 }
 

@@ -25,8 +25,8 @@ impl CatalogState {
         self.ranges().find(|row| row.coordinates_store).map(|row| row.id)
     }
 
-    /// Gives the store-wide groups a coordinator range, as long as the store has namespaces. The groups keep this range
-    /// unless all its replicas are lost.
+    /// Assigns a coordinator range to the store-wide groups, if the store has any namespace. Once assigned, the range
+    /// changes only if all its replicas are lost.
     ///
     /// The groups share the coordinator range of a namespace that has at least the default number of replicas. If there
     /// is no such namespace, they get a new range.

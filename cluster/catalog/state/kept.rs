@@ -16,8 +16,8 @@ use std::sync::Arc;
 use storage::ids::{RangeId, TopicId};
 use storage::planted::{self, Bug};
 
-/// A dropped topic that waits for the backup. It holds copies of the related rows, because they may be dropped before
-/// the backup has saved the topic.
+/// A dropped topic that stays on disk until the backup has saved it. It holds copies of the catalog rows that the
+/// backup needs with it, such as its queues, because the originals may be dropped first.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct KeptTopic {
     /// The topic's row at the time of the drop. Splits still update the ranges in this row.
@@ -67,15 +67,15 @@ impl CatalogState {
         self.was_dropped(id) && self.kept_topic(id).is_none()
     }
 
-    /// Keeps a topic that is being dropped, if the backup can save it. Otherwise removes the topic's partitions from
-    /// their ranges.
+    /// Handles a topic that is being dropped. If the backup is on and the topic is not being restored, keeps the topic
+    /// until the backup has saved it. Otherwise removes its partitions from their ranges.
     pub(super) fn keep_or_unplace(&mut self, topic: &Arc<Topic>) {
         let Some(kept) = self.row_to_keep(topic) else {
             self.unplace(topic);
             return;
         };
-        // Count the dropped topic as a user of its coordinator ranges. Otherwise dropping the namespace would remove
-        // its coordinator range before the backup has saved the committed offsets.
+        // Make the topic's coordinator ranges count as in use. Otherwise dropping the namespace would remove its
+        // coordinator range before the backup has saved the committed offsets.
         for range in &kept.coordinators {
             self.change_range(*range, |row| row.coordinated_namespaces += 1);
         }

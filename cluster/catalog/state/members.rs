@@ -32,8 +32,8 @@ impl CatalogState {
         self.banned.contains(&node)
     }
 
-    /// Whether members refuse all contact with a node, because it is banned from the store. A dropped member can still
-    /// be contacted until it has handed over its ranges.
+    /// Whether members refuse all contact with a node. That is the case for a banned node, except for a dropped member
+    /// that is still handing over its ranges.
     pub fn is_excluded(&self, node: NodeId) -> bool {
         self.is_banned(node) && self.member(node).is_none_or(|member| member.is_lost)
     }
@@ -137,8 +137,8 @@ impl CatalogState {
         }
     }
 
-    /// Returns a required role that no member has. Once any member has joined, the store needs a member that can vote,
-    /// and a member that can hold data.
+    /// Returns a role that the store needs but that no member has, if any. Once any member has joined, the store needs
+    /// a member that can vote, and a member that can hold data.
     fn lacking_role(&self) -> Option<&'static str> {
         let joined = || self.members().filter(|member| member.phase == MemberPhase::Joined);
         if self.members().all(|member| member.phase == MemberPhase::Declared) {
@@ -305,9 +305,9 @@ impl CatalogState {
             ));
         }
         let row = self.find_range(range)?;
-        // Only newly added voters must be members. An existing voter that lost its disk is no longer a member, but
-        // stays listed until the range can be reassigned. Meanwhile it must still be possible to change the preferred
-        // leader.
+        // Require only the newly added voters to be members. A node that lost its disk is no longer a member, but stays
+        // in the list of voters until the range is reassigned. Checking it too would block changes of the preferred
+        // leader until then.
         let mut added = voters.iter().filter(|node| !row.voters.contains(node));
         if let Some(stranger) = added.find(|node| self.member(**node).is_none()) {
             return Err(unknown(ObjectKind::Replica, stranger));

@@ -121,8 +121,8 @@ impl CatalogState {
         self.put_migrating(id, migrating)
     }
 
-    /// Updates the settings and offsets of a topic that is being migrated. Each partition's recorded start and end
-    /// offsets never decrease, because a migrator may still be writing up to the previously recorded offsets.
+    /// Updates the settings and offsets of a topic that is being migrated. The recorded start and end offsets of a
+    /// partition are only ever raised, because another migrator may still rely on the values that were recorded before.
     fn continue_migrating(
         &mut self,
         id: TopicId,
@@ -163,8 +163,8 @@ impl CatalogState {
             .map(Arc::make_mut)
     }
 
-    /// Removes a topic from the restore that tracks its migration. If no topic remains, the restore gets the state
-    /// `if_last`.
+    /// Removes a topic from the restore that tracks its migration. If it was the last topic, the restore ends with the
+    /// state `if_last`.
     fn leave_migration(&mut self, cluster: &str, id: TopicId, if_last: RestoreState) {
         if let Some(restore) = self.running_migration(cluster) {
             restore.topics.retain(|(_, topic)| *topic != id);

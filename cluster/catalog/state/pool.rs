@@ -10,8 +10,8 @@ use storage::ids::{NodeId, RangeId};
 
 /// Each replication factor's pool has this many ranges for each member that holds data. Splits add more.
 const RANGES_PER_MEMBER: usize = 2;
-/// A pool grows to at most this multiple of its usual size. It gets an extra range for new partitions whenever all its
-/// ranges have too few voters.
+/// When all ranges of a pool have too few voters, the pool gets an extra range for new partitions. Such extra ranges
+/// can grow the pool to at most this many times its normal number of ranges.
 const MAX_POOL_GROWTH: usize = 4;
 /// The replication factor of a namespace that declares none.
 pub(super) const DEFAULT_REPLICAS: u8 = 3;
@@ -22,9 +22,10 @@ pub const MAX_REPLICAS: u8 = 7;
 /// sorts the best range first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Drawbacks {
-    /// The range has no majority without the members that are down or have full disks.
+    /// The range has no quorum, because too many of its voters are down or have full disks.
     is_down: bool,
-    /// The range has fewer voters than its replication factor requires. New voters must first copy all its records.
+    /// The range has fewer voters than its replication factor requires. This may last a while, because a new voter must
+    /// first copy all the range's records.
     lacks_voters: bool,
 }
 
@@ -114,7 +115,7 @@ impl CatalogState {
         (1..self.next.range).contains(&id.0) && !self.ranges.contains_key(&id)
     }
 
-    /// Whether this state is too old to know the range.
+    /// Whether this catalog state dates from before the range was created.
     pub fn predates(&self, id: RangeId) -> bool {
         id.0 >= self.next.range
     }

@@ -17,10 +17,11 @@ use storage::ids::{QueueId, TopicId};
 /// The limit on the declarations of all queues, in bytes.
 const MAX_QUEUE_BYTES: u64 = 64 << 20;
 
-/// The charge for each partition of a queue, because listings and the backup have an entry for each partition.
+/// The bytes that a queue is charged for each of its partitions, because listings and the backup have an entry for each
+/// partition.
 const PARTITION_BYTES: u64 = 256;
 
-/// The number of dropped message groups that each topic remembers. Each takes eight bytes.
+/// For each topic, the catalog remembers the names of at most this many dropped message groups, as 8-byte hashes.
 const MAX_DROPPED_GROUPS: usize = 64;
 
 /// Identifies a queue by name: the group scope (only for a share group), the group's name, the topic, and the partition
@@ -244,8 +245,8 @@ impl CatalogState {
         Ok(CatalogReply::Done)
     }
 
-    /// Returns a copy of the queues that covers the `added` partitions of a topic. Fails if an account lacks the
-    /// capacity.
+    /// Returns a copy of the declared queues in which the topic's queues also consume the `added` partitions. Fails if
+    /// the larger queues would exceed an account's share of the limit.
     fn grown_queues(&self, topic: TopicId, added: Range<u32>) -> Result<DeclaredQueues, CatalogError> {
         let whole = self.queues_of(topic).filter(|queue| queue.only_partition().is_none());
         let mut grown = self

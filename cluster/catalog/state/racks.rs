@@ -18,14 +18,15 @@ impl CatalogState {
         self.member(node)?.rack()
     }
 
-    /// How many of `nodes` are in the rack of `node`.
+    /// How many of `nodes` are in the same rack as `node`.
     pub fn in_rack_of(&self, node: NodeId, nodes: &[NodeId]) -> usize {
         let rack = self.rack(node);
         let is_near = |other: &&NodeId| **other == node || rack.is_some() && self.rack(**other) == rack;
         nodes.iter().filter(is_near).count()
     }
 
-    /// Finds a rack that has several of these voters, and whose failure would leave no majority.
+    /// Finds a rack that holds several of these voters, and so many that the range would lose its quorum if the rack
+    /// failed.
     pub fn crowded_rack(&self, voters: &[NodeId]) -> Option<&str> {
         let is_crowded = |count: usize| count > 1 && count * 2 >= voters.len();
         self.rack(*voters.iter().find(|node| is_crowded(self.in_rack_of(**node, voters)))?)

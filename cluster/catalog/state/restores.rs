@@ -36,8 +36,9 @@ impl CatalogState {
             BackupCommand::BeginRestore { spec, saved, report } => self.begin_restore(spec, &saved, report)?,
             BackupCommand::SkipDamaged { id, report } => {
                 if let Some(restore) = self.add_to_report(id, report) {
-                    // The restored topics lack the records of the damaged objects. So the backup must upload these
-                    // topics anew, instead of reusing the objects that they were restored from.
+                    // The restore has skipped damaged objects in the bucket, so the restored topics no longer match
+                    // those objects. Clear `restored_from`, so that the backup uploads the topics again instead of
+                    // reusing the objects.
                     self.change_restored(&restore, |topic| topic.restored_from = None)?;
                 }
             }

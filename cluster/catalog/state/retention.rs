@@ -14,7 +14,8 @@ impl CatalogState {
     /// The retention of a new topic in milliseconds. `None` keeps records for ever. The default does not apply to
     /// compacted topics, because retention would delete the newest record of a key.
     pub fn retain_ms_for(&self, namespace: &str, spec: &TopicSpec) -> Option<u64> {
-        // A Kafka client asks for no limit with -1, which leaves `retain_ms` unset.
+        // A Kafka client asks for unlimited retention with `retention.ms=-1`, which leaves `retain_ms` unset. So check
+        // the Kafka configs too, or the default would override that choice.
         let has_own = spec.retain_ms.is_some() || spec.kafka_configs.contains_key("retention.ms");
         if has_own || spec.cleanup.policy != CleanupPolicy::Delete {
             return spec.retain_ms;

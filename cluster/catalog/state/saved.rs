@@ -32,8 +32,8 @@ pub struct SavedRows {
     pub next_producer_id: i64,
 }
 
-/// Clears the fields that have a meaning only in the store that was backed up, such as range ids. So splitting a range
-/// does not change the backed-up catalog.
+/// Clears the fields that have a meaning only in the store that was backed up, such as range ids. A change of only
+/// those fields, as in a range split, then leaves the backed-up catalog unchanged.
 impl From<SavedRows> for SavedCatalog {
     fn from(rows: SavedRows) -> Self {
         let mut state = CatalogState {
@@ -135,7 +135,8 @@ impl CatalogState {
             // Topics and queues are read through their accessor methods below.
             topics: _,
             queues: _,
-            // A restored store has its own members, ranges, backup and history.
+            // These fields are not backed up, because a restored store has its own members, ranges, backup and
+            // authentication history.
             incarnation: _,
             store_version: _,
             is_version_held: _,
@@ -176,8 +177,8 @@ impl CatalogState {
         }
     }
 
-    /// Whether this state can be a later version of `earlier`. It can't if the store was rolled back to an old data
-    /// directory.
+    /// Whether this state could have evolved from the state `earlier`, judging by their topic ids. False suggests that
+    /// the store was rolled back to an old data directory.
     pub fn follows(&self, earlier: &Self) -> bool {
         let is_same = |old: &Arc<Topic>| self.topic_by_id(old.id).is_none_or(|now| now.uuid == old.uuid);
         self.next.topic >= earlier.next.topic && earlier.topics().all(is_same)

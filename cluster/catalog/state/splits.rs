@@ -6,9 +6,9 @@ use super::CatalogState;
 use storage::ids::{NodeId, PartitionId, RangeId};
 use storage::machine::LogIndex;
 
-/// The child of a split starts this many Raft terms above its parent. Terms are leader epochs, which must not fall when
-/// a partition changes its range. The gap covers the elections that the parent may hold before all members know of the
-/// split.
+/// The child of a split starts this many Raft terms above its parent. Clients see terms as leader epochs, which must
+/// not fall when a partition moves to the child. The parent may still hold elections before all members know of the
+/// split, and the gap keeps the child above those terms too.
 pub const SKIPPED_TERMS: u64 = 100;
 
 impl CatalogState {
@@ -23,9 +23,10 @@ impl CatalogState {
         parent.is_some_and(|parent| parent.split.as_ref().is_some_and(|split| split.child == row.id))
     }
 
-    /// Requires the term of a range to exceed `term`, and raises the minimum term of the ranges that were split from it
-    /// even higher. A child must stay above its parent: a member that has missed the split reports the parent's term as
-    /// the leader epoch of the child's partitions, and clients would then ignore a child with a lower term.
+    /// Requires the term of a range to exceed `term`. Also raises the minimum term of the ranges that were split from
+    /// it, to keep each child above its parent. A member that has missed the split still reports the parent's term as
+    /// the leader epoch of the child's partitions. Clients that have seen that epoch would ignore a child with a lower
+    /// term.
     pub(super) fn raise_min_term(&mut self, range: RangeId, term: u64) {
         if self.range(range).is_none_or(|row| row.min_term >= term) {
             return;
@@ -54,7 +55,8 @@ impl CatalogState {
             let indexes = (0..).zip(&topic.partitions).filter(|(_, of)| **of == range);
             indexes.map(|(index, _)| PartitionId { topic: topic.id, index })
         });
-        // Choose the partitions at even intervals, so that the child gets the same share of each large topic.
+        // Choose the child's partitions at even intervals, so that each large topic gives the same fraction of its
+        // partitions to the child.
         let due = |seen: u64| seen * u64::from(count) / u64::from(parent.partitions);
         let chosen = (0..).zip(of_range).filter(|(seen, _)| due(seen + 1) > due(*seen));
         let partitions = chosen.map(|(_, id)| id).collect();

@@ -11,7 +11,7 @@ use storage::ids::TopicId;
 use uuid::Uuid;
 
 impl CatalogState {
-    /// Applies a command, unless it adds a topic to a database that then has more than `max` topics.
+    /// Applies `command`, but refuses it if it adds topics to a database that then has more than `max` topics.
     pub(super) fn apply_with_topic_limit(
         &mut self,
         max: u32,
@@ -166,9 +166,8 @@ fn differs(topic: &Topic, change: &TopicChange) -> bool {
     }
 }
 
-/// Whether a change sets the retention, or removes a Kafka setting. Such a change adds a few bytes at most, and is
-/// exempt from the capacity check: a tenant that has used up its share of the catalog must still be able to free disk
-/// space.
+/// Whether a change sets the retention, or removes a Kafka setting. Such changes are allowed even if the tenant has
+/// used up its share of the catalog. They add a few bytes at most, and the tenant may need them to free disk space.
 fn is_of_retention(change: &TopicChange) -> bool {
     const MAX_DIGITS: usize = 20;
     match change {

@@ -23,8 +23,8 @@ use tokio::time::timeout;
 /// The deadline of a barrier. It is long enough for an election.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Wakes the callers that wait for the next read barrier, which starts after the running one. The sender signals
-/// success, and is dropped on failure. `None` while no barrier is running.
+/// The channel that wakes the callers waiting for the next read barrier. That barrier starts when the running one ends.
+/// It sends a value on success, and drops the sender on failure. `None` while no barrier is running.
 pub(super) type NextRound = Mutex<Option<watch::Sender<()>>>;
 
 /// Rejected: this member's catalog may be outdated. Another member may be able to serve the request.
@@ -34,7 +34,8 @@ pub struct Unconfirmed;
 
 impl Catalog {
     /// Waits until [`Catalog::view`] contains every change that was committed before this call. Call this before
-    /// deleting data because of a topic's settings, since a member's catalog may be far behind.
+    /// deleting data because of a topic's settings: this member's catalog may be far behind, and show settings that
+    /// have since changed.
     ///
     /// # Errors
     /// The catalog has no leader, or this node does not catch up in time.
@@ -50,8 +51,11 @@ impl Catalog {
         Err(ProposeError::NotLeader { range, leader }.into())
     }
 
-    /// Passes a read barrier, and returns the up-to-date state of the catalog. A response that a client will not retry
-    /// must be based on this view or a later one.
+    /// Waits for a read barrier, and returns the up-to-date state of the catalog. A response that the client takes as
+    /// final must be based on this state or a later one.
+    ///
+    /// # Errors
+    /// See [`Self::read_barrier`].
     pub async fn confirm(&self) -> Result<Arc<CatalogState>, Unconfirmed> {
         if !planted::has(Bug::UnconfirmedCatalog) {
             self.read_barrier().await.map_err(|_| Unconfirmed)?;
@@ -59,8 +63,9 @@ impl Catalog {
         Ok(self.view())
     }
 
-    /// Whether users and permissions are unchanged since `permissions_version`, as confirmed by a read barrier. If so,
-    /// a request that was denied at that version may be refused for good. If not, the client must retry.
+    /// Checks that a denied request was not denied because of outdated permissions. Waits for a read barrier, and
+    /// returns whether users and permissions are still at `permissions_version`. If true, the denial is final. If
+    /// false, the client must be told to retry.
     pub async fn confirms_denial(&self, permissions_version: u64) -> bool {
         self.range.leads_alone()
             || self

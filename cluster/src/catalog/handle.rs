@@ -52,7 +52,8 @@ impl CatalogMachine {
 }
 
 impl Catalog {
-    /// `range` is the system range, started with the machine that `source` was taken from.
+    /// Creates a handle to the catalog. `range` is the running system range, and `source` must come from that range's
+    /// state machine.
     pub fn new(source: CatalogSource, range: Range) -> Self {
         Self {
             shared: source.0,

@@ -23,8 +23,8 @@ pub struct CatalogLags;
 #[derive(Default)]
 pub(super) struct CatalogLag {
     permissions_version: AtomicU64,
-    /// The catalog version that this node must reach, and when the leader reported it. Newer reports replace it only
-    /// once it is reached, so its age shows how long this node has been behind.
+    /// The catalog version that this node must catch up to, and when the leader reported it. Later reports are ignored
+    /// until this node reaches that version. The time therefore shows how long this node has been behind.
     awaited: Mutex<Option<(u64, Instant)>>,
 }
 

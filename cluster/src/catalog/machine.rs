@@ -46,9 +46,9 @@ fn encode_state(state: &CatalogState) -> serde_json::Result<Vec<u8>> {
     serde_json::to_vec(&Rows::from(state))
 }
 
-/// Decodes the JSON of a checkpoint or a snapshot. The store version is checked first. Otherwise this build would
-/// ignore the new fields of a later version, and diverge from the other members. The outer error means that the JSON is
-/// damaged.
+/// Decodes the JSON of a checkpoint or a snapshot. The outer error means that the JSON is damaged. The inner error
+/// means that its store version is too new for this build. Without that check, this build would silently drop the
+/// fields that it does not know, and diverge from the other members.
 fn decode_state(json: &[u8]) -> serde_json::Result<Result<CatalogState, NewerVersion>> {
     #[derive(Deserialize)]
     struct Versioned {
@@ -98,9 +98,8 @@ impl Machine for CatalogMachine {
     fn apply(&mut self, at: EntryPosition, command: Payload) -> Result<Bytes, NewerVersion> {
         let command = CatalogCommand::decode(&command.head)?;
         let outcome: CatalogResult = self.state.apply(command);
-        // Check the store version after applying the command, and stop if this build does not support it. Checking the
-        // command itself would be wrong: the log may contain a `RaiseVersion` that is refused because an operator holds
-        // the version.
+        // Stop if this build does not support the store version. Check the state after applying the command, not the
+        // command itself: a `RaiseVersion` in the log may be refused, for example while an operator holds the version.
         if let Err(newer) = check_supported("the catalog", self.state.store_version()) {
             self.state = CatalogState::clone(&self.shared.view.load());
             return Err(newer);
@@ -149,8 +148,8 @@ impl Machine for CatalogMachine {
     }
 
     fn checkpoint(&mut self, marker: Vec<u8>) -> CheckpointJob {
-        // Raise the store version that the data directory requires here, not in `apply`. The checks at startup also
-        // call `apply`, with entries that may never be committed.
+        // Record in the data directory which store version is needed to open it. Do this at a checkpoint, not in
+        // `apply`: the startup checks also call `apply`, with entries that may never be committed.
         self.meta.version().require(self.state.store_version());
         let meta = self.meta.clone();
         let stop = self.shared.stop.clone();

@@ -48,8 +48,9 @@ impl Waiter {
 type OutcomeReceiver = oneshot::Receiver<Result<Applied, ProposeError>>;
 type Commands = mpsc::UnboundedReceiver<(Payload, Waiter)>;
 
-/// A forwarding stream. Its task ends when the connection breaks, when the lease from the leader expires, shortly after
-/// another member has become the leader, or when this handle is dropped.
+/// The ordered stream over which this node forwards one range's commands to that range's leader. Its task ends when the
+/// connection breaks, when this node's lease from the leader expires, or when this handle is dropped. It also ends
+/// shortly after another member has become the leader.
 pub(super) struct ForwardStream {
     pub leader: NodeId,
     commands: mpsc::UnboundedSender<(Payload, Waiter)>,
@@ -92,10 +93,10 @@ impl ForwardStream {
         self.leader == leader && !self.capacity.is_closed()
     }
 
-    /// Closes the stream if no command is in flight, and returns whether the stream is idle. If it is not, later
-    /// commands must use this stream, too.
+    /// Closes the stream if no command is in flight. Returns false if commands are still in flight: later commands must
+    /// then use this stream too, to stay in order.
     pub fn close_if_idle(&self) -> bool {
-        // Takes all permits, so that no command is submitted in between.
+        // Take all permits, so that no command can be submitted between the check and the close.
         match self.capacity.try_acquire_many(STREAM_BYTES as u32) {
             Ok(_all) => {
                 self.capacity.close();
@@ -171,8 +172,8 @@ async fn run(
     }
 }
 
-/// Sends the stream's commands to the leader, and passes each response to the waiting caller. After `Ok`, the commands
-/// left in `in_flight` were certainly not proposed. After an error, their outcome is unknown.
+/// Sends the stream's commands to the leader, and passes each response to the waiting caller. If this returns `Ok`, the
+/// commands left in `in_flight` were certainly not proposed. If it returns an error, their outcome is unknown.
 async fn drive(
     open: OpenForwardStream,
     leader: NodeId,
@@ -225,8 +226,8 @@ async fn drive(
     Ok(())
 }
 
-/// Resolves once a member other than `leader` leads the range, and `grace` has passed since. The delay lets a former
-/// leader that has transferred its leadership respond to the commands in flight.
+/// Resolves `grace` after a member other than `leader` has become the range's leader. The delay gives the former leader
+/// time to respond to the commands that are still in flight to it.
 async fn leader_changed(routes: &Routes, range: RangeId, leader: NodeId, grace: Duration) {
     let moved = || routes.table().range(range).is_some_and(|now| now.node != leader);
     let mut changed = routes.changed();

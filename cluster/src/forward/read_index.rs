@@ -9,8 +9,9 @@ use storage::machine::LogIndex;
 use tokio::time::sleep;
 
 impl Forward {
-    /// Returns an index that covers all entries that were committed before this call. The call waits for elections, so
-    /// the caller must set a deadline. Returns `None` if this member can't reach a majority.
+    /// Gets a Raft read index from the range's leader: an index at or above every entry that was committed before this
+    /// call. The call waits as long as the range has no leader, so the caller must set a deadline. Returns `None` if
+    /// this member can't reach a majority.
     pub(crate) async fn read_index(&self, range: RangeId) -> Option<LogIndex> {
         let routes = &self.inner.parts.leaders;
         let mut changed = routes.changed();

@@ -74,8 +74,9 @@ pub struct ResponseSender(mpsc::Sender<Result<PeerResponse, Status>>);
 impl ResponseSender {
     /// Sends a part, once the connection has capacity for it.
     pub async fn send(&self, part: Part) {
-        // The handler may itself have forwarded a change to another member, and given up waiting for it. Respond only
-        // once that change can no longer be executed, so that it can't take effect after the response.
+        // The handler may itself have forwarded a change to a third member, and stopped waiting for it. Delay the
+        // response until that member is certain to refuse the change. Otherwise the change could take effect after the
+        // response.
         Origin::current().wait_for_fences().await;
         // If the caller is gone, the handler will be dropped.
         let _ = self.0.send(Ok(PeerResponse { part: Some(part) })).await;
@@ -198,8 +199,8 @@ impl Forward {
             _ => None,
         };
         let lease_expiry = match request {
-            // A backup upload continues after the lease has expired: no client waits for it, and it would be costly to
-            // repeat.
+            // Don't cancel a backup upload when the lease from the uploading member expires. No client waits for the
+            // upload, and it would be costly to repeat.
             Request::Backup(_) => CancellationToken::new(),
             _ => self.inner.leases.expiry(to),
         };

@@ -1,7 +1,8 @@
 //! Reads records from a member that can't open its data directory. That member may have the last intact copy of a
 //! batch.
 //!
-//! Such a member has given up its node id and waits under a new id, so callers reach it by its address.
+//! Such a member has abandoned its node id, and waits under a new id to rejoin the store. Callers know only the old id,
+//! so they reach the member by its address.
 
 use super::{Forward, ForwardError, MAX_MESSAGE};
 use crate::peer::{PeerError, PeerServer};
@@ -17,7 +18,8 @@ use storage::threads;
 use tonic::{Request, Response, Status};
 use uuid::Uuid;
 
-/// Reads a chunk from a damaged data directory, for a member of the given store. The function may block.
+/// A function that reads a chunk of a log from this node's damaged data directory. The `Uuid` is the id of the caller's
+/// store. The function may block.
 pub type SalvageSource = Arc<dyn Fn(Uuid, ChunkQuery) -> io::Result<Bytes> + Send + Sync>;
 
 /// Registers the service that serves [`Forward::salvage`].

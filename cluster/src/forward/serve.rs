@@ -105,20 +105,22 @@ impl ForwardRpc for Service {
     }
 }
 
-/// An accepted forwarding stream.
+/// The leader's state for one incoming stream of forwarded commands.
 #[derive(Clone)]
 pub(super) struct ForwardSession {
     run: Bytes,
     number: u64,
     /// Cancelled when no further command may be proposed.
     stop: CancellationToken,
-    /// Shared by all streams of the same member and range. Only the stream that holds this lock may propose.
+    /// Keeps an old stream and its replacement from proposing at the same time. All streams from one member for one
+    /// range share this lock, and only its holder may propose.
     propose_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Forward {
-    /// Submits a command of another member, if the command's ticket is open. [`ProposeError::Late`] means that this
-    /// ticket is revoked, while the lease is still valid.
+    /// Submits a command that another member has forwarded, if the command's ticket is still valid. Returns
+    /// [`ProposeError::Late`] if the sender has revoked just this ticket. If the sender's whole lease has expired,
+    /// returns `NotLeader` instead, which ends the stream.
     async fn submit_forwarded(
         &self,
         from: NodeId,
@@ -134,15 +136,17 @@ impl Forward {
             .scope(self.submit_local(local, command))
             .await
         {
-            // The sender's lease has expired. Refuse the command with an error that also ends the stream. The sender
-            // may still be waiting for this command, so later commands under its next lease must not be applied first.
+            // The sender's lease has expired, so refuse the command. Use an error that also ends the stream, because
+            // the sender may still want this command and retry it. If the stream went on, later commands with tickets
+            // of a new lease would be applied before that retry.
             Err(ProposeError::Late) if leases.ticket_state(from, ticket) == TicketState::Expired => Err(refused()),
             submitted => submitted,
         }
     }
 
-    /// Accepts a stream, and stops the previous stream of the same member and range. Returns `None` if a later stream
-    /// of the same process was accepted already.
+    /// Accepts an incoming forwarding stream, and stops the previous stream of the same member and range. Returns
+    /// `None` if this stream arrives out of order: the sending process has opened a newer one, which was accepted
+    /// already.
     fn accept(&self, from: NodeId, open: &OpenForwardStream) -> Option<ForwardSession> {
         let mut sessions = self.inner.sessions.lock();
         let last = sessions.get(&(from, RangeId(open.range)));
@@ -177,7 +181,8 @@ async fn propose(
     let proposing = async {
         // Waits until the previous stream has proposed its last command.
         let _guard = session.propose_lock.lock().await;
-        // The caller may learn of an election before the winner accepts commands, so wait for the leadership to settle.
+        // The sender may learn that this node has won an election before this node is ready to accept commands. So wait
+        // until this node is ready, or another member leads.
         if let Some(range) = forward.inner.parts.host.range(id) {
             let mut leadership = range.leadership();
             let me = forward.inner.parts.node;

@@ -51,7 +51,8 @@ pub(crate) struct Ticket {
 /// The moment from which the grantor is certain to refuse the tickets that were revoked so far.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Fence {
-    /// The sequence number of the last renewal that may list the revoked tickets as open.
+    /// The sequence number of the last lease renewal sent before the tickets were revoked. The fence has passed once
+    /// the grantor confirms a later renewal, because that renewal no longer lists those tickets.
     sequence: u64,
     /// When the lease expires at the grantor, unless a later renewal arrives.
     expires: Instant,
@@ -108,9 +109,9 @@ impl AcquiredLease {
         }
     }
 
-    /// Whether `reply` shows that, since the last renewal, much more time has passed on the granting member's clock
-    /// than on this node's. This is the only way to notice that this node's virtual machine was suspended with its
-    /// clock stopped.
+    /// Whether `reply` shows that this node's clock has stood still: since the last renewal, the granting member's
+    /// clock has advanced much more than this node's. This is the only way to notice that this node's virtual machine
+    /// was suspended.
     pub fn shows_stopped_clock(&self, reply: RenewResponse) -> bool {
         let last = self.state.lock().last.filter(|last| last.reply.run == reply.run);
         last.is_some_and(|last| {
@@ -150,8 +151,8 @@ impl AcquiredLease {
         self.state.lock().expiry.clone()
     }
 
-    /// Reports that the grantor's process has ended. This releases all waits for fences, and no tickets are issued
-    /// until a new process grants a lease.
+    /// Reports that the process of the granting member has ended. It can't execute revoked tickets any more, so all
+    /// fences count as passed. No tickets are issued until the restarted member grants a new lease.
     pub fn grantor_ended(&self) {
         let mut state = self.state.lock();
         state.last = None;
@@ -183,7 +184,8 @@ impl Ticket {
         self.id
     }
 
-    /// Reports that the receiver has handled the change, or that the change was never sent. No fence is needed then.
+    /// Closes the ticket, because the receiver has handled the change or the change was never sent. Unlike dropping the
+    /// ticket, this causes no wait for a fence: the change can't be executed late.
     pub fn close(self) {
         self.lease.state.lock().open.remove(&self.id.number);
     }

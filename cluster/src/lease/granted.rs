@@ -28,7 +28,7 @@ struct GrantedLease {
 
 /// The latest lease that this node has granted to each other member.
 pub(super) struct GrantedLeases {
-    /// The instant from which `clock_ms` in the responses is counted.
+    /// The start of this node's lease clock. Each response to a renewal reports the milliseconds since this instant.
     started: Instant,
     leases: RwLock<BTreeMap<NodeId, GrantedLease>>,
 }

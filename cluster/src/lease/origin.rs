@@ -1,7 +1,8 @@
 //! The origin of a task's work: a client connection, or a change that another member has forwarded.
 //!
-//! The origin is a task-local value, so every proposal is checked without any code in the handlers. A handler that
-//! moves a change to another task passes the origin on with [`Origin::scope`].
+//! Before a change is proposed, its origin is checked to see whether the requester has given up. The origin is a
+//! task-local value, so request handlers need no code for this check. A handler that moves a change to another task
+//! passes the origin on with [`Origin::scope`].
 
 use super::Tenure;
 use super::acquired::{AcquiredLease, Fence};
@@ -17,15 +18,16 @@ tokio::task_local! {
 }
 
 /// The client connection or member that has requested the work of a task. It tells whether the requester has given up,
-/// so that the work must change nothing. The default is the node itself, which never gives up. Cheap to clone.
+/// in which case the work must change nothing. The default is the node itself, which never gives up. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Origin(Option<Arc<OriginState>>);
 
 struct OriginState {
     source: RequestSource,
     is_abandoned: AtomicBool,
-    /// The lease from each member that this origin's changes were forwarded to. If such a change was abandoned, the
-    /// entry also has the fence that must pass before the client gets its next response.
+    /// One entry for each member to which this origin's changes were forwarded: the lease from that member, and an
+    /// optional fence. The fence is set if a change was abandoned. The client's next response waits until that fence
+    /// has passed.
     receivers: Mutex<Vec<(Arc<AcquiredLease>, Option<Fence>)>>,
 }
 
@@ -62,8 +64,8 @@ impl Origin {
         ORIGIN.scope(self, work)
     }
 
-    /// Whether the client may have given up and continued at another member. The requests of a late origin must change
-    /// nothing.
+    /// Whether the client may have given up and continued at another member. If so, its pending requests must change
+    /// nothing, because they could undo its newer changes.
     pub fn is_late(&self) -> bool {
         self.0.as_ref().is_some_and(|state| match &state.source {
             RequestSource::Client(tenure) => state.is_abandoned.load(Relaxed) || tenure.has_ended(),
@@ -78,7 +80,8 @@ impl Origin {
         }
     }
 
-    /// Resolves when the tenure of a client connection has ended. The connection must then finish and close.
+    /// Resolves when the tenure in which this client connection was accepted has ended. The connection must then finish
+    /// and close.
     pub async fn tenure_ended(&self) {
         match self.tenure() {
             Some(tenure) => tenure.ended().await,
@@ -112,8 +115,9 @@ impl Origin {
         }
     }
 
-    /// Waits until no other member can still propose a change that this node has abandoned. Call this before each
-    /// response and before closing the connection, because the client then continues with newer changes.
+    /// Waits until the forwarded changes that this origin has abandoned can no longer be proposed by their receivers.
+    /// Call this before each response and before closing the connection. The client then goes on to newer changes,
+    /// which an abandoned change must not overwrite.
     ///
     /// Returns at once if all changes got an outcome, and otherwise within a little more than a lease's duration.
     /// Cancel safe.

@@ -1,7 +1,7 @@
 //! Tenures: the periods in which a member was neither frozen nor cut off for as long as a lease.
 //!
-//! A period without a majority is a tenure, too. The member then still serves the partitions whose ranges do have a
-//! majority.
+//! When a member loses contact with a majority of the catalog's voters, its tenure ends and a new one begins without
+//! that majority. This lets the member keep serving the partitions whose own ranges still have a quorum.
 
 use arc_swap::ArcSwap;
 use parking_lot::RwLock;
@@ -12,12 +12,12 @@ use storage::planted::{self, Bug};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Gives the client ports the node's current tenure. The tenure of a store's only member never ends. All clones share
-/// their state.
+/// A shared handle from which the client listeners get the node's current tenure for each new connection. In a store
+/// with one member, the tenure never ends.
 #[derive(Clone, Default)]
 pub struct Tenures(Arc<ArcSwap<TenureState>>);
 
-/// One tenure. Cheap to clone.
+/// A period in which this node was neither frozen nor cut off for as long as a lease. Cheap to clone.
 #[derive(Clone)]
 pub struct Tenure(Arc<TenureState>);
 
@@ -71,7 +71,7 @@ impl Tenure {
     }
 }
 
-/// Extends the current tenure, and begins the next one.
+/// Keeps this node's tenure up to date: extends it as leases are renewed, and begins a new tenure when it has expired.
 pub(super) struct TenureKeeper {
     /// The voters of the catalog.
     pub voters: Vec<NodeId>,
@@ -91,7 +91,8 @@ impl TenureKeeper {
         }
     }
 
-    /// Removes the expiry of the tenure, because the clients of a store's only member can't continue at another member.
+    /// Makes the tenure last indefinitely, because this node is the store's only member. Its clients can't fail over to
+    /// another member, so their requests never become stale.
     pub fn continue_alone(&mut self) {
         self.replace_expired();
         self.lacks_majority = false;
@@ -113,15 +114,16 @@ impl TenureKeeper {
                 self.lacks_majority = false;
                 self.extend_from(at);
             }
-            // This tenure began without a majority, so keep extending it without one. It ends only if this node
-            // freezes, or when a member becomes reachable again.
+            // This node has had no majority since the tenure began, so there is none to lose: keep extending the
+            // tenure. It ends only if this node freezes, or when another member becomes reachable again.
             None if self.lacks_majority => self.extend_from(Instant::now()),
             None => {}
         }
     }
 
-    /// Reports that a member responds again. If the current tenure has had no majority, this ends it: the network fault
-    /// that cut off the member may also have delayed client requests, which are now stale.
+    /// Reports that another member responds again. If this node has had no majority during the current tenure, the
+    /// tenure ends now. The network fault that isolated this node may also have delayed client requests, and those
+    /// stale requests must not be executed.
     pub fn note_return(&mut self) {
         if self.lacks_majority {
             self.begin_next("it had lost its majority, and a member is reachable again");
@@ -135,8 +137,9 @@ impl TenureKeeper {
         }
     }
 
-    /// Extends the tenure until one lease duration after `renewed`. The tenure is never shortened, so a newly added
-    /// catalog voter has time to confirm its first renewal.
+    /// Extends the tenure until one lease duration after `renewed`, but never shortens it. Adding a catalog voter can
+    /// make the majority's last renewal look older. The tenure then keeps its end, which gives the new voter time to
+    /// confirm a renewal.
     fn extend_from(&self, renewed: Instant) {
         let tenure = self.tenures.current();
         let lease = self.lease;

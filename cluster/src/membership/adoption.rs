@@ -1,13 +1,14 @@
 //! Contacts the nodes at members' addresses and adopts them into the store.
 //!
-//! ```text
-//!   a member is declared, or silent --> dial AT, Hello. The node there
-//!     belongs to this store:                 bind the row to it, or mark it as met --> system range
-//!     belongs to another with declarations:  a join error
-//!     has no store, or an empty one:         Adopt; it restarts as a member of this store
-//!       and the row's node was a member:     that node lost its disk: Unbind first
-//!     has a damaged data directory:          Adopt, if the directory is this member's and may be given up
-//! ```
+//! When a member is newly declared or has gone silent, the catalog's leader calls `Hello` at the member's address. What
+//! follows depends on the node that responds:
+//!
+//! - It belongs to this store: the member's row is bound to it, or it is noted as contacted. It then gets a replica of
+//!   the catalog.
+//! - It belongs to another store that has declarations: a join error is reported.
+//! - It has no store, or an empty one: it is adopted, and restarts as a member of this store. If the member had a node
+//!   before, that node has lost its disk, and is first removed from the row.
+//! - It has a damaged data directory: it is adopted if the directory is this member's, and the store can do without it.
 //!
 //! A node that lost its disk has forgotten its votes, so it must never return under its old id.
 
@@ -28,7 +29,8 @@ use uuid::Uuid;
 /// Pause before a node is contacted again.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Tracks the nodes that were contacted, and why other nodes can't join. Cheap to clone; all clones share their state.
+/// Tracks which declared members were contacted at their addresses, and why some of them can't join. Cheap to clone;
+/// all clones share their state.
 #[derive(Clone)]
 pub(super) struct Adoptions {
     gossip: Gossip,
@@ -69,8 +71,9 @@ fn judge(
     may_replace: impl Fn(NodeId, Loss) -> Result<(), String>,
 ) -> Result<Finding, String> {
     let node = greeting.node;
-    // A copy of a store that was recovered for practice (a drill) has banned the original store's nodes, although they
-    // still run. Detect such a node, so that the error does not advise emptying its data directory.
+    // A banned node is normally told to empty its data directory. That would be harmful after a recovery drill: the
+    // recovered copy of the store bans the original store's nodes, which are still in use. So check whether the node
+    // belongs to another store.
     let is_in_other_store = greeting.data_dir == DataDirState::Occupied && greeting.store != state.incarnation();
     if state.is_banned(node) && !is_in_other_store {
         return Err(format!(
@@ -130,7 +133,7 @@ fn judge(
     }
 }
 
-/// Refuses a damaged data directory with an id of another store, or of another member.
+/// Refuses a damaged data directory whose ids show that it belongs to another store or to another member.
 fn check_owner(member: &Member, ids: FormerIds, state: &CatalogState) -> Result<(), String> {
     if planted::has(Bug::AdoptsAnyDataDir) {
         return Ok(());
@@ -152,9 +155,10 @@ fn check_owner(member: &Member, ids: FormerIds, state: &CatalogState) -> Result<
     ))
 }
 
-/// Checks that a recovered store may adopt the node at an address taken over from the original store. If the recovery
-/// was only for practice, the original store still uses that address, and must not lose its node. The only sign of such
-/// a practice run is that the recovered member runs at a different address than before.
+/// After a forced recovery, checks that the store may adopt the node at an address that it inherited from the original
+/// store. The recovery may be a drill on a copy. The original store then still runs at that address, and must not lose
+/// its node. A drill is assumed if the surviving member now runs at a different address than before. The operator must
+/// then declare each address again.
 async fn check_inherited_address(store: &StoreHandles, state: &CatalogState, member: &Member) -> Result<(), String> {
     if member.inherited_at != member.at {
         return Ok(());
@@ -199,8 +203,8 @@ impl Adoptions {
             let Some(at) = member.at.clone() else { continue };
             let known = &mut *self.known.lock();
             let joined = |node| member.phase == MemberPhase::Joined || seen.replica(SYSTEM_RANGE, node).is_some();
-            // Treat a node as having been a member once it was found at the member's address, even if it has not
-            // finished joining. It may lose its disk before then, and must be replaceable.
+            // The member's node counts as part of the store from the moment it was found at the member's address. So if
+            // it loses its disk before it has finished joining, a new node can still replace it.
             let former = member.node.filter(|node| joined(*node) || member.was_found);
             let is_there =
                 |node| (former.is_none() || seen.live.contains(&node)) && (joined(node) || known.met.contains(&node));

@@ -1,10 +1,10 @@
-//! Halves the rate of the control loop while nothing changes. The loop's rounds are a large part of an idle member's
-//! cost.
+//! Halves the rate of the membership control loop while nothing changes, because the loop causes much of an idle
+//! member's CPU use.
 
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A member is settled once nothing has changed for this long.
+/// The control loop slows down once nothing has changed for this long.
 const SETTLED_AFTER: Duration = Duration::from_secs(5);
 
 /// Decides at which ticks the control loop runs a round.
@@ -21,7 +21,8 @@ impl Cadence {
         }
     }
 
-    /// Reports that something has changed, is changing, or is wrong.
+    /// Reports that the cluster has changed, is changing, or has a fault. The control loop then runs at its full rate
+    /// again.
     pub fn note_change(&mut self) {
         self.last_change = Instant::now();
     }

@@ -17,9 +17,9 @@ use tokio::time::{Instant, timeout};
 pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause before the next change of a range, after a change was refused or has failed.
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(2);
-/// The pause before a range's leader transfer is tried again after a failure, because each failed transfer costs an
-/// election. Avoiding the failed target (`HoldDowns`) is not enough: a leader that must step down still tries that
-/// target if no other is ready.
+/// The pause before a range's leader transfer is tried again after a failure. Each failed transfer costs an election.
+/// `HoldDowns` normally steers transfers away from the failed target. But a leader that must step down still picks that
+/// target if no other voter is ready, so the pause is needed too.
 const TRANSFER_BACKOFF: Duration = Duration::from_secs(15);
 
 #[derive(Default)]

@@ -1,5 +1,6 @@
-//! The recent commit indexes of the ranges that this node leads. They measure a replica's lag in time. Counting entries
-//! is not enough: a replica may respond to every heartbeat and lack only a few entries, but never receive them.
+//! The recent commit indexes of the ranges that this node leads. They show for how long a replica has lacked a
+//! committed entry. The number of missing entries would not reveal a stuck replica that responds to every heartbeat,
+//! but never receives the last few entries.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

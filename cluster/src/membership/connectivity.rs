@@ -16,11 +16,11 @@ pub(super) fn are_connected(seen: &ClusterView, one: NodeId, other: NodeId) -> b
     !lacks_path(seen, one, other) && !lacks_path(seen, other, one)
 }
 
-/// Whether a majority of `voters` may continue without `me`. That is the case if `me` can't call a majority, or if a
-/// majority can't call `me`.
+/// Whether `me` is cut off from a majority of `voters`, which may then continue without it. That is the case if `me`
+/// can't call a majority, or if a majority can't call `me`.
 ///
-/// Outgoing and incoming calls can be counted separately. Members relay calls for each other, so if the members of a
-/// connected majority are cut off from `me`, they are all cut off in the same direction.
+/// The two directions can be counted separately, because members relay calls for each other. If `me` can call one
+/// member of a connected majority, it can call them all. The same holds for calls to `me`.
 pub(super) fn is_isolated(seen: &ClusterView, me: NodeId, voters: &[NodeId]) -> bool {
     let outgoing = voters.iter().filter(|voter| lacks_path(seen, me, **voter));
     let incoming = voters.iter().filter(|voter| lacks_path(seen, **voter, me));

@@ -10,17 +10,18 @@ use std::time::Duration;
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use tokio::time::Instant;
 
-/// The maximum number of voters of the catalog. Further members are learners, so that a declaration need not wait for
-/// them.
+/// The maximum number of voters of the catalog. Further members are learners, which keeps the quorum for catalog
+/// changes small.
 const MAX_CATALOG_VOTERS: usize = 5;
-/// The interval at which the placement is recomputed while only the sizes of the ranges change.
+/// The interval at which the controller recomputes the placement of ranges when neither the catalog nor the live
+/// members have changed. This picks up changes in the sizes of the ranges.
 const PLACEMENT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The state of the controller, for as long as this node leads the catalog.
 pub struct Controller {
     since: Instant,
-    /// When the placement was last computed and from which inputs, if it produced no commands. It is not recomputed for
-    /// `PLACEMENT_INTERVAL` unless the inputs change.
+    /// Set if the last computation of the placement found nothing to change: its time and its inputs. While the inputs
+    /// stay the same, the computation is skipped for `PLACEMENT_INTERVAL`.
     idle: Option<(Instant, PlacementInputs)>,
 }
 
@@ -36,8 +37,8 @@ impl Controller {
         }
     }
 
-    /// The members that have been silent for longer than `replace_after_ms`. `started` is when this node began to
-    /// receive status reports.
+    /// The members that have been silent for so long (the setting `replace_after_ms`) that their replicas should be
+    /// rebuilt elsewhere. `started` is when this node began to receive status reports.
     pub fn absent(
         &self,
         state: &CatalogState,
@@ -46,7 +47,8 @@ impl Controller {
         started: Instant,
     ) -> BTreeSet<NodeId> {
         let limit = state.reassignments().replace_after_ms.map(Duration::from_millis);
-        // A new controller waits before it judges other members, because this node itself may have been cut off.
+        // Declare no member absent just after this node has started or become the controller. It may lack their reports
+        // only because it was down or cut off itself.
         let Some(limit) = limit.filter(|limit| started.elapsed() >= *limit && self.since.elapsed() >= HIDDEN_AFTER)
         else {
             return BTreeSet::new();
@@ -83,8 +85,8 @@ pub fn system_goal(state: &CatalogState, known: &BTreeSet<NodeId>, seen: &Cluste
     let mut candidates = Vec::new();
     for member in state.members() {
         let Some(node) = member.node else { continue };
-        // A leaving member keeps its replica of the catalog until it holds no data range. It may still lead such a
-        // range, and learns from the catalog which member should take it over.
+        // A leaving member keeps its replica of the catalog until it holds no data range. It may still lead a data
+        // range, and needs the catalog to learn to which member it should hand that range over.
         let has = match member.phase {
             MemberPhase::Declared => known.contains(&node),
             MemberPhase::Joined => true,
@@ -104,7 +106,8 @@ pub fn system_goal(state: &CatalogState, known: &BTreeSet<NodeId>, seen: &Cluste
         }
     }
     let chosen = state.choose(candidates, MAX_CATALOG_VOTERS);
-    // Use fewer voters if only a smaller set keeps its majority after the loss of any rack.
+    // The voters should keep a majority when any one rack fails. If the chosen voters would not, use the largest
+    // smaller set (of at least three) that would. If there is none, keep them all.
     let mut counts = (3..=chosen.len()).rev();
     let count = counts.find(|count| state.crowded_rack(&chosen[..*count]).is_none());
     goal.voters = chosen[..count.unwrap_or(chosen.len())].iter().copied().collect();
@@ -143,8 +146,9 @@ fn commands(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
             if member.reported != addresses {
                 commands.push(MemberCommand::ReportAddresses { node, addresses });
             }
-            // Mark a member as joined, which lets it get data ranges, only once it has caught up with the catalog and
-            // votes on it if it should. So the catalog gets its voters no later than the data ranges get theirs.
+            // A member that is marked as joined can get data ranges. So mark it only once it has caught up with the
+            // catalog, and has its vote there if it is meant to have one. This way the catalog is replicated before the
+            // data is.
             let holds_catalog = |replica: &ReplicaReport| {
                 replica.is_caught_up() && (replica.voter || !is_due_to_vote(state, seen, node))
             };
@@ -152,9 +156,9 @@ fn commands(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
                 commands.push(MemberCommand::Joined { node });
             }
         }
-        // Remove a leaving member once the leader of every range that it may have held confirms that it has no replica
-        // there. A lost range has no leader to confirm that, so the members that may have its data are never removed
-        // while it exists.
+        // Remove a leaving member once it holds no replica. The leader of each range that the member may have held must
+        // confirm that. A lost range has no leader, so a member that may have its data stays for as long as that range
+        // exists.
         let is_empty = || holds_no_range(state, seen, node) && is_without(seen, SYSTEM_RANGE, node);
         if member.phase == MemberPhase::Leaving && is_empty() {
             commands.push(MemberCommand::Left { node });
@@ -171,8 +175,8 @@ fn commands(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
     commands
 }
 
-/// The ranges that were lost with dropped members. Such a range has no leader, and all its voters are silent and
-/// leaving. If a voter returns, it hands the range over like any leaving member.
+/// The ranges that should be marked as lost: they have no leader, and all their voters are silent and were dropped from
+/// the store. If such a voter returns later, it still hands the range over to other members.
 fn lost(state: &CatalogState, seen: &ClusterView) -> impl Iterator<Item = RangeId> {
     let is_gone = |node: &NodeId| {
         let row = state.member(*node);
@@ -191,7 +195,8 @@ fn lost(state: &CatalogState, seen: &ClusterView) -> impl Iterator<Item = RangeI
 /// disks.
 fn useless(state: &CatalogState, seen: &ClusterView) -> impl Iterator<Item = RangeId> {
     let may_return = |node| !state.is_banned(node) || seen.live.contains(&node);
-    // A range that was being reassigned may still be on a member that the range's row no longer names.
+    // Check whether any dropped member is gone for good. It may have been a voter of a range that was being reassigned,
+    // although that range's catalog row no longer names it.
     let mut leaving = state.members().filter(|member| member.phase == MemberPhase::Leaving);
     let one_is_gone = leaving.any(|member| member.node.is_some_and(|node| !may_return(node)));
     let is_stranded = move |row: &RangeRow| match seen.range(row.id) {

@@ -1,5 +1,5 @@
-//! Finds members whose addresses have changed. If all addresses have changed, the catalog can't be updated until the
-//! members find each other.
+//! Finds members whose addresses have changed. The catalog can't always supply the new addresses: if all members have
+//! moved, they have no quorum to update it until they find each other.
 
 use super::identity::Identity;
 use crate::peer::Peers;
@@ -11,7 +11,7 @@ use std::time::Duration;
 /// Interval between searches for silent members.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Looks for silent members at the seeds and at their declared addresses, for ever.
+/// Looks for silent members at the configured seed addresses and at their declared addresses, for ever.
 pub(super) async fn run(identity: &Identity, peers: &Peers) -> Infallible {
     if identity.seeds.is_empty() {
         return std::future::pending().await;

@@ -40,8 +40,8 @@ pub(super) fn lacks_space(seen: &ClusterView, range: RangeId) -> bool {
     report.voters().any(|node| is_full(&node)) && writable.count() * 2 <= report.voters().count()
 }
 
-/// The free disk space that a majority of a range's voters has at least, in bytes. `None` unless the range
-/// [`lacks_space`].
+/// For a range whose full disks leave it without a writable majority ([`lacks_space`]): the free bytes on the fullest
+/// disk among the majority of voters with the most free space. `None` for any other range.
 pub(super) fn shortage(seen: &ClusterView, range: RangeId) -> Option<u64> {
     if !lacks_space(seen, range) {
         return None;
@@ -58,11 +58,12 @@ pub(super) fn shortage(seen: &ClusterView, range: RangeId) -> Option<u64> {
     Some(free.into_iter().rev().take(majority).min().unwrap_or(0))
 }
 
-/// Like [`shortage`], but for a range that no leader reports on: the least free space among the full disks of `voters`,
-/// in bytes. `None` if a leader reports, or if a majority can write.
+/// Like [`shortage`], but for a range that no leader reports on. Returns the lowest free bytes among the live `voters`
+/// whose disks are full. `None` if there is no such voter, if a leader reports, or if a majority can write.
 ///
-/// A new leader reports only after its first commit. That commit may need members with full disks to accept log
-/// entries, so they must detect the shortage without a report.
+/// A member with a full disk accepts more log entries than usual if it knows that the range lacks a writable majority.
+/// It normally learns that from the leader's report. But a new leader reports only after its first commit, and that
+/// commit may need the member with the full disk.
 pub(super) fn shortage_without_leader(seen: &ClusterView, range: RangeId, voters: &[NodeId]) -> Option<u64> {
     let live = voters.iter().filter(|node| seen.live.contains(node));
     let (full, writable): (Vec<NodeId>, _) = live.partition(|node| seen.disk(**node) == DiskState::Full);

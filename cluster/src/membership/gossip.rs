@@ -16,8 +16,8 @@ use tokio::time::Instant;
 
 /// A member without a report for this long counts as silent.
 pub(super) const SILENT_AFTER: Duration = Duration::from_secs(3);
-/// A member that is silent for this long is hidden from clients. The time is longer than an election, so that a busy
-/// leader stays visible.
+/// A member that is silent for this long is hidden from clients. The time is longer than an election takes, so that a
+/// leader that is merely busy is not hidden while it still leads.
 pub(super) const HIDDEN_AFTER: Duration = Duration::from_secs(6);
 /// The interval between a member's status reports. It doubles while nothing changes.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_millis(500);
@@ -48,7 +48,7 @@ impl ReplicaReport {
     }
 }
 
-/// A range, as its leader reports it.
+/// The status of a range, which its leader includes in its status reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RangeReport {
     /// The leader's term.
@@ -132,7 +132,7 @@ pub struct StatusReport {
     pub copied: BTreeMap<RangeId, u64>,
     /// The rate at which the member has recently fetched from other replicas, in bytes per second.
     pub fetch_rate: u64,
-    /// A random number that identifies the member's process. See
+    /// A random number that changes each time the member restarts. See
     /// [`NodeStatus::process`](crate::peer::NodeStatus::process).
     pub process: u64,
     /// The byte position up to which the member's write-ahead log is durable; 0 while the member starts.
@@ -167,7 +167,8 @@ pub struct ClusterView {
     /// The members that have been silent for so long that their replicas are replaced. Only the controller fills this
     /// set.
     pub absent: BTreeSet<NodeId>,
-    /// For each range, the latest term for which a live member reports that it is the leader, and that member.
+    /// The term and the leader of each range. If several live members report that they lead a range, the highest term
+    /// wins.
     leaders: BTreeMap<RangeId, (u64, NodeId)>,
 }
 
@@ -212,11 +213,11 @@ impl Gossip {
         self.ended.lock().retain(|node| members(*node));
     }
 
-    /// The current times on the other members' clocks, estimated from their recent reports. Milliseconds since the
-    /// epoch.
+    /// The current times on the other members' clocks, in milliseconds since the epoch, estimated from their recent
+    /// reports.
     ///
-    /// Former members are left out. The node that replaced one may run on the same machine, whose clock would then
-    /// count twice.
+    /// Nodes that are no longer members are left out. A replacement node may run on the same machine as its
+    /// predecessor, and that machine's clock would then count twice.
     pub fn clocks(&self, me: NodeId, is_member: impl Fn(NodeId) -> bool) -> Vec<i64> {
         let reported = self.reported.lock();
         let others = reported.iter().filter(|(node, _)| **node != me && is_member(**node));
@@ -282,8 +283,8 @@ impl ClusterView {
         self.leaders.get(&range).map(|(_, node)| *node)
     }
 
-    /// The members that this node or the leader of any range has heard from recently. So a single broken link does not
-    /// make a member seem down.
+    /// The members that this node or the leader of any range has heard from recently. Including the leaders' view keeps
+    /// one broken link from making a member seem down.
     pub fn heard(&self) -> BTreeSet<NodeId> {
         let live = self.live.iter().filter_map(|node| self.reports.get(node));
         let reports = live.flat_map(|report| report.led.values());

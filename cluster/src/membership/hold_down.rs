@@ -2,10 +2,10 @@
 //! an election.
 //!
 //! The cause does not matter: the member was cut off or frozen, its link or disk is too slow, or a transfer to it
-//! failed. The member must stay connected for some time before it gets leaderships back, and each further loss doubles
-//! that time. A restart ends the hold-down, so that a rolling restart is not delayed.
+//! failed. The member must stay connected for some time, the *hold-down*, before it gets leaderships back. Each further
+//! loss doubles that time. A restart ends the hold-down, so that a rolling restart is not delayed.
 //!
-//! A member is also held down until it has started its ranges. After a quick restart, the leaders of these ranges still
+//! A member is also held down until it has started its replicas. After a quick restart, the leaders of its ranges still
 //! count the member as caught up, but a transfer to it would fail.
 
 use super::connectivity::are_connected;
@@ -17,8 +17,8 @@ use tokio::time::Instant;
 
 const FIRST_PERIOD: Duration = Duration::from_secs(15);
 const MAX_PERIOD: Duration = Duration::from_secs(8 * 60);
-/// A member that loses a leadership gets none for a period that doubles with each loss. After this time without a
-/// fault, the period is reset to `FIRST_PERIOD`.
+/// A member that unexpectedly loses a leadership gets no leaderships for a while, and that pause doubles with each
+/// loss. Once the member has had no fault for this long, the doubling starts over.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(30 * 60);
 
 /// Tracks the members that get no leaderships for a while (a hold-down), because they have lost one unexpectedly.
@@ -30,8 +30,8 @@ pub(super) struct HoldDowns {
     starting: BTreeSet<NodeId>,
 }
 
-/// A member that is expected to lead a range, because it is the preferred leader and leads already, or because it is
-/// the target of a transfer.
+/// A member that is expected to lead a range. Either it is the preferred leader and leads already, or it is the target
+/// of a leader transfer. If another member leads instead, this member counts as having lost the leadership.
 #[derive(Clone, Copy)]
 struct ExpectedLeader {
     node: NodeId,
@@ -83,8 +83,8 @@ impl HoldDowns {
         }
     }
 
-    /// Notes that `node` should lead a range from `term` on. Call this when a transfer starts, because the target of a
-    /// failed transfer never reports itself as the leader.
+    /// Notes that `node` should lead a range from `term` on. Call this when a leader transfer starts. Otherwise a
+    /// failed transfer would go unnoticed, because its target never reports itself as the leader.
     pub fn expect(&mut self, seen: &ClusterView, range: RangeId, node: NodeId, term: u64) {
         if let Some(process) = process_of(seen, node) {
             let since = Instant::now();
@@ -108,8 +108,8 @@ impl HoldDowns {
         let period = match self.members.get(&node) {
             None => FIRST_PERIOD,
             Some(hold_down) if leader.since > hold_down.last_loss => MAX_PERIOD.min(2 * hold_down.period),
-            // One fault can cost a member several leaderships. It must lengthen the member's period without leaderships
-            // only once.
+            // The member is already barred from leaderships for a period, so don't double that period again. One fault
+            // can cost a member several leaderships, and must count only once.
             Some(hold_down) => hold_down.period,
         };
         tracing::debug!(%range, %node, ?period, "a member has lost a leadership, and is held down");

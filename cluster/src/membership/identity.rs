@@ -37,7 +37,7 @@ pub struct Identity {
     pub(super) seeds: Arc<[String]>,
     /// The addresses according to the catalog.
     pub(super) declared: Arc<Mutex<BTreeMap<NodeId, String>>>,
-    /// The members that were found at another address than the declared one, with the address where they were found.
+    /// The members that were found at an address other than their declared one, with the address where they were found.
     pub(super) moved: watch::Sender<BTreeMap<NodeId, String>>,
 }
 
@@ -95,14 +95,16 @@ impl Identity {
     /// `state` is the catalog with this node's whole log applied, including uncommitted entries. Call this once, before
     /// [`Self::follow`].
     ///
-    /// After a restart, the catalog's checkpoint may lack the current addresses. Members need each other to learn which
-    /// later entries are committed, so without this they might never reconnect.
+    /// After a restart, the current addresses may be only in log entries after the catalog's checkpoint. A node applies
+    /// those entries once other members confirm that they are committed. But it needs the addresses to reach those
+    /// members, so it might otherwise never reconnect.
     pub fn expect(&self, state: &CatalogState) {
         *self.expected.lock() = Some(state.clone());
         let address = state.member(self.node).and_then(|member| member.at.clone());
         self.node_status
             .send_modify(|status| status.unconfirmed_address = address);
-        // Publish the status before any peer calls. Otherwise this node would look like a node that has lost its disk.
+        // Publish the store id before any peer can call. A peer that saw no store id would conclude that this node has
+        // lost its disk.
         self.publish(&CatalogState::default(), &BTreeMap::new());
     }
 
@@ -117,12 +119,13 @@ impl Identity {
         }
     }
 
-    /// Confirms that this process runs at the node's declared address. Calls that address until this process receives
-    /// the call, or a call from another member.
+    /// Confirms that this process is the one that listens at the node's declared address. It keeps calling that address
+    /// until a call arrives here, either its own or one from another member.
     async fn confirm_address(&self, peers: &Peers, mut reached: watch::Receiver<bool>) {
         let calls = async {
             while let Some(address) = peers.unconfirmed_address() {
-                // Ignore the response, because it may come from another process with the same node id.
+                // Ignore the response: another process with the same node id could have sent it. The address is
+                // confirmed only when a call arrives at this process.
                 let _ = peers.hello(&address, Some(self.node)).await;
                 tokio::time::sleep(SEARCH_INTERVAL).await;
             }
@@ -153,9 +156,11 @@ impl Identity {
         }
     }
 
-    /// Publishes this node's status and the members' addresses. Returns the members for which a log entry not yet
-    /// applied to `state` has a different address, so that the caller can try it. `found` has the members that have
-    /// responded at that address, which is then published instead.
+    /// Publishes this node's status and the members' addresses, as the catalog `state` has them.
+    ///
+    /// After a restart, log entries that are not applied yet may give some members new addresses. Returns these members
+    /// and addresses, for the caller to try. The caller passes those that have responded back in `found`, and their new
+    /// addresses are then published.
     fn publish(&self, state: &CatalogState, found: &BTreeMap<NodeId, String>) -> BTreeMap<NodeId, String> {
         let mut now = node_status(state, self.node, self.adopted);
         let mut addresses = addresses(state, self.node);

@@ -1,8 +1,8 @@
 //! Decides whether this member is in sync, so that a rolling restart may stop the next member.
 //!
-//! Kubernetes has one readiness probe for rolling updates, evictions and Services. So the verdict is about this member
-//! alone. If the probe failed because another member is down, the failure of one pod would remove all pods from a
-//! Service.
+//! The result depends only on this member, not on whether other members are down. Kubernetes uses the same readiness
+//! probe for rolling updates and for routing traffic to a Service. If one failed pod made the probes of all pods fail,
+//! the Service would have no pods left.
 
 use super::gossip::{ClusterView, RangeReport, ReplicaReport};
 use crate::catalog::{CatalogState, MemberPhase, RangeRow};
@@ -25,13 +25,13 @@ pub enum NotInSync {
 /// Tracks whether this member is in sync. The control loop updates the verdict in each round.
 pub(super) struct SyncWatch {
     pub verdict: Result<(), NotInSync>,
-    /// Whether the member has caught up since it started, or since it last lacked a majority. Once it has, elections,
-    /// new replicas, and lag that other members share no longer make it count as out of sync. Such events could
-    /// otherwise make all members unready at once.
+    /// Whether the member has caught up since it started, or since it last lacked a majority. Once this is set, the
+    /// member stays in sync during elections, while it copies new replicas, and when other members lag as well. Such
+    /// events affect many members, and could otherwise make all of them unready at once.
     has_caught_up: bool,
-    /// Whether the member started without replicas, for example after losing its disk. Its old replicas may be being
-    /// rebuilt on other members, which report themselves as in sync meanwhile. So to hold up a rolling restart, this
-    /// member waits for all ranges, not only for its own.
+    /// Whether the member started without replicas, for example after losing its disk. Its old replicas may have been
+    /// assigned to other members, which still count as in sync while they copy them. A rolling restart must not
+    /// continue until those copies are complete. So this member waits for all ranges, not only for its own.
     began_empty: bool,
 }
 
@@ -94,8 +94,8 @@ fn is_caught_up(state: &CatalogState, me: NodeId, seen: &ClusterView, began_empt
         let wanted = wanted[&row.id];
         let has_vacancy = row.voters.iter().copied().filter(has_disk).count() < wanted;
         let is_awaited = began_empty || row.voters.contains(&me) || (member.holds_data() && has_vacancy);
-        // Wait only for a range that has too few voters. If a replica is merely moving to this member, the member that
-        // it moves from still votes, so the range is not at risk.
+        // If this member does not vote in a range yet, it counts as behind only if the range has too few voters. If a
+        // replica is merely moving to this member, the old replica still votes, so the range is not at risk.
         let lacks_voters = |report: &RangeReport| report.voters().filter(has_disk).count() < wanted;
         let is_behind = match seen.range(row.id) {
             Some(report) if report.voters().any(|voter| voter == me) => !report.in_sync().contains(&me),
@@ -103,8 +103,9 @@ fn is_caught_up(state: &CatalogState, me: NodeId, seen: &ClusterView, began_empt
             None if is_awaited && row.has_majority(|node| heard.contains(&node)) => {
                 return Err(NotInSync::NoReport(row.id));
             }
-            // The range has no leader's report, and either does not concern this member or lacks a majority because
-            // other members are down. Their readiness probes fail, so this member's need not.
+            // No leader reports on this range, but that does not make this member out of sync. Either the member is not
+            // needed for the range, or the range lacks a majority because other members are down. In that case, their
+            // failing readiness probes already hold up a rolling restart.
             None => false,
         };
         if is_behind {

@@ -17,8 +17,8 @@ use tokio::time::{sleep, timeout};
 /// Pause before reconnecting to a member.
 const RECONNECT_DELAY: Duration = Duration::from_millis(300);
 
-/// Subscribes to every other member. `dropped` is set once another member reports that this node was dropped
-/// from the store.
+/// Subscribes to the status and leadership reports of every other member. Sets `dropped` once a member reports that
+/// this node was dropped from the store.
 pub(super) async fn listen(store: StoreHandles, identity: Identity, dropped: watch::Sender<bool>) {
     let mut addresses = identity.addresses();
     // The tasks of a former member end when their `JoinSet` is dropped.
@@ -49,8 +49,8 @@ pub(super) async fn listen(store: StoreHandles, identity: Identity, dropped: wat
     }
 }
 
-/// Feeds a member's reports of leaders to the routing table, for ever. When the stream breaks, checks whether the
-/// member's process has ended.
+/// Receives a member's reports of who leads which range, and passes them to the routing table, for ever. When the
+/// stream breaks, checks whether the member's process has ended.
 async fn follow_leaders(store: StoreHandles, gossip: Gossip, node: NodeId) {
     let StoreHandles {
         host,
@@ -59,7 +59,7 @@ async fn follow_leaders(store: StoreHandles, gossip: Gossip, node: NodeId) {
         leases,
         ..
     } = store;
-    // True from a failure until the member responds again.
+    // Whether the member counts as silent: set when its stream fails, and cleared when it responds again.
     let mut silent = false;
     loop {
         let mut listened = false;
@@ -81,7 +81,8 @@ async fn follow_leaders(store: StoreHandles, gossip: Gossip, node: NodeId) {
                 }
                 Ok::<_, PeerError>(())
             };
-            // `member_responds` may wait for elections, and the reports must be heard meanwhile.
+            // Run both concurrently: `member_responds` may wait for elections, and the member's reports must still be
+            // received meanwhile.
             let ((), heard) = tokio::join!(host.member_responds(node), hear);
             heard
         };
@@ -100,8 +101,9 @@ async fn follow_leaders(store: StoreHandles, gossip: Gossip, node: NodeId) {
     }
 }
 
-/// Marks the member `node` as down while the lease that this node granted it is expired. That alone does not cost the
-/// member a leadership: most voters of the range must find it silent.
+/// Marks the member `node` as down whenever it fails to renew the lease that this node granted it, and as up when it
+/// renews again. This alone does not start an election in the ranges that it leads: a majority of a range's voters must
+/// see it as down.
 async fn follow_lease(store: StoreHandles, node: NodeId) {
     let mut silent = store.leases.silent();
     while silent.wait_for(|silent| silent.contains(&node)).await.is_ok() {
@@ -116,8 +118,8 @@ async fn follow_lease(store: StoreHandles, node: NodeId) {
     }
 }
 
-/// Stores a member's status reports, for ever. A dropped node no longer receives the catalog, so it learns of its
-/// removal here.
+/// Stores a member's status reports, for ever. Sets `dropped` if that member says that this node was dropped from the
+/// store. A dropped node no longer receives the catalog, so this is how it finds out.
 async fn follow_status(store: StoreHandles, identity: Identity, dropped: watch::Sender<bool>, node: NodeId) {
     loop {
         let reports = async {

@@ -11,7 +11,8 @@ use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 /// The state of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberState {
-    /// The member is declared, but not adopted yet. The value is the reason, if something prevents the adoption.
+    /// The member is declared, but its node has not joined the store yet. The value is the reason, if something
+    /// prevents it from joining.
     Joining(Option<String>),
     /// The member is copying missing data. The value is the number of bytes left, as far as the leaders know.
     CatchingUp(u64),
@@ -124,8 +125,8 @@ fn member_state(state: &CatalogState, member: &Member, me: NodeId, seen: &Cluste
     }
 }
 
-/// Whether the node already votes in every range that is or will be assigned to it. Until it does, those ranges may
-/// still depend on the members that it replaces.
+/// Whether the node already votes in every range that needs it: the ranges that are assigned to it, and, if it may hold
+/// data, the ranges that have too few voters. Until then, it is not safe to remove a member that this node replaces.
 fn votes_wherever_given(
     state: &CatalogState,
     seen: &ClusterView,

@@ -3,14 +3,14 @@
 //! Rules, in order of priority:
 //!
 //! 1. A range has as many voters as [`CatalogState::replicas_wanted`] says, in different racks if possible.
-//! 2. A new voter is a live member with capacity for the range. A range always has a voter.
-//! 3. A silent member keeps its ranges until it counts as absent: it is expected to return.
+//! 2. A new voter must be a live member with disk space for the range. A range is never left without voters.
+//! 3. A silent member keeps its ranges until it has been silent for `replace_after_ms`, because it may return.
 //! 4. Members store even shares of the bytes, then of the partitions, then of the ranges.
-//! 5. Members lead what `LEADS` says, or even shares of the partitions and of the namespaces. Then a member with much
-//!    more traffic than the others is relieved. Preferred leaders are stable, so leadership returns to a member that
-//!    comes back.
-//! 6. A range is split if that allows a better balance. This comes before the reassignments, so that records move only
-//!    once.
+//! 5. A member with a `LEADS` setting leads that many ranges. The others lead even shares of the partitions, and
+//!    coordinate the groups of equally many namespaces. Then leaderships are moved off a member that has much more
+//!    traffic than the others. Preferred leaders are stable, so a member that comes back gets its leaderships again.
+//! 6. A range is split if that allows a better balance. Splits are done before reassignments, so that records move
+//!    only once.
 
 mod layout;
 mod spread;
@@ -27,8 +27,8 @@ const MAX_REPLICAS_PER_MEMBER: usize = 32;
 /// A range is split only if its load is more than this percentage of the average member's load. Smaller ranges can be
 /// balanced without a split.
 const MIN_SPLIT_PERCENT: u64 = 25;
-/// The planner simulates splits for this many ranges of the busiest members, and for as many ranges of the least busy
-/// members.
+/// When it looks for a range to split, the planner simulates splitting this many ranges of the busiest members, and
+/// this many ranges of the least busy members.
 const SPLITS_TRIED: usize = 2;
 
 /// The commands that bring the placement closer to the rules. Empty if the store is balanced.
@@ -52,8 +52,7 @@ pub fn placement(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand>
         }
     }
     layout.balance_leaders();
-    // Keep the current leaders during a split, because leaders that were chosen before the split would soon change
-    // again.
+    // Don't move leaderships during a split. The split changes the loads, so they would soon have to move again.
     let keeps_leaders = split.is_some() || is_splitting(state, seen);
     let place = |range| {
         let (voters, leader) = layout.nodes(range);
@@ -92,8 +91,9 @@ fn is_settled(seen: &ClusterView, row: &RangeRow) -> bool {
 fn balanced(mut layout: Layout<'_>) -> Layout<'_> {
     layout.balance_replicas();
     layout.balance_leaders();
-    // A member can lead only ranges of which it has a replica, so slightly uneven replicas may prevent even
-    // leaderships. If the led partitions are still uneven, try again with the replicas spread exactly evenly.
+    // If the members still lead uneven numbers of partitions, plan again with the replicas spread exactly evenly. A
+    // member can lead only ranges of which it has a replica, so a small imbalance of replicas can prevent balanced
+    // leaderships.
     let imbalance @ [_, leaders, _] = layout.imbalance();
     if leaders > 0 {
         let mut level = layout.clone();
@@ -107,7 +107,7 @@ fn balanced(mut layout: Layout<'_>) -> Layout<'_> {
 }
 
 /// The index of the range whose split improves the balance most, and the number of partitions for its child. `best` is
-/// the layout that reassignments alone achieve.
+/// the most balanced placement that is possible without a split. `None` if no split improves on it.
 fn best_split(seen: &ClusterView, best: &Layout, required: &Layout) -> Option<(usize, u64)> {
     if best.replicas_per_member() >= MAX_REPLICAS_PER_MEMBER {
         return None;

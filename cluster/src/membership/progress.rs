@@ -20,12 +20,14 @@ use tokio::time::Instant;
 const STUCK_AFTER: Duration = Duration::from_secs(5 * 60);
 /// The minimum time between two checks of the operations' progress, because a check visits all partitions.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
-/// An operation, such as a reassignment, is forgotten once it has not been seen running for this long. An election
-/// hides an operation only briefly, and so does not reset its time without progress.
+/// The progress of an operation, such as a reassignment, is forgotten once the operation has not been seen for this
+/// long. An election can hide an operation for a moment. This delay keeps that from resetting the timer that detects a
+/// stuck operation.
 const FORGET_AFTER: Duration = Duration::from_secs(30);
 
-/// An operation makes progress if `done` rises or `left` falls. The units don't matter. A fall of `done` or a rise of
-/// `left` is ignored, because a restart resets counters and clients add work.
+/// Two counters that measure the progress of a long-running operation, in any unit. The operation makes progress if
+/// `done` rises or `left` falls. Changes in the opposite direction are ignored, because a restart resets counters and
+/// clients add work.
 #[derive(Clone, Copy, Default)]
 struct Progress {
     done: u64,

@@ -17,8 +17,8 @@ pub(super) async fn propose(catalog: Catalog, commands: Vec<MemberCommand>) {
         let Err(error) = outcome else { continue };
         tracing::warn!(%error, "a membership change failed; it will be tried again");
         has_failed = true;
-        // Continue after a refusal, which concerns only one command and may recur in each round. Any other failure
-        // would hit the remaining commands, too.
+        // If the catalog refused this command, go on with the next: the refusal may recur in every round, and must not
+        // block the other commands. Stop on any other failure, which would hit the remaining commands, too.
         if !matches!(error, CatalogFailure::Refused(_)) {
             break;
         }

@@ -19,8 +19,9 @@ pub struct Replica {
     /// Whether the member must not get a leadership or a vote: it is stopping, its link to the leader is broken in
     /// either direction, or its disk is full or slow.
     pub is_ineligible: bool,
-    /// Whether the member has lost a leadership recently, or is restarting. It then gets a leadership only if the
-    /// current leader must step down and no other voter is ready.
+    /// Whether leaderships are kept away from the member, because it has recently lost one unexpectedly or is
+    /// restarting. It is then chosen only as a last resort, when the current leader must step down and no other voter
+    /// is ready.
     pub is_held_down: bool,
     /// Whether the node was dropped from the store or lost its disk, and does not respond. It will never vote again.
     pub gone: bool,
@@ -37,7 +38,7 @@ impl Replica {
     }
 }
 
-/// What a member gives up.
+/// The way in which a member is about to give up its replica of a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
     /// An empty node has appeared at the member's address, so the member's old node id is retired. The old node's data
@@ -59,9 +60,9 @@ pub enum Loss {
 /// Why a replica must stay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Obstacle {
-    /// Too few of the other replicas respond and are complete.
+    /// Too few of the other replicas respond and have all of the range's data.
     Incomplete,
-    /// The range needs the given member for a majority, but that member accepts no writes.
+    /// Without this replica, the range would need the given member for its majority, but that member accepts no writes.
     NotWritable(NodeId),
     /// The replica on the given member is damaged.
     Damaged(NodeId),
@@ -69,11 +70,11 @@ pub enum Obstacle {
     CannotReplicate,
 }
 
-/// Whether `node` may give up its replica of a range with these members.
+/// Checks whether `node` may give up its replica of a range with these members.
 ///
-/// A majority must remain that is complete, writable and not known to be damaged. If the replica's data is already
-/// gone, or it is unreachable and only loses its vote, keeping it would not help. Then it is enough that the majority
-/// is complete.
+/// Normally the remaining replicas must form a majority that has all the data, accepts writes, and is not known to be
+/// damaged. In two cases it is enough that they have all the data, because keeping the replica would not help: its data
+/// is already gone, or it is unreachable and gives up only its vote.
 pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>) -> Result<(), Obstacle> {
     if planted::has(Bug::IgnoresRemainingReplicas) {
         return Ok(());
@@ -88,7 +89,8 @@ pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>
         // Count this node's own vote when computing the majority, because it remains a voter until the other voters
         // have removed it.
         Loss::Id | Loss::DataDir { .. } => (others.len() + usize::from(own.voter)) / 2 + 1,
-        // Require all voters to be complete, because keeping the files longer costs only disk space.
+        // Before the files are deleted, require all remaining voters to have all the data, not just a majority. Waiting
+        // for that costs only disk space.
         Loss::Files => others.len().max(1),
     };
     let complete: Vec<_> = others
@@ -104,9 +106,9 @@ pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>
     if let Some((other, _)) = others.iter().find(|(_, replica)| replica.has_damaged_records) {
         return Err(Obstacle::Damaged(**other));
     }
-    // A node that still serves keeps its data directory if the majority would otherwise depend on another member's
-    // damaged directory. A node that can't even open its directory is no such fallback, so it does not wait: waiting
-    // would only keep both directories damaged.
+    // Whether this node's damaged data directory is still useful as a fallback. If the node still serves from it, it
+    // keeps the directory while the majority depends on another member whose directory is damaged too. If the node
+    // can't even open the directory, waiting would help nobody and only delay the repair.
     let can_stand_in = !matches!(loss, Loss::DataDir { is_serving: false, .. });
     let mut unhealthy = complete.iter().filter_map(|(other, replica)| {
         if replica.is_ineligible {
@@ -151,7 +153,8 @@ pub fn replicas(
     report.members.iter().map(replica).collect()
 }
 
-/// Applies [`may_give_up`] to the reports about a range. The error is for operators.
+/// Checks with [`may_give_up`] whether `node` may give up its replica of `range`, based on the members' status reports.
+/// The error is a message for operators.
 pub fn check_range(
     state: &CatalogState,
     seen: &ClusterView,
@@ -203,8 +206,9 @@ pub fn check_range(
     })
 }
 
-/// Applies [`check_range`] to every range that a node may hold. That includes all ranges that were ever reassigned,
-/// because the node may still have their only replica.
+/// Applies [`check_range`] to every range that a node may hold. That includes every range that was ever reassigned,
+/// even if it is not assigned to this node now: a move away from the node may be unfinished, leaving it with the only
+/// replica.
 pub fn check_node(state: &CatalogState, seen: &ClusterView, node: NodeId, loss: Loss) -> Result<(), String> {
     let in_use = state.ranges().filter(|row| !row.lost && !row.is_empty());
     let ranges_at_risk = in_use.filter(|row| row.moved || row.voters.contains(&node));

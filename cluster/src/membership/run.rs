@@ -39,10 +39,12 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, Interval, timeout};
 use uuid::Uuid;
 
-/// How long a stopping node waits for a successor that is close to the end of the log.
+/// How long a stopping leader waits for another voter to catch up, so that it can transfer the leadership to that
+/// voter.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Membership of this node. Cheap to clone; all clones share their state.
+/// A handle to this node's membership work: it exchanges status reports with the other members, and runs the control
+/// loop that moves ranges. Cheap to clone; all clones share their state.
 #[derive(Clone)]
 pub struct Membership {
     pub(super) inner: Arc<Inner>,
@@ -84,8 +86,8 @@ pub struct StoreHandles {
 pub type MembershipTasks = JoinSet<()>;
 
 impl Membership {
-    /// Creates the membership without starting the control loop, because the node must serve peers before the catalog
-    /// arrives. `reported` has the client addresses that this node reports.
+    /// Creates the handle without starting the control loop. The loop needs the catalog, and a joining node must serve
+    /// its peers in order to receive the catalog. `reported` has the client addresses that this node reports.
     pub fn new(identity: Identity, reported: ReportedAddresses) -> Self {
         let membership = Self {
             inner: Arc::new(Inner {
@@ -113,7 +115,8 @@ impl Membership {
         self.inner.identity.node
     }
 
-    /// The store that wants to adopt this empty node. The node must be closed, emptied and restarted to join it.
+    /// Watches for a store that asks this empty node to join it, and gives that store's id. To join, the node must be
+    /// closed, emptied and restarted.
     pub fn wanted(&self) -> watch::Receiver<Option<Uuid>> {
         self.inner.wanted.subscribe()
     }
@@ -204,9 +207,9 @@ impl Membership {
         affected.try_for_each(|row| redundancy::check_range(state, &seen, row.id, self.me(), Loss::Files))
     }
 
-    /// Whether a range has settled without this node, so that the local data is no longer needed. The catalog must
-    /// assign the range to other members. A leader of `term` or later must recently have reported that exactly these
-    /// members vote, and that none of them still copies data.
+    /// Whether a range has completely moved to other members, so that this node's copy is no longer needed. The catalog
+    /// must assign the range to other members. In addition, a leader of `term` or later must recently have reported
+    /// that exactly these members vote, and that none of them still copies data.
     pub fn has_settled_without_me(&self, state: &CatalogState, range: RangeId, term: u64) -> bool {
         let row = state.range(range).filter(|row| !row.voters.contains(&self.me()));
         let seen = self.inner.gossip.seen();
@@ -256,7 +259,8 @@ impl Membership {
         }
     }
 
-    /// Completes this node's status report, and publishes it.
+    /// Adds this node's own state to the partial status report `of_store`, and publishes the result to the other
+    /// members.
     fn publish_status(&self, of_store: StatusReport) {
         let inner = &*self.inner;
         let status_report = StatusReport {
@@ -363,7 +367,8 @@ impl Membership {
             }
             self.report_members(&store, started);
             tokio::select! {
-                // A store's only member has nothing to report or to reassign until the catalog changes.
+                // If this node is the store's only member, skip the timer: it has nothing to report or to reassign
+                // until the catalog changes.
                 () = self.next_round(&store, &mut tick, &mut work.cadence), if !is_alone => continue,
                 () = self.inner.gossip.until_member_ends() => {}
                 Ok(()) = broken_links.changed() => {}
@@ -406,8 +411,9 @@ impl Membership {
             range.set_shortage(
                 disks::shortage(&seen, id).or_else(|| disks::shortage_without_leader(&seen, id, &voters)),
             );
-            // A former leader learns the outcomes of its last commands only when its replica catches up. If the replica
-            // is behind or slow, stop waiting for those outcomes.
+            // If this node has lost the leadership, its last commands may still be pending. It learns their outcomes
+            // only when its replica catches up with the new leader. If the replica is behind or the disk is slow, that
+            // could take long, so stop waiting for them.
             let is_behind = seen.replica(id, me).is_some_and(|own| own.lacks_committed);
             if (is_behind || seen.disk(me) == DiskState::Slow) && range.leadership().borrow().leader != Some(me) {
                 range.abandon_commands();
@@ -439,8 +445,8 @@ impl Membership {
                 range => range_goal(&state, range),
             };
             let step = match &progress.joint {
-                // The previous leader was lost in the joint phase of a change, so complete that change first. Until
-                // then, the range also needs a majority of its previous voters.
+                // The previous leader failed during Raft's joint consensus, so complete that membership change first.
+                // Until then, the range needs a majority of both its old and its new voters.
                 Some(voters) => Some(Step::Voters(voters.clone())),
                 None => goal.and_then(|goal| next_step(me, &goal, &replicas)),
             };

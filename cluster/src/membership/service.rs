@@ -20,7 +20,7 @@ use storage::machine::RangeUsage;
 use tonic::{Request, Response, Status};
 use uuid::Uuid;
 
-/// Time limit for a response to an adoption.
+/// How long to wait for a node's response to the request that it join this store.
 const ADOPT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum number of ranges in one status report. It is far more than a store has.
 const MAX_RANGES: usize = 4096;
@@ -55,7 +55,8 @@ impl Gossip for Membership {
             // removal.
             node_status.borrow().admits(caller)?;
             let status = proto::StatusReport {
-                // Use the current time, because the report may be older than this stream.
+                // Stamp the report with the current time. It may have been built before this stream began, and an old
+                // time would make this node's clock look slow.
                 clock_ms: clock::own_ms(),
                 ..encode(&reports.borrow_and_update())
             };

@@ -76,9 +76,9 @@ pub(super) fn note_silent(status: &mut MemberStatus, state: &CatalogState, silen
     }
 }
 
-/// Hides the members whose process has ended from clients, without waiting for a timeout. While such a member is
-/// listed, consumers in its rack are told to fetch from it, and Java's share consumer does not switch to the new
-/// leader.
+/// Hides the members whose process has ended from clients, without waiting for a timeout. If such a member stayed in
+/// the metadata, consumers in its rack would be told to fetch from it, and Java's share consumer would not switch to
+/// the new leader.
 pub(super) fn hide_ended(status: &mut MemberStatus, ended: &BTreeSet<NodeId>) {
     for in_sync in status.in_sync.iter_mut().flat_map(BTreeMap::values_mut) {
         in_sync.retain(|node| !ended.contains(node));
@@ -91,7 +91,8 @@ pub(super) fn hide_ended(status: &mut MemberStatus, ended: &BTreeSet<NodeId>) {
     }
 }
 
-/// The running reassignment of a range. `None` unless the leader reports other voters than the range's row has.
+/// The running reassignment of a range. There is one if the voters that the leader reports differ from those in the
+/// range's catalog row.
 pub(super) fn reassignment_of(seen: &ClusterView, row: &RangeRow) -> Option<Reassignment> {
     let report = seen
         .range(row.id)

@@ -52,8 +52,9 @@ pub fn next_step(me: NodeId, goal: &Goal, members: &BTreeMap<NodeId, Replica>) -
         may_give_up(*node, Loss::Vote, members).is_ok().then_some(fewer)
     };
 
-    // Remove a voter that is gone for good before adding its replacement, because it still counts towards the quorum.
-    // In the opposite order, one more silent voter could leave the range without a majority.
+    // Remove a voter that is gone for good before adding its replacement. The dead voter still counts when the quorum
+    // size is computed. Adding a voter first could raise that size, so that one more failure would leave the range
+    // without a majority.
     let gone = voters.iter().find(|node| members[node].gone);
     if let Some(fewer) = gone.and_then(without) {
         return Some(Step::Voters(fewer));
@@ -65,12 +66,12 @@ pub fn next_step(me: NodeId, goal: &Goal, members: &BTreeMap<NodeId, Replica>) -
     if let Some(new) = goal.voters.iter().find(|node| !voters.contains(node) && ready(node)) {
         return Some(Step::Voters(voters.iter().chain([new]).copied().collect()));
     }
-    // Remove silent voters first, because they are useless. Remove this node last, because it must first transfer the
-    // leadership.
+    // Choose the order in which to remove unwanted voters. Silent voters go first, because they don't help the quorum.
+    // This node goes last, because it must first transfer its leadership.
     let mut unwanted: Vec<_> = voters.difference(&goal.voters).collect();
     unwanted.sort_by_key(|node| (**node == me, heard(node)));
-    // An unwanted voter may be removed if the remaining voters, `fewer`, include all desired voters, or are at least as
-    // many.
+    // Whether an unwanted voter has been replaced, so that it may be removed. `fewer` is the set of voters without it.
+    // That set must include all desired voters, or be at least as large as the desired set.
     let replaced = |fewer: &BTreeSet<NodeId>| goal.voters.is_subset(fewer) || fewer.len() >= goal.voters.len();
     if let Some(fewer) = unwanted.into_iter().find_map(without).filter(replaced) {
         if fewer.contains(&me) {
@@ -82,8 +83,8 @@ pub fn next_step(me: NodeId, goal: &Goal, members: &BTreeMap<NodeId, Replica>) -
             return Some(Step::Transfer(*to));
         }
     }
-    // A new leader may have completed a change that removes its own vote. It must not remove itself while it leads, so
-    // it transfers the leadership first.
+    // This node may be the leader without being a voter, if it has completed a membership change that its predecessor
+    // began. It then transfers the leadership to a voter, because a leader must not remove itself from the range.
     if !voters.contains(&me) {
         let successors = voters.iter().filter(|node| ready(node));
         return successors.min_by_key(is_held_down).map(|to| Step::Transfer(*to));

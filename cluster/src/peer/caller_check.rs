@@ -13,14 +13,15 @@ pub(super) const TO_KEY: &str = "tessaridb-to";
 const STORE_KEY: &str = "tessaridb-store";
 const PROCESS_KEY: &str = "tessaridb-process";
 
-/// Checks the metadata of calls. Cheap to clone.
+/// Decides from a call's metadata whether the calling node may call this node. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct CallerCheck {
     pub(super) node: NodeId,
     pub(super) node_status: watch::Receiver<NodeStatus>,
-    /// Whether nodes without a store, or of another store, may call, too.
+    /// Whether to also accept calls from nodes that belong to no store or to another store.
     pub(super) allow_other_stores: bool,
-    /// The id of another store whose members have called this address, expecting one of their own members.
+    /// The id of another store whose members have called this node's address, because they expect one of their own
+    /// members there.
     pub(super) claimed: watch::Sender<Option<Uuid>>,
     /// Whether a call from this node's store has arrived.
     pub(super) reached: watch::Sender<bool>,
@@ -60,16 +61,17 @@ impl CallerCheck {
                 None => "this node belongs to no store yet".into(),
             }));
         }
-        // Check for a dropped node only if the caller names this store or none. A node that this store has dropped may
-        // since belong to another store or incarnation.
+        // The list of dropped nodes does not apply to a caller from another store. A node that this store has dropped
+        // may since have joined another store or incarnation, and may call as one of its members.
         if store.is_none() || store == node_status.store {
             node_status.admits(caller)?;
         }
         if !self.allow_other_stores {
             node_status.admits_process(caller, field(metadata, PROCESS_KEY)?)?;
         }
-        // A node that looks for members at its seed addresses may happen to call itself. Such a call does not prove
-        // that this process is reachable at the node's address in the catalog.
+        // When a node looks for members at its seed addresses, one of those addresses may be its own. Such a call to
+        // itself must not set `reached`: it does not prove that the node's address in the catalog leads to this
+        // process.
         let is_own_search = caller == self.node && to.is_none();
         if store == node_status.store && !is_own_search && !*self.reached.borrow() {
             self.reached.send_replace(true);

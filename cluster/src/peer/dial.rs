@@ -125,7 +125,7 @@ fn describe(status: &Status) -> String {
     text
 }
 
-/// A connection that adds the node's identity to each call.
+/// A gRPC connection to a peer. It adds this node's identity to the metadata of each call.
 pub(crate) type PeerChannel = InterceptedService<RoutedConnection, AddIdentity>;
 
 #[cfg(not(feature = "testing"))]
@@ -151,7 +151,8 @@ struct Inner {
 
 struct KeptConnection {
     address: String,
-    /// The credentials that the connection uses when it reconnects. The connection is replaced once they are outdated.
+    /// The TLS credentials that this connection uses whenever it reconnects. If the node gets new credentials, the
+    /// connection is replaced.
     credentials: Option<Arc<PeerCredentials>>,
     connection: Connection,
 }
@@ -181,8 +182,8 @@ impl Peers {
         self.inner.node
     }
 
-    /// This node's address in the catalog, until a call from its store has reached this process. See
-    /// [`NodeStatus::unconfirmed_address`].
+    /// This node's address in the catalog, while it is unproven that the address leads to this process. `None` once a
+    /// call from the node's store has arrived. See [`NodeStatus::unconfirmed_address`].
     pub(crate) fn unconfirmed_address(&self) -> Option<String> {
         self.inner.node_status.borrow().unconfirmed_address.clone()
     }
@@ -210,7 +211,8 @@ impl Peers {
         self.inner.links.lock()
     }
 
-    /// Changes the table of links, and publishes the broken ones.
+    /// Applies `change` to the table of this node's network links, and then publishes which members can't be called
+    /// directly.
     pub(super) fn change_links<T>(&self, change: impl FnOnce(&mut LinkTable) -> T) -> T {
         let mut links = self.links();
         let result = change(&mut links);
@@ -339,8 +341,8 @@ impl Peers {
         Ok(channel)
     }
 
-    /// Whether the peer's process has ended. That is the case if connections to its address are refused, which shows
-    /// that its machine is reachable. Checks several times, because an ending process closes its sockets one by one.
+    /// Whether the peer's process has ended. A refused connection proves this: the machine is reachable, but nothing
+    /// listens at the peer's address. Checks several times, because an exiting process closes its sockets one by one.
     pub(crate) async fn has_ended(&self, node: NodeId) -> bool {
         let Ok(address) = self.address(node) else {
             return false;

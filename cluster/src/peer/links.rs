@@ -15,7 +15,8 @@ use storage::planted::{self, Bug};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// The longest time for which a recovered link must work before calls stop using their relay.
+/// After a broken link has recovered, calls stay on their relayed path until the link has proved stable. This is the
+/// longest such wait.
 const MAX_TRIAL_TIME: Duration = Duration::from_secs(10);
 
 /// The relays in order, followed by the member that is called. A path is never empty.
@@ -33,8 +34,8 @@ pub struct BrokenLinks {
 /// What the probes of a link have shown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum LinkState {
-    /// No probe has completed yet, or the member refuses the probes. Calls are sent to the member directly, so that a
-    /// caller that is refused gets the member's reason.
+    /// No probe has completed yet, or the member refuses the probes. Calls still go to the member directly. If it
+    /// refuses them too, the caller gets its error message.
     #[default]
     Untested,
     /// The member responds to the probes. The value has the paths on which it offers to relay calls to other members.
@@ -43,13 +44,13 @@ pub(super) enum LinkState {
     Down,
 }
 
-/// How a call travels.
+/// The network path and the connection that a call to another member uses.
 pub(super) struct CallRoute {
     pub path: Path,
     /// Which of the connections to the path's first member the call uses, such as the one for urgent or for bulk
     /// traffic.
     pub class: Class,
-    /// Cancelled when the call must end.
+    /// Cancelled when this node gives up the route. The call then fails at once, instead of waiting for a TCP timeout.
     pub ended: CancellationToken,
 }
 
@@ -57,10 +58,10 @@ pub(super) struct CallRoute {
 struct Link {
     state: LinkState,
     up_since: Option<Instant>,
-    /// The traffic classes whose own connection to this member can't be opened. Their calls use the connection of
+    /// The traffic classes for which no connection to this member can be opened. Their calls share the connection of
     /// `Class::Urgent` instead.
     blocked: BTreeSet<Class>,
-    /// Ends all calls on this link.
+    /// Cancelling this token ends all calls in progress on this link.
     calls: CancellationToken,
     detour: Option<Detour>,
     padding: Padding,
@@ -162,8 +163,8 @@ impl LinkTable {
         self.choose_paths();
     }
 
-    /// Records whether the connection of `class` can't be opened, although the urgent connection works. Returns whether
-    /// this state has changed.
+    /// Records whether `class` is blocked: no connection of that class to `node` can be opened, although the urgent
+    /// connection works. Returns whether this is a change.
     pub fn set_blocked(&mut self, node: NodeId, class: Class, is_blocked: bool) -> bool {
         let link = self.links.entry(node).or_default();
         if is_blocked {
@@ -185,8 +186,8 @@ impl LinkTable {
         self.choose_paths();
     }
 
-    /// Chooses a path through other members for each broken link. Changing a path ends its calls in progress, so the
-    /// current path is kept while its relay offers it, even if a shorter one appears.
+    /// Chooses a path through other members for each broken link. A switch to another path ends the calls in progress.
+    /// So the current path is kept as long as its relay offers it, even if a shorter one appears.
     fn choose_paths(&mut self) {
         let is_broken = |link: &Link| link.state == LinkState::Down || link.detour.is_some();
         let broken = self.links.iter().filter(|(_, link)| is_broken(link));

@@ -1,4 +1,4 @@
-//! Hello: how nodes introduce themselves.
+//! The Hello call, with which a node asks the node at an address for its identity, store and versions.
 
 use super::caller_check::{CallerCheck, CallingNode};
 use super::dial::{PeerError, Peers};
@@ -28,8 +28,8 @@ pub struct Greeting {
     /// The release version of the node's program.
     pub build: String,
     pub data_dir: DataDirState,
-    /// The highest write-ahead log position that the caller has ever reported to the responding node; 0 if none. A
-    /// caller whose log now ends before it has an outdated data directory.
+    /// The highest write-ahead log position that the caller has ever reported to the responding node; 0 if none. If the
+    /// caller's log now ends before this position, the caller's data directory is outdated.
     pub caller_log_end: u64,
     /// The newest store version that the node supports.
     pub supported_store_version: u32,
@@ -86,7 +86,8 @@ impl Membership for Service {
         &self,
         request: Request<WatchLeadershipRequest>,
     ) -> Result<Response<Self::WatchLeadershipStream>, Status> {
-        // Nodes of other stores may call Hello in this service, but must not watch the leaders.
+        // This service is open to nodes of other stores, because they need its Hello call. Only members may watch the
+        // leaders, so check the caller again.
         self.caller_check.check(request.metadata())?;
         Ok(Response::new(self.feed.stream()))
     }

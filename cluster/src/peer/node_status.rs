@@ -19,14 +19,17 @@ pub struct NodeStatus {
     /// Nodes that were dropped from the store, or declared lost. All their calls are refused.
     pub banned: Arc<BTreeSet<NodeId>>,
     pub data_dir: DataDirState,
-    /// A random number for this run of the node. A node that runs on a copy of the data directory has the same id, but
-    /// another number.
+    /// A random number that identifies this process. If a second process is started on a copy of the data directory, it
+    /// has the same node id, but a different number.
     pub process: u64,
-    /// The node's address in the catalog, until a call from the node's store reaches this process. The node starts no
-    /// election while this is set. This keeps a second process, started on a copy of a member's data directory, from
-    /// disturbing the store: calls to the address reach only the original.
+    /// The node's address in the catalog, while it is unproven that the address leads to this process. It is cleared
+    /// when a call from the node's store arrives. Until then, the node requests no votes.
+    ///
+    /// This guards against a second process that is started on a copy of a member's data directory. Calls to the
+    /// address reach only the original, so the copy never requests votes.
     pub unconfirmed_address: Option<String>,
-    /// One entry for each other member that has reported since this node's start.
+    /// What the status reports of each other member have shown. Has only the members that have reported since this node
+    /// started.
     pub observed: BTreeMap<NodeId, ObservedPeer>,
 }
 
@@ -40,8 +43,8 @@ pub enum DataDirState {
     Occupied,
     /// The node has not yet checked whether the data directory is outdated.
     Unchecked,
-    /// The directory holds a member's files, which are damaged or outdated. The node waits under a new id to be
-    /// adopted.
+    /// The directory holds a member's files, which are damaged or outdated. The node runs under a new node id, and
+    /// waits for a store to adopt it.
     Damaged(FormerIds),
 }
 
@@ -54,10 +57,11 @@ pub struct FormerIds {
     pub node: Option<NodeId>,
 }
 
-/// What the status reports from a member's address have shown.
+/// What this node has learned about another member from that member's status reports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ObservedPeer {
-    /// The process that sends the reports. `None` while no reports arrive.
+    /// The random number that identifies the process that sends the member's status reports. `None` while no reports
+    /// arrive.
     pub process: Option<u64>,
     /// The highest durable end position of its write-ahead log that the member has reported.
     pub log_end: u64,

@@ -23,8 +23,8 @@ const ETHERNET_BYTES: usize = 1500;
 const ETHERNET_EVERY: u64 = 3;
 /// On a link without large messages, every n-th probe is padded to fill a jumbo frame.
 const FULL_EVERY: u64 = 120;
-/// A message of at least this size may be lost on a link that drops large packets, so sending one makes the link's
-/// probes large too.
+/// The size from which a message counts as large. Some faulty links drop only large packets. To detect that, a link's
+/// probes are padded for a while after a large message was sent on it.
 const LARGE_BYTES: usize = 1000;
 /// Probes are padded to a jumbo frame for this long after the last large message, or the last slow or failed probe.
 const FULL_FOR: Duration = Duration::from_secs(3);
@@ -53,15 +53,15 @@ impl Padding {
         } else if number.is_multiple_of(ETHERNET_EVERY) {
             &FULL[..ETHERNET_BYTES]
         } else {
-            // Use one byte instead of none. The receiver takes a probe without padding for a check of a non-urgent
-            // connection, and never pads its response to that.
+            // Pad with one byte instead of none, because empty padding has a special meaning. It marks a probe that
+            // only tests a non-urgent connection, and the receiver never pads its response to such a probe.
             &FULL[..1]
         }
     }
 
-    /// The padding of the response to another member's probe. The response is large if the probe was large, or if this
-    /// node is sending large probes itself. The second case lets the other member detect that large packets from this
-    /// node don't reach it.
+    /// The padding of the response to another member's probe. The response fills a jumbo frame if the probe did. It
+    /// also does while this node's own probes are enlarged, so that the other member notices if large packets from this
+    /// node get lost. The response to a probe without padding is never padded.
     pub fn of_reply(&self, probe: &[u8]) -> &'static [u8] {
         if probe.len() >= FULL.len() || (!probe.is_empty() && self.is_enlarged()) {
             &FULL
@@ -70,8 +70,8 @@ impl Padding {
         }
     }
 
-    /// Wraps the body of a call, so that each large message in it makes the link's probes large for a while. They then
-    /// detect whether the link drops large packets.
+    /// Wraps the body of a call to watch for large messages. After each one, the link's probes are padded for a while,
+    /// to detect whether the link drops large packets.
     pub fn observe(&self, body: Body) -> Body {
         let padding = self.clone();
         Body::new(ObservedBody { body, padding })

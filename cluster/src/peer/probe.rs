@@ -31,7 +31,8 @@ const SETTLING_TIME: Duration = Duration::from_secs(3);
 const DOWN_AFTER: Duration = Duration::from_secs(2);
 /// The interval between the probes of each non-urgent connection.
 const CONNECTION_INTERVAL: Duration = Duration::from_secs(2);
-/// A probe that takes longer may be stuck behind a large packet that the link drops.
+/// A probe that takes longer than this may be stuck behind a large packet that the link drops. The next probes are then
+/// padded, to detect such a link.
 const SLOW_AFTER: Duration = Duration::from_millis(500);
 
 impl Peers {
@@ -113,8 +114,8 @@ impl Peers {
         }
     }
 
-    /// Probes a link once. A link that is down is probed on both the open connection and a new connection, because
-    /// either kind alone may fail.
+    /// Probes a link once. If the link is down, probes both the open connection and a new one, and takes the first
+    /// success. The open connection may be dead while new ones work, or the other way round.
     async fn probe_link(&self, node: NodeId, padding: &'static [u8], is_down: bool) -> Result<LinkState, PeerError> {
         let open = self.probe(node, Class::Urgent, padding);
         if !is_down {
@@ -128,9 +129,9 @@ impl Peers {
         Ok(select_ok([open.boxed(), new.boxed()]).await?.0)
     }
 
-    /// Keeps the connection of `class` to `node` open by probing it. Detects when it can't be opened although the
-    /// existing urgent connection works, so that its calls can use that one. These probes have no timeout: they end
-    /// when the connection or the link fails.
+    /// Probes the connection of `class` to `node` regularly, which keeps it open. If it can't be opened while the
+    /// urgent connection still works, the calls of `class` are moved to the urgent connection. These probes have no
+    /// timeout: they end when the connection or the link fails.
     async fn watch_connection(self, node: NodeId, class: Class) {
         loop {
             sleep_until(next_tick(CONNECTION_INTERVAL)).await;

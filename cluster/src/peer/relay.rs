@@ -25,7 +25,7 @@ use tonic::server::NamedService;
 #[derive(Clone)]
 pub(crate) struct RoutedConnection {
     connection: Connection,
-    /// The URI prefix that names the rest of the path; empty for a direct call.
+    /// The URI prefix that tells the first relay which members to pass the call through. Empty for a direct call.
     prefix: String,
     ended: CancellationToken,
     /// Makes the link's probes large while this connection carries large messages, to detect a link that drops large

@@ -35,9 +35,9 @@ const STOP_GRACE: Duration = Duration::from_millis(500);
 /// The maximum number of concurrent calls of one peer. Each forwarded client request is one call while it waits, and
 /// the client ports already limit these requests.
 const MAX_CALLS: u32 = 1 << 20;
-/// The maximum number of a peer's calls that were cancelled before they were handled. Overloaded members cancel many
-/// calls. The default limit, which protects against untrusted clients, would close the connection and so fail all other
-/// calls.
+/// The HTTP/2 limit on calls that a peer has cancelled before they were handled. Exceeding it closes the connection,
+/// which fails all other calls too. The default is meant for untrusted clients and is too low here, because overloaded
+/// members cancel many calls.
 const MAX_CANCELLED_CALLS: usize = 10_000;
 /// The interval of keep-alive pings, and the time after which a ping without a response closes the connection.
 const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(5));
@@ -88,8 +88,8 @@ impl PeerServer {
         self
     }
 
-    /// Calls `add`, and opens the services that it registers to nodes without a store or of another store. Dropped
-    /// nodes are still refused.
+    /// Calls `add` to register services that any node may call, even a node without a store or of another store. Nodes
+    /// that were dropped from this store are still refused.
     pub(crate) fn for_other_stores(mut self, add: impl FnOnce(Self) -> Self) -> Self {
         self.caller_check.allow_other_stores = true;
         let mut server = add(self);
@@ -97,8 +97,8 @@ impl PeerServer {
         server
     }
 
-    /// The id of another store whose members have called this node as one of their members. Either this node lost its
-    /// disk, or it now has the address of such a member.
+    /// Watches for calls from another store that expects one of its own members at this address. The value is that
+    /// store's id. Either this node was that member and lost its disk, or it has taken over that member's address.
     pub fn claimed(&self) -> watch::Receiver<Option<Uuid>> {
         self.caller_check.claimed.subscribe()
     }
@@ -181,7 +181,8 @@ fn encrypted(
 }
 
 impl Serving {
-    /// The handle of a server that a [`SimulatedNetwork`](super::SimulatedNetwork) calls. It stops nothing.
+    /// A handle for a server that has no listener, because a [`SimulatedNetwork`](super::SimulatedNetwork) calls its
+    /// services directly. Stopping this handle has no effect.
     #[cfg(feature = "testing")]
     pub fn simulated() -> Self {
         Self {

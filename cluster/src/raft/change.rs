@@ -171,14 +171,14 @@ impl RangeHost {
             return Err(ChangeError::Behind(to));
         }
         let _transfer = local.begin_transfer().await;
-        // Another election took place while this node waited for its pending commands to finish. Give up, because the
-        // wait below would mistake that election for the end of the transfer.
+        // The term rose while this node waited for its pending commands, so an unrelated election has taken place. Give
+        // up. Otherwise that election would be mistaken for the result of this transfer.
         if leadership.borrow().term > progress.term {
             return Err(ChangeError::Busy);
         }
         local.raft().trigger().transfer_leader(to).await?;
-        // Any new leader ends the transfer, even if it is this node, because commands are blocked until the transfer
-        // ends.
+        // The transfer ends as soon as any leader is elected, even this node again. Waiting longer for `to` would only
+        // keep commands blocked.
         let elected = leadership.wait_for(|now| now.term > progress.term && now.leader.is_some());
         tokio::select! {
             biased;
@@ -199,8 +199,8 @@ impl RangeHost {
     pub fn progress(&self, range: RangeId) -> Option<RangeProgress> {
         let metrics = self.range(range)?.raft().metrics().borrow_watched().clone();
         let replication = metrics.replication?;
-        // Call `group` only once this node is known to lead. If the range is being deleted on this node, the call would
-        // create an empty log for it.
+        // Get the range's log only after checking that this node leads the range. `group` creates an empty log if there
+        // is none, which must not happen for a range that is being deleted on this node.
         let group = self.group(range);
         let heard = metrics.heartbeat.unwrap_or_default();
         let (voters, joint) = voters(metrics.membership_config.get_joint_config());
@@ -232,8 +232,8 @@ impl RangeHost {
     }
 }
 
-/// Returns the nodes that vote in every part of a membership configuration. For a joint configuration, also returns its
-/// last part: the new voters.
+/// Returns the voters of a Raft membership configuration. During a joint configuration, the first set has only the
+/// nodes that are both old and new voters, and the second set has the new voters. Otherwise the second set is `None`.
 fn voters(configuration: &[BTreeSet<NodeId>]) -> (BTreeSet<NodeId>, Option<BTreeSet<NodeId>>) {
     let parts = configuration.iter().cloned();
     let joint = configuration.last().filter(|_| configuration.len() > 1);

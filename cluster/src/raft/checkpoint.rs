@@ -31,14 +31,15 @@ pub(super) struct ReplicaState {
     pub unsaved: watch::Sender<Unsaved>,
     /// Bytes of commands after which a checkpoint is due.
     limit: u64,
-    /// The leader stops sending log entries to a member that lacks an entry up to this index, so that these entries can
-    /// be purged. Such a member needs a snapshot.
+    /// The index up to which the leader must purge its log, even if a follower still needs the entries. A follower that
+    /// lacks any of them is no longer sent the log, and needs a snapshot.
     pub floor: watch::Sender<u64>,
     /// See [`Machine::split_index`](storage::machine::Machine::split_index).
     pub split_index: AtomicU64,
     /// Set while a snapshot is installed.
     pub is_installing: AtomicBool,
-    /// Set while the installation of a snapshot waits for records. `stop` ends that wait at once.
+    /// Set while the installation of a snapshot waits for records from another member. Cancelling `stop` ends that wait
+    /// at once.
     pub awaits_chunk: watch::Sender<bool>,
     /// Set once Raft has started.
     pub started: AtomicBool,
@@ -164,8 +165,8 @@ impl NodeLog {
         self.config.log_span + self.config.keep_bytes
     }
 
-    /// Index of the first entry that a range keeps for members that lag. A range keeps its share of `keep_bytes`, and
-    /// nothing while the disk is full.
+    /// The index of the first entry that a range keeps for lagging members. Each range gets an equal share of the
+    /// node's `keep_bytes` setting, and nothing while the disk is full.
     fn first_kept(&self, group: &GroupLog) -> u64 {
         let keep = self.config.keep_bytes;
         let share = if self.wal.admits_records() {
@@ -173,8 +174,9 @@ impl NodeLog {
         } else {
             0
         };
-        // Also keep no entry that is more than `keep` bytes back in the shared write-ahead log. A range with few writes
-        // could otherwise keep a very old entry, and nothing written after that entry could be freed.
+        // Besides the range's share, limit how far back a kept entry may lie in the shared write-ahead log: at most
+        // `keep_bytes`. Otherwise a range with few writes could keep a very old entry, and nothing written after that
+        // entry could be freed.
         group.first_index_to_keep(share, keep)
     }
 }
@@ -217,7 +219,8 @@ async fn checkpoint(raft: &Raft, state: &ReplicaState, wait: Duration) -> Option
     let mut metrics = raft.data_metrics();
     let next = state.next.load(Ordering::Relaxed);
     loop {
-        // This trigger does nothing while an earlier checkpoint is being written, so the loop repeats it.
+        // openraft ignores the request for a checkpoint while it is still writing the previous one, so the loop repeats
+        // the request.
         raft.trigger().snapshot().await.ok()?;
         let covered = async {
             while metrics.borrow_and_update().snapshot.map_or(0, |last| last.index + 1) < next {
@@ -242,7 +245,7 @@ pub(super) async fn purge_damaged(
     let mut damaged = log.wal.damaged_segments();
     loop {
         let newest = *damaged.wait_for(|all| !all.is_empty()).await.ok()?.last()?;
-        // This write makes the write-ahead log switch to a new file if its current file is damaged.
+        // Write to the write-ahead log once. If its current file is damaged, the write makes it switch to a new file.
         let written = durable(|done| {
             group.sync_committed(done);
             Ok(())

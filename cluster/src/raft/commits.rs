@@ -1,5 +1,6 @@
-//! Lets members exchange commit indexes outside Raft's own messages. A follower uses them to serve reads of new
-//! commits. A member that is asked for a snapshot's records uses them to apply the entries that contain those records.
+//! Lets members exchange commit indexes outside Raft's own messages. This has two uses. A follower can serve newly
+//! committed records without waiting for Raft's notice of the commit. And a member that is asked for a snapshot's
+//! records can first apply the entries that contain them.
 
 use super::synthetic::{learn_commit, skip_to_term};
 use super::{Range, Types, from_raft, to_raft};
@@ -19,9 +20,9 @@ impl Range {
             let now = metrics.borrow_watched();
             (now.local_committed, now.last_log)
         };
-        // If openraft's metrics show the whole log as committed and applied, the range is idle and the metrics are
-        // current. Using them saves a wake-up of the Raft task. In a busy range the metrics lag, so that task must be
-        // asked.
+        // Avoid waking the Raft task if possible. If openraft's metrics show the whole log as committed and applied,
+        // the range is idle, and the metrics are current enough to use. In a busy range they lag, so the Raft task must
+        // be asked.
         if committed == last && committed.is_some_and(|entry| self.state().next.load(Acquire) == entry.index + 1) {
             return committed.map(from_raft);
         }
@@ -61,8 +62,8 @@ impl Range {
             learn_commit(self.raft().clone(), to_raft(committed)).await;
             std::future::pending().await
         };
-        // Returns as soon as the entry is applied, without waiting for `learn_commit` to end. That call can take
-        // longer, because it also waits until later entries are on the disk.
+        // Return as soon as the entry is applied, even if `learn_commit`, which tells Raft about the commit, is still
+        // running. That call can take longer, because it also waits until later entries are on the disk.
         tokio::select! {
             biased;
             is_applied = self.wait_applied(LogIndex(committed.index)) => is_applied,
@@ -70,12 +71,13 @@ impl Range {
         }
     }
 
-    /// Applies the log up to an entry that was committed in `term` or earlier, even if the range has no leader. Does
-    /// nothing if this replica lacks the entry.
+    /// Applies the log up to the entry `committed`, even if the range has no leader. The entry must have been committed
+    /// in `term` or earlier. Does nothing if this replica lacks the entry.
     ///
-    /// This prevents a deadlock. A member that installs a snapshot does not vote until it has fetched the records, so
-    /// if the snapshot's sender is lost, the range may be unable to elect a leader. The remaining member has the
-    /// records in its log, but serves them only once they are applied, and no leader tells it that they are committed.
+    /// This prevents a deadlock. Suppose that a leader sends a snapshot to one of its two followers, and then fails.
+    /// That follower does not vote until it has fetched the snapshot's records, so no leader can be elected. The other
+    /// follower has the records in its log, but serves them only once they are applied. Without a leader, it would
+    /// never learn that they are committed.
     ///
     /// # Errors
     /// The range has stopped, or an entry can't be read or applied.

@@ -62,8 +62,9 @@ impl HostConfig {
     /// Builds and validates openraft's configuration from these settings.
     pub(super) fn raft(&self) -> Result<Config, HostError> {
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        // A fallback: openraft's own elections begin after 1.5 to 2 lease durations. They replace a leader whose node
-        // still renews its leases, and so does not count as down, but which has stopped doing a leader's work.
+        // Normally an election starts when the leader's node stops renewing its leases. openraft's own elections are a
+        // fallback for a leader that is stuck while its node still renews them. They begin after 1.5 to 2 lease
+        // durations.
         let election_timeout_max = millis(self.lease);
         let raft = Config {
             cluster_name: "tessaridb".into(),
@@ -86,8 +87,8 @@ impl HostConfig {
             enable_leader_restore: Some(false),
             // If a follower has lost entries that it had acknowledged, the leader sends them again.
             allow_log_reversion: Some(true),
-            // A leader without a quorum falls silent for this long, so that the followers that it still reaches can
-            // vote for another. `RangeHost::member_responds` ends the silence early.
+            // A leader that has lost its quorum sends no heartbeats for this long. This frees the followers that it
+            // still reaches to vote for another leader. `RangeHost::member_responds` ends the pause early.
             quorum_loss_probe_interval: Some(election_timeout_max.saturating_mul(3)),
             ..Config::default()
         };

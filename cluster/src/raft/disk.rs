@@ -1,12 +1,11 @@
 //! What a member does when its disk is full or slow.
 //!
-//! ```text
-//!   leader      hands over to a member with a healthy disk (see `membership`)
-//!               refuses records while its own disk is full, or the disks of too many voters are
-//!   follower    with a full disk takes no records and no snapshots, and keeps its headroom to free space
-//! ```
+//! - A leader transfers its leadership to a member with a healthy disk (see `membership`).
+//! - A leader refuses records while its own disk is full, or while no majority of the voters has free space.
+//! - A follower with a full disk accepts no records and no snapshots. It keeps its headroom for commands that free
+//!   space.
 //!
-//! `headroom.rs` has the limits for other commands.
+//! `headroom.rs` has the limits for commands without records.
 
 use super::checkpoint::NodeLog;
 use super::host::RangeHost;
@@ -45,9 +44,10 @@ impl RangeHost {
 
     /// Whether this node, as a follower, has the disk space to accept these commands from the range's leader.
     ///
-    /// With a full disk, the node applies the limits of `Headroom::admit`. If the range can't commit without voters
-    /// whose disks are full, it applies the looser limits of `Headroom::admit_backlog`. The leader then already
-    /// restricts new commands, and refusing those that it has admitted would block the later commands that free space.
+    /// With a full disk, the node normally applies the limits of `Headroom::admit`. But if the range has no quorum
+    /// without the voters whose disks are full, the node applies the looser limits of `Headroom::admit_backlog`. In
+    /// that case the leader already restricts new commands. Refusing a command that is already in the leader's log
+    /// would block all later ones, including those that free space.
     pub(super) fn admit_as_follower<'a>(&self, id: RangeId, commands: impl Iterator<Item = &'a Payload>) -> bool {
         let log = &self.inner.log;
         let Some(space) = log.wal.full_space() else { return true };

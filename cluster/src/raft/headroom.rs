@@ -22,21 +22,21 @@ use std::time::Duration;
 use storage::machine::{Payload, SpaceNeed, SpaceUse};
 use tokio::time::Instant;
 
-/// On a full disk, commands that add or update state share a budget of bytes, which refills over time. Its size is the
-/// headroom divided by this number.
+/// On a full disk, commands that add or update state share a budget of bytes, which refills over time. The budget is
+/// the headroom divided by this number.
 ///
-/// Up to two budgets are spent between checkpoints, and each byte takes three on the disk: one in the log, and two in
-/// the metadata store. The total, 6/32 of the headroom, fits into the quarter of the headroom that separates the limits
-/// for two kinds of command.
+/// Why 32: up to two budgets are spent between checkpoints. Each byte of a command takes three on the disk, one in the
+/// log and two in the metadata store. That makes 6/32 of the headroom. It must stay below 1/4, because each kind of
+/// command leaves a further quarter of the headroom free for the more important kinds.
 const BUDGETS: u64 = 32;
 
-/// On a full disk, commands share a budget of bytes. An empty budget takes at least this long to refill, which is far
-/// longer than a member's report of its free space takes to arrive.
+/// The minimum time to refill the budget of bytes that limits commands on a full disk. It is far longer than a member's
+/// report of its free space takes to arrive, so a leader can't admit much on the basis of an outdated report.
 const MIN_REFILL_TIME: Duration = Duration::from_secs(30);
 
-/// A range takes a checkpoint once its commands have reserved this much disk space for that checkpoint, which releases
-/// the reservation. Commands that overwrite each other reserve far more than they need, and that must not keep the disk
-/// marked as full.
+/// Each applied command reserves the disk space that it may need in the next checkpoint. Once a range has reserved this
+/// many bytes, it takes a checkpoint, which releases them. Without this limit, commands that overwrite each other would
+/// reserve far more than they need, and keep the disk marked as full.
 pub(super) const RESERVATION_LIMIT: u64 = 16 << 20;
 
 /// The bytes to reserve for saving a command in a checkpoint. Each byte of the command takes two bytes in the metadata
@@ -80,9 +80,9 @@ impl Headroom {
         }
     }
 
-    /// Like [`Self::admit`], but for commands that the leader has already admitted, and that can't commit without this
-    /// node. Commands without records are never refused for good: however large they are, they fit once the budget has
-    /// refilled.
+    /// A looser form of [`Self::admit`], for a follower with a full disk. It applies to commands that are already in
+    /// the leader's log and can't commit without this node. A command without records is refused only temporarily:
+    /// however large it is, it is admitted once the budget for commands on a full disk has refilled.
     pub fn admit_backlog(&self, need: SpaceNeed, free: u64) -> bool {
         let bytes = need.bytes.min(self.bytes / BUDGETS / 4);
         free >= self.bytes / 2 || need.purpose < SpaceUse::Records && self.charge(bytes)

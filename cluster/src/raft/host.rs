@@ -89,8 +89,7 @@ pub(super) struct Inner {
     /// The instant from which all ranges count their heartbeat intervals, so that they wake together.
     first_tick: Instant,
     pub stop: CancellationToken,
-    /// The starts of ranges that are in progress. A shutdown waits for them, because no range may write after the
-    /// shutdown.
+    /// The tasks that are starting ranges. A shutdown waits for them, because no range may write after the shutdown.
     starting: TaskTracker,
     fatal: watch::Sender<Option<Arc<str>>>,
     running: Mutex<BTreeMap<RangeId, Running>>,
@@ -190,8 +189,8 @@ impl RangeHost {
         self.inner.log.wal.groups()
     }
 
-    /// Whether a range can be recovered from a checkpoint plus its log: true if no entry after the checkpoint was
-    /// purged. `marker` is the checkpoint's encoded last log id and membership.
+    /// Whether a range's log continues from a checkpoint without a gap, so that the range can be recovered from the
+    /// two. `marker` is the checkpoint's encoded last log id and membership.
     ///
     /// # Errors
     /// The marker can't be read.
@@ -229,8 +228,8 @@ impl RangeHost {
         self.inner.running.lock().get(&id)?.bulk.clone()
     }
 
-    /// The `BulkSource` of an arbitrary running range. It serves a fetch of records whose range does not run on this
-    /// node: after a split, the records may be here in another range.
+    /// The source of record data of any one running range. It is the fallback when another member fetches records of a
+    /// range that does not run on this node. After a split, this node may hold those records in a different range.
     pub(super) fn any_bulk(&self) -> Option<Arc<dyn BulkSource>> {
         self.inner
             .running
@@ -265,8 +264,8 @@ impl RangeHost {
         started.unwrap_or_else(|error| Err(HostError::Raft(id, error.to_string())))
     }
 
-    /// Runs the start of a range in its own task. This is not an `async fn`, because that would be compiled again in
-    /// each crate that awaits it, and the start contains all of openraft.
+    /// Starts a range in a separate task. This is deliberately not an `async fn`: its future would contain most of
+    /// openraft, and would be compiled again in each crate that awaits it.
     fn spawn_start(&self, id: RangeId, machine: Box<dyn Machine>, how: Start) -> JoinHandle<Result<Range, HostError>> {
         let host = self.clone();
         let starting = async move { host.start_to_completion(id, machine, how).await };
@@ -370,12 +369,13 @@ impl RangeHost {
         }
     }
 
-    /// Stops a running range on this node only. The state machine's unsaved data is not written and may be ahead of the
-    /// last checkpoint. Before the range starts again, its data must be cut back to that checkpoint, as a start of the
-    /// node does. A snapshot whose records are still being fetched is abandoned.
+    /// Stops a running range on this node only. Abandons a snapshot whose records are still being fetched.
+    ///
+    /// No checkpoint is taken, so the state machine's files may be ahead of the last checkpoint. Before the range
+    /// starts again, they must be truncated to that checkpoint, as happens when the node starts.
     ///
     /// # Errors
-    /// If a checkpoint of the range takes too long; the range keeps running.
+    /// A checkpoint in progress takes too long. The range then keeps running.
     pub async fn stop(&self, id: RangeId) -> Result<(), HostError> {
         let state = self.inner.running.lock().get(&id).map(|running| running.state.clone());
         if let Some(state) = state {
@@ -472,9 +472,9 @@ async fn bootstrap(raft: &Raft, how: Start) -> Result<bool, Box<dyn std::error::
     let alone = raft
         .with_raft_state(move |state| state.membership_state.effective().voter_ids().eq([me]))
         .await?;
-    // At each start, openraft gives the last known leader a new lease, during which this node refuses to vote for
-    // others. Only reads that rely on leader leases need that. The lease is ended here, because it would delay the
-    // first election after a restart of all members.
+    // When openraft starts, it assumes that the last known leader still has a lease, and refuses to vote for others
+    // until the lease ends. That protects lease-based Raft reads, which we don't use. End the lease here, or it would
+    // delay the first election after a restart of all members.
     let vote = raft.with_raft_state(|state| *state.vote_ref()).await?;
     if vote.committed && vote.leader_id.voted_for != me {
         super::synthetic::end_lease(raft, vote).await?;

@@ -48,12 +48,12 @@ pub(super) async fn follow(range: Range, feed: LeadershipFeed, state: Arc<Replic
     state.fail("a range stopped unexpectedly");
 }
 
-/// The term that this node reports to other members for their routing tables. They then ignore the leaders of all
-/// earlier terms.
+/// The term that this node reports to other members for their routing tables. A member that receives the report ignores
+/// the leaders of all earlier terms.
 ///
-/// If no leader is known, the report is capped at `applied_term + 1`, where `applied_term` is the term of the last
-/// applied entry. A higher term may exist only on this node. If this node then stopped, the others could keep ignoring
-/// a valid leader of a lower term.
+/// If no leader is known, this node may be the only one that has reached `term`. If it reported that term and then
+/// stopped, the others could keep ignoring a valid leader of a lower term. So in this case the result is at most one
+/// above `applied_term`, the term of the last applied entry.
 fn reported_term(leader: Option<NodeId>, term: u64, applied_term: u64) -> u64 {
     if leader.is_some() {
         term
@@ -65,10 +65,11 @@ fn reported_term(leader: Option<NodeId>, term: u64, applied_term: u64) -> u64 {
 /// The range's leader, if known, and the term, according to openraft's metrics.
 ///
 /// `metrics.vote` is the last vote on disk, but `metrics.current_leader` comes from the latest vote in memory. While a
-/// vote is being written, the two are of different terms. A leader therefore counts only if the saved vote names it.
-///
-/// This node counts only while it is in the leader state: after its removal from the range, its saved vote still names
+/// vote is being written, the two are of different terms. A leader is therefore returned only if the vote on disk names
 /// it.
+///
+/// This node is returned only while it is also in Raft's leader state. Its vote on disk is not enough, because that
+/// still names it after it was removed from the range.
 fn leader(metrics: &RaftServerMetrics<Types>) -> (Option<NodeId>, u64) {
     let vote = &metrics.vote;
     let leader = if planted::has(Bug::LeadsUnelected) {

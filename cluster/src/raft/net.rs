@@ -145,8 +145,9 @@ impl RaftNetworkV2<Types> for RangeClient {
             Ok(client) => client,
             Err(error) => return Box::pin(ready(Err(error))),
         };
-        // The system range announces each commit to its followers at once. A client gets the response to a declaration
-        // only after the member that it is connected to has applied it, so a delay would slow that client down.
+        // Data ranges briefly delay the requests that only announce a commit. The system range does not: a member
+        // responds to a client's declaration only after it has applied the declaration itself, so the client would have
+        // to wait for the delay.
         let input: BoxStream<'static, _> = if self.network.range == SYSTEM_RANGE {
             Box::pin(input)
         } else {

@@ -121,8 +121,9 @@ struct Inner {
     stalled_at: AtomicU64,
     /// See [`Range::set_shortage`].
     shortage: Mutex<Option<u64>>,
-    /// The latest term in which another member is known to have taken over from this node as the leader. openraft's
-    /// metrics may lag, and must not make this node serve again in an earlier term.
+    /// The latest term in which another member is known to have replaced this node as the leader. openraft's metrics
+    /// may lag, and still show this node as the leader of an earlier term. Such metrics are ignored, so that this node
+    /// does not resume serving.
     replaced_in: AtomicU64,
     /// Notified to fail all commands that wait for their results. See [`Range::abandon_commands`].
     abandoned: Arc<Notify>,
@@ -178,8 +179,8 @@ impl Range {
         });
     }
 
-    /// Records that another member leads in `term`, so that this node stops serving at once. openraft reports a new
-    /// leader only once this node's vote is on disk, and the disk may hang.
+    /// Records that another member leads in `term`, so that this node stops serving at once. Waiting for openraft could
+    /// take too long: it reports a new leader only once this node's vote is on disk, and the disk may hang.
     pub(crate) fn note_new_leader(&self, term: u64, leader: NodeId) {
         self.inner.leadership.send_if_modified(|now| {
             let is_replaced = now.serves_here && now.term < term && leader != *self.raft().node_id();
@@ -202,7 +203,7 @@ impl Range {
         self.inner.abandoned.notify_waiters();
     }
 
-    /// Sets whether this node is isolated, which means that a majority of the voters may continue without it. Call this
+    /// Sets whether this node is isolated: so cut off that a majority of the voters may continue without it. Call this
     /// regularly.
     ///
     /// An isolated leader would never learn of its successor, and would serve old data for ever. So the node resigns,
@@ -227,8 +228,8 @@ impl Range {
         }
     }
 
-    /// Records whether the range can commit only with the help of voters whose disks are full. If so, `free` is the
-    /// free disk space, in bytes, that a majority of the voters still has. Otherwise `free` is `None`.
+    /// Records whether the range is short of disk space. It is if the voters whose disks are not full form no majority.
+    /// `free` is then the number of free bytes that a majority of the voters still has, and otherwise `None`.
     pub(crate) fn set_shortage(&self, free: Option<u64>) {
         *self.inner.shortage.lock() = free;
     }
@@ -261,13 +262,14 @@ impl Range {
         self.inner.id
     }
 
-    /// Submits a command to the log. When this returns `Ok`, the command's position among the submissions of this
-    /// caller is fixed. The returned future resolves once the entry is durable and applied. Waits while too many bytes
-    /// are in flight, as long as the range applies entries. Dropping the future does not cancel the command.
+    /// Submits a command to the log. Once this returns `Ok`, the command is ordered before any that the caller submits
+    /// later. The returned future resolves once the entry is durable and applied. Dropping the future does not cancel
+    /// the command. If too many bytes are in flight, the call waits, or fails if the range is stalled.
     ///
-    /// A command may be applied although the command before it was refused: a leader whose lease ran out refuses
-    /// commands until a majority responds again. So a client that resends refused commands can change their order. That
-    /// can't happen to idempotent producers, because the state machine checks their sequences.
+    /// A command may be applied although the command before it was refused. For example, a leader whose lease ran out
+    /// refuses commands, and accepts them again once a majority responds. So a client that resends refused commands can
+    /// change their order. That can't happen to idempotent producers, because the state machine checks their sequence
+    /// numbers.
     pub async fn submit(
         &self,
         command: Payload,
@@ -283,8 +285,9 @@ impl Range {
         }
         let bytes = inner.acquire_capacity(size).await?;
         let permit = inner.log.wal.scheduler().acquire(&command).await;
-        // Refuses the command if its client may have given up and continued at another member. The check comes after
-        // all waits, because otherwise the command could enter the log behind a newer request of that client.
+        // Refuse the command if its client may have given up and continued at another member. Otherwise the command
+        // could enter the log behind a newer request of that client. This check must come after all waits, because the
+        // client may give up during any of them.
         if Origin::current().is_late() {
             return Err(ProposeError::Late);
         }
@@ -417,7 +420,8 @@ impl Range {
         true
     }
 
-    /// Like [`Self::read_barrier`], and returns the index up to which another replica must apply to be as current.
+    /// Like [`Self::read_barrier`], but also returns the read index. Another replica is up to date for this read once
+    /// it has applied the log up to that index.
     pub(crate) async fn read_index(&self) -> Result<LogIndex, ProposeError> {
         let inner = &self.inner;
         inner.check_leads()?;

@@ -29,7 +29,8 @@ pub fn child_marker(term: u64, voters: BTreeSet<NodeId>) -> Vec<u8> {
     })
 }
 
-/// If a replica has no saved vote, saves a vote in the term of its checkpoint, so that its elections use later terms.
+/// Makes a replica without a saved vote, such as the new child of a split, start in the term of its checkpoint. Saves a
+/// vote in that term, so that the replica's elections use later terms.
 pub(super) async fn inherit_term(group: &GroupLog, checkpoint: &SnapshotMeta) -> io::Result<()> {
     let Some(last) = checkpoint.last_log_id.filter(|_| group.state().vote.is_none()) else {
         return Ok(());
@@ -66,8 +67,8 @@ impl RangeHost {
     }
 
     /// Whether this node's replica of a range must be built from a snapshot instead of the range's log. That applies to
-    /// an empty replica of a range that was split: the log's first entries concern partitions that other ranges on this
-    /// node may own by now.
+    /// an empty replica of a range that was split. Replaying the log from before the split would change partitions that
+    /// may now belong to other ranges on this node.
     pub(super) fn needs_snapshot(&self, id: RangeId) -> bool {
         self.split_index(id) > 0 && self.last(id).is_none()
     }

@@ -24,12 +24,12 @@ use storage::planted;
 use storage::wal::{self, GroupLog, SpaceReservation};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// `Machine::applied` is called at least once per this many entries.
+/// The most entries that are applied in a row before their effects are published to readers with `Machine::applied`.
 const MAX_RUN_ENTRIES: usize = 1024;
 
-/// How long applying waits for this node's own write-ahead log to write large entries that other members have already
-/// committed. Once written, their records can stay in the log as extents. After the timeout, the state machine copies
-/// the records instead.
+/// Other members may commit a large entry before this node has written it to its own write-ahead log. This node then
+/// waits up to this long for the write before it applies the entry, so that the records can stay in the log as extents.
+/// After the timeout, the state machine copies the records instead.
 const DISK_WAIT: Duration = Duration::from_secs(1);
 
 /// Every replica hashes its state at each log index that is a multiple of this number, so that replicas can be compared
@@ -45,8 +45,8 @@ pub struct StateDigest {
     pub hash: u64,
 }
 
-/// The last entry and the membership that a checkpoint covers. The machine stores the marker with the checkpoint, as
-/// JSON.
+/// Describes a checkpoint for Raft: the last entry that it covers, and the range's membership at that entry. The state
+/// machine stores the marker with the checkpoint, as JSON.
 #[derive(Serialize, Deserialize)]
 struct Marker {
     applied: Option<LogId>,
@@ -75,9 +75,11 @@ pub(super) fn decode_marker(bytes: &[u8]) -> io::Result<SnapshotMeta> {
     })
 }
 
-/// The least number of replicas that have an entry when it commits, if the entry follows this configuration in the log.
-/// For a joint configuration the smaller set of voters counts, because an entry may be committed after the joint phase,
-/// by either set alone.
+/// The minimum number of replicas that must have an entry for it to commit, given the membership configuration that
+/// precedes the entry in the log.
+///
+/// For a joint configuration, this is the majority of the smaller set of voters. The entry may commit only after the
+/// joint phase has ended, and a majority of one set is then enough.
 pub(super) fn quorum(configuration: &[BTreeSet<NodeId>]) -> u32 {
     let voters = configuration.iter().map(BTreeSet::len).min().unwrap_or(0);
     voters as u32 / 2 + 1
@@ -91,14 +93,15 @@ enum Requester {
     Peer,
 }
 
-/// A range's machine, and the position in the log up to which it has applied entries.
+/// A range's state machine, and the position in the log up to which it has applied entries.
 pub(super) struct StateMachine {
-    /// Accessed through `&mut` only, so the lock is never taken.
+    /// The range's state machine. It is accessed only through `Mutex::get_mut`, so the lock is never taken.
     machine: Mutex<Box<dyn Machine>>,
     group: GroupLog,
     position: SnapshotMeta,
-    /// The last entry that openraft has asked to apply. It lags behind the last entry that was really applied
-    /// (`position`) only if [`Self::apply_ahead`] has applied entries before openraft knew of their commit.
+    /// The last entry that openraft has asked to apply. Normally this is also the last applied entry. The state machine
+    /// is further ahead only after [`Self::apply_ahead`] has applied entries that openraft did not yet know to be
+    /// committed.
     raft_applied: Option<LogId>,
     state: Arc<ReplicaState>,
     fetcher: Fetcher,
@@ -171,10 +174,11 @@ impl StateMachine {
         self.position.last_log_id.map_or(0, |last| last.index + 1)
     }
 
-    /// Applies the log up to an entry that was committed in `term` or earlier, before Raft knows of that commit.
+    /// Applies the log up to the entry `committed`, before the local Raft instance knows that it is committed. The
+    /// entry must have been committed in `term` or earlier.
     ///
-    /// Does nothing unless the log has the entry, and this node has reached `term`. A deposed leader of an earlier term
-    /// could still replace the entry (Raft paper, figure 8).
+    /// Does nothing if the log lacks the entry. Also does nothing if this node has not reached `term`: it would still
+    /// obey a deposed leader of an earlier term, which could overwrite the entry (Raft paper, figure 8).
     pub async fn apply_ahead(&mut self, committed: wal::LogId, term: u64) -> io::Result<()> {
         let has_term = self.group.state().vote.is_some_and(|vote| vote.term >= term);
         let has_entry = self.group.term(committed.index) == Some(committed.term);
@@ -211,9 +215,9 @@ impl StateMachine {
                 bytes += command.size() as u64;
                 self.space.grow(checkpoint_space(command));
                 if !commit_is_synced && self.machine.get_mut().deletes(command) {
-                    // Before a command deletes data, the commit index is synced, so that a restart repeats the
-                    // deletion. If the sync times out, the command is applied anyway: the log may be waiting for the
-                    // space that the command frees.
+                    // Sync the commit index before a command deletes data. After a crash, the node then knows that the
+                    // command is committed, and repeats the deletion. If the sync times out, apply the command anyway:
+                    // the log may be waiting for the space that the command frees.
                     let _ = timeout(DISK_WAIT, self.sync_committed()).await;
                     commit_is_synced = true;
                 }
@@ -291,7 +295,8 @@ impl StateMachine {
     }
 
     /// Runs a call of the state machine whose duration grows with the size of the state, such as a snapshot. The call
-    /// may take longer than a lease, so the runtime's other tasks move to another thread meanwhile.
+    /// may block this thread for longer than a lease lasts. So the runtime's other tasks, such as those that renew
+    /// leases, move to another thread meanwhile.
     fn with_whole_state<T>(&mut self, call: impl FnOnce(&mut dyn Machine) -> T) -> io::Result<T> {
         storage::threads::block_in_place(|| self.catch_panic(call))
     }
@@ -349,9 +354,9 @@ impl RaftStateMachine<Types> for StateMachine {
     async fn get_snapshot_builder(&mut self) -> Checkpointer {
         let marker = encode_marker(&self.position);
         let job = self.with_whole_state(|machine| machine.checkpoint(marker));
-        // Hashes the state for comparison with other replicas, unless the amount of unsaved data triggered this
-        // checkpoint (`Unsaved::Due`). Replicas take such checkpoints at different indexes, so their hashes could not
-        // be compared.
+        // Hash the state, so that it can be compared with other replicas at the same index. Skip this if the amount of
+        // unsaved data triggered the checkpoint (`Unsaved::Due`): replicas take such checkpoints at different indexes,
+        // so their hashes could not be compared.
         if self.state.unsaved.send_replace(Unsaved::Nothing) != Unsaved::Due {
             self.take_digest();
         }
@@ -398,9 +403,9 @@ impl RaftStateMachine<Types> for StateMachine {
                 snapshot: Bytes::new(),
             }));
         }
-        // Makes the commit index durable before a snapshot is sent. The receiver can't help to commit anything until it
-        // has fetched the snapshot's records. So after a restart, this node must be able to apply its log up to the
-        // snapshot, and serve those records, without a quorum.
+        // Make the commit index durable before a snapshot is sent. The receiver can't help to form a quorum until it
+        // has fetched the snapshot's records. If this node restarts meanwhile, it needs the saved commit index to apply
+        // its log and serve those records without a quorum.
         self.sync_committed().await?;
         Ok(Some(Snapshot {
             snapshot: self.with_whole_state(|machine| machine.snapshot()).flatten()?,
@@ -445,9 +450,9 @@ impl RaftSnapshotBuilder<Types> for Checkpointer {
             write(&self.state, "a checkpoint", job).await?;
             *durable = Some(self.position.clone());
         }
-        // The checkpoint may include entries that were applied before openraft knew of their commit. The reported
-        // position is capped at the last entry that openraft has applied, or openraft would purge entries that it still
-        // wants to apply.
+        // The checkpoint may include entries that were applied before openraft knew of their commit. Report at most the
+        // last entry that openraft has asked to apply. Otherwise openraft would purge entries that it still wants to
+        // apply.
         let mut meta = durable.clone().unwrap_or_default();
         meta.last_log_id = meta.last_log_id.min(self.raft_applied);
         Ok(Snapshot {

@@ -111,10 +111,11 @@ pub(super) fn read_in_steps(group: GroupLog, from: u64, to: u64) -> impl Stream<
 }
 
 impl RaftLogReader<Types> for LogStore {
-    /// Streams the entries that openraft is about to apply, with each command replaced by a blank entry. This bounds
-    /// memory, because openraft collects the whole stream first, however large it is. The state machine reads the real
-    /// commands itself, a few at a time. Membership entries stay as they are, because openraft takes the result of a
-    /// membership change from them.
+    /// Streams the entries that openraft is about to apply, with each command replaced by a blank entry. openraft
+    /// collects the whole stream in memory, so the real commands could exhaust it. The state machine reads them from
+    /// the log itself, a few at a time.
+    ///
+    /// Membership entries stay as they are, because openraft takes the result of a membership change from them.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
@@ -137,11 +138,11 @@ impl RaftLogReader<Types> for LogStore {
         read(&self.group, from, to, usize::MAX).await
     }
 
-    /// Reads entries for replication, which is the only caller.
+    /// Reads entries to replicate them to a follower.
     ///
-    /// An error would end the range, although this node itself no longer needs an applied entry. So if an applied entry
-    /// is unreadable, this returns no entries, and openraft sends a heartbeat and tries again. The retries end once
-    /// `checkpoint::purge_damaged` has purged the entry: the follower then gets a snapshot.
+    /// If an entry is unreadable but already applied, this returns no entries instead of an error. An error would stop
+    /// the range, although this node no longer needs the entry. openraft then sends a heartbeat and tries again. The
+    /// retries end once `checkpoint::purge_damaged` has purged the entry, and the follower gets a snapshot instead.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         match read(&self.group, start, end, READ_BYTES).await {
             Err(_) if self.group.is_applied(start) => {
@@ -210,7 +211,8 @@ impl RaftLogStorage<Types> for LogStore {
         Ok(self.group.append(entries, done)?)
     }
 
-    /// Durable when this returns: after a crash, truncated entries must not reappear behind a snapshot installed next.
+    /// Removes the entries after `last`, and waits until that is durable. Raft may install a snapshot next, and after a
+    /// crash the removed entries must not reappear as if they followed that snapshot.
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         durable(|done| {
             self.group.truncate(last.map_or(0, |last| last.index + 1), done);

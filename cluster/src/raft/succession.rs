@@ -1,10 +1,11 @@
 //! Fast elections after a leader's process has ended or its lease has expired. Its followers don't wait for the
 //! election timeout.
 //!
-//! ```text
-//!   connection breaks --> connections to the address are refused --> RangeHost::member_is_down, at each follower
-//!       --> the leader's lease ends here --> pre-vote, in turn --> a quorum has observed the same --> election
-//! ```
+//! 1. A follower's connection to the leader breaks, and new connections are refused. This leads to a call of
+//!    `RangeHost::member_is_down`.
+//! 2. The follower ends the leader's lease, so that it can vote for other candidates.
+//! 3. The followers take turns at starting a pre-vote.
+//! 4. If a quorum also considers the leader down, the pre-vote succeeds, and the election follows.
 //!
 //! Safety does not depend on the leader really being gone. A follower that considers the leader down only stops
 //! refusing votes to other candidates, and requests votes for itself. A leader that is alive and reaches a quorum keeps
@@ -23,8 +24,8 @@ use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// The length of a candidate's first turn, the time slot in which it alone stands for election. Each further turn is
-/// twice as long.
+/// After a leader has failed, its followers take turns at standing for election, so that they don't split the vote.
+/// This is the length of a turn in the first round. It doubles with each round.
 const FIRST_TURN_TIME: Duration = Duration::from_millis(80);
 /// Delay before the first follower stands for election, because the other followers may notice slightly later that the
 /// leader is down.
@@ -42,11 +43,11 @@ impl ElectionOrder {
     /// The election order for a node that is the only candidate, and so waits for no other.
     pub const ALONE: Self = Self { position: 0, count: 1 };
 
-    /// Computes this node's position among the voters other than `ended`. The order begins with a different member for
-    /// each range, so that leadership is spread over the members.
+    /// Computes this node's position in the order in which the voters stand for election after the leader `ended` has
+    /// failed. The order begins with a different member for each range, so that leadership is spread over the members.
     ///
-    /// This node counts even if it is not among `voters`, because its promotion may be in progress. Raft itself lets
-    /// only voters stand.
+    /// This node gets a position even if it is not among `voters`, because its promotion to a voter may be in progress.
+    /// That is harmless, because Raft itself lets only voters stand.
     fn of(range: RangeId, voters: impl Iterator<Item = NodeId>, ended: NodeId, me: NodeId) -> Self {
         let candidates: BTreeSet<NodeId> = voters.filter(|voter| *voter != ended).chain([me]).collect();
         let at = candidates.range(..me).count() as u32;
@@ -79,7 +80,8 @@ impl RangeHost {
         .await;
     }
 
-    /// Whether a member was last reported as down. A transfer of leadership to it would end in an election.
+    /// Whether a member was last reported as down. Such a member is a bad target for a leader transfer: the transfer
+    /// would fail and force an election.
     pub fn counts_as_down(&self, node: NodeId) -> bool {
         self.inner.down.contains(node)
     }
@@ -95,9 +97,12 @@ impl RangeHost {
         .await;
     }
 
-    /// A leader that no quorum has acknowledged for one lease sends nothing for the next three, so that its followers
-    /// can elect another (`quorum_loss_probe_interval`). A voter that returns with a shorter log cannot win that
-    /// election. So the leader resigns and stands itself, which ends its silence.
+    /// Resumes replication to `node`, which responds again. If this node leads the range, has lost its quorum, and
+    /// `node` is a voter, this node also resigns and stands for election again.
+    ///
+    /// The reason: a leader without a quorum sends nothing for three lease durations, so that its followers can elect
+    /// another leader (`quorum_loss_probe_interval`). But if the returning voter has a shorter log, it can't win, and
+    /// the range would stay unavailable for the whole pause. A new election ends the pause.
     async fn resume_replication(&self, range: &Range, node: NodeId) -> Result<(), Fatal<Types>> {
         let raft = range.raft();
         raft.trigger().reset_backoff([node]).await?;
@@ -131,8 +136,10 @@ impl RangeHost {
     }
 
     /// Stands for election in each of the time slots that `order` gives this node, for at most one lease duration.
-    /// Stops once a new leader has committed an entry. A won election is not enough: a candidate with a higher term may
-    /// still depose the winner, and then lose because its log is shorter.
+    /// Stops once a new leader has committed an entry.
+    ///
+    /// Stopping as soon as an election is won would be too early. A candidate with a higher term but a shorter log may
+    /// still depose the winner without being elected itself, which leaves the range without a leader again.
     pub(super) async fn campaign(&self, range: &Range, order: ElectionOrder) -> Result<(), Fatal<Types>> {
         let metrics = range.raft().server_metrics();
         let vote = || metrics.borrow_watched().vote;
@@ -149,7 +156,7 @@ impl RangeHost {
                         break;
                     }
                 } else if now == seen || now.leader_id.voted_for == *range.raft().node_id() {
-                    // This node stands only if no other candidate has requested its vote since its previous attempt.
+                    // This node stands only if it has not voted for another candidate since its previous attempt.
                     // Otherwise it skips one attempt, to give that candidate time to win.
                     let pre_vote = true;
                     range.raft().trigger().elect(pre_vote).await?;

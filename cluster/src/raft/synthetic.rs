@@ -14,14 +14,14 @@ use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, V
 use storage::ids::NodeId;
 use storage::wal;
 
-/// The candidate of a forged vote. It must not be a real member's id, because responses carry that vote to the other
-/// members. A member that found its own id in the vote would consider itself a candidate, and would not give up its
-/// leadership of an earlier term.
+/// The node id in the vote request that this node forges to make itself step down. It must not be a real member's id,
+/// because this node's responses carry the vote to the other members. A member that found its own id in the vote would
+/// consider itself a candidate, and would not give up its leadership of an earlier term.
 const NO_MEMBER: NodeId = NodeId(0);
 
 /// Ends the lease of the leader with `vote` on this follower, so that it grants votes to other candidates at once.
 ///
-/// Message: a leader transfer from that leader to itself.
+/// Forged message: a leader transfer from that leader to itself.
 ///
 /// Assumption: a node that is not the target of a transfer only ends the lease, and only if it still holds `vote`.
 /// Raft's safety does not depend on leases.
@@ -35,8 +35,9 @@ pub(super) async fn end_lease(raft: &Raft, vote: Vote) -> Result<(), Fatal<Types
 
 /// Resigns as leader of `term`, and logs `reason`. Does nothing if this node no longer leads in that term.
 ///
-/// openraft has no call that ends a failed leader transfer, or the silence of a leader that has lost its quorum. In
-/// both states, the leader accepts no commands until a timeout or until it is deposed.
+/// This is the way out of two states in which a leader accepts no commands: after a failed leader transfer, and after
+/// it has lost its quorum. openraft has no call to leave them, so they would last until a timeout or until the leader
+/// is deposed.
 ///
 /// Tests: `writes_continue_after_a_failed_leader_transfer`,
 /// `a_leader_without_a_quorum_stands_again_when_a_voter_returns`.
@@ -55,7 +56,7 @@ pub(super) async fn resign(raft: &Raft, term: u64, reason: &str) -> Result<(), F
 
 /// Makes this node a follower in `term`, unless it is in that term or a later one.
 ///
-/// Message: a vote request of [`NO_MEMBER`] for that term, which claims a complete log.
+/// Forged message: a vote request of [`NO_MEMBER`] for that term, which claims a complete log.
 ///
 /// Assumption: a leader that grants a vote steps down. The response is dropped, so the vote elects no leader.
 ///
@@ -70,12 +71,14 @@ pub(super) async fn skip_to_term(raft: &Raft, term: u64) -> Result<(), Fatal<Typ
     vote_despite_lease(raft, request).await.map(drop)
 }
 
-/// Handles a vote request even if the lease of the current leader has not ended, as a leader transfer requires.
+/// Handles the vote request of a leader transfer. Such a vote must be granted even while the current leader's lease is
+/// valid.
 ///
-/// Message: `request`, as if the leader that this node follows had authorised the election. The message between members
-/// says only that an election is a transfer, and not who has authorised it.
+/// Forged message: `request`, changed to say that this node's current leader has authorised the election. openraft
+/// needs that, but the message between members says only that the election is a transfer.
 ///
-/// Assumption: openraft ignores the lease if `leadership_transfer_from` equals its vote, and a refusal names that vote.
+/// Assumption: openraft ignores the lease if `leadership_transfer_from` equals this node's vote. If it refuses, its
+/// response contains this node's vote.
 ///
 /// Test: `a_raised_term_does_not_wait_for_the_leases`.
 pub(super) async fn vote_despite_lease(
@@ -99,9 +102,10 @@ pub(super) async fn vote_despite_lease(
 /// Lets a leader stand for election in a term above `term`. The followers do not wait for the end of its lease. Returns
 /// whether the election has begun.
 ///
-/// Message: after [`skip_to_term`], a leader transfer to this node.
+/// Forged message: after [`skip_to_term`], a leader transfer to this node.
 ///
-/// Assumption: openraft accepts a transfer from the vote that it holds, even if that vote has elected no leader.
+/// Assumption: openraft accepts a transfer whose sender matches this node's current vote, even if that vote has elected
+/// no leader.
 ///
 /// Test: `a_raised_term_does_not_wait_for_the_leases`.
 pub(super) async fn elect_above(raft: &Raft, term: u64) -> Result<bool, Fatal<Types>> {
@@ -110,13 +114,14 @@ pub(super) async fn elect_above(raft: &Raft, term: u64) -> Result<bool, Fatal<Ty
     Ok(raft.handle_transfer_leader(transfer).await?.is_ok())
 }
 
-/// Lets a follower apply its log up to an entry that its leader knows to be committed. A follower's readers learn of
-/// commits before Raft does.
+/// Tells a follower's Raft instance that the entry `committed` is committed, so that it applies its log up to there.
+/// The code that serves reads on a follower learns of commits before Raft does.
 ///
-/// Message: a heartbeat of the leader that this node follows.
+/// Forged message: a heartbeat of the leader that this node follows.
 ///
-/// Assumption: the current leader could have sent the heartbeat itself. So it must be the leader that wrote the entry:
-/// a later leader may lack the entry, if it was deposed before the entry was committed (Raft paper, figure 8).
+/// Assumption: that leader could have sent the heartbeat itself. This is certain only if it wrote the entry, so nothing
+/// is done otherwise. A leader of a later term may lack the entry, if it was deposed before the entry was committed
+/// (Raft paper, figure 8).
 ///
 /// Test: `a_follower_applies_a_commit_that_raft_has_not_reported`.
 pub(super) async fn learn_commit(raft: Raft, committed: LogId) {
@@ -129,16 +134,17 @@ pub(super) async fn learn_commit(raft: Raft, committed: LogId) {
     }
 }
 
-/// Installs a snapshot from the leader with `vote`, unless the log already holds the snapshot's last entry. In that
-/// case only the commit index moves. Returns the vote that this node holds.
+/// Installs a snapshot from the leader with `vote`, and returns the vote that this node holds. If the log already has
+/// the snapshot's last entry, only advances the commit index instead.
 ///
-/// The log may hold that entry and later ones, because entries were still in flight when the leader switched to a
-/// snapshot. After an installation, openraft would treat the snapshot's end as the end of the log, and would not apply
-/// those later entries until more are written.
+/// The log can have that entry and later ones if they were still in flight when the leader switched to a snapshot.
+/// Installing the snapshot would then do harm: openraft would treat the snapshot's end as the end of the log, and would
+/// not apply the later entries until more are written.
 ///
-/// Message: a heartbeat of the snapshot's sender, which tests whether the log holds the snapshot's last entry. On a
-/// conflict, it truncates the log at the snapshot's index. An installation alone would truncate at Raft's commit index,
-/// and so remove entries that `apply_ahead` has already applied.
+/// Forged message: a heartbeat of the snapshot's sender, which tests whether the log has the snapshot's last entry. If
+/// the log has a conflicting entry, the heartbeat also truncates the log at that index. Without this step, the
+/// installation would truncate the log at Raft's commit index, and so remove entries that `apply_ahead` has already
+/// applied.
 ///
 /// Assumption: a snapshot holds only committed entries of its sender, so the sender could have sent the heartbeat.
 ///

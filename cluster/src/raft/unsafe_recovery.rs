@@ -46,8 +46,9 @@ impl SurvivingReplica {
 }
 
 impl RangeHost {
-    /// Describes a range that does not run. `marker`: the marker of its machine's last checkpoint, as
-    /// [`Machine::recovered`](storage::machine::Machine::recovered) returns it. Blocks on files.
+    /// Reads the voters and the last entry of a range that is not running. `marker` is the encoded log id and
+    /// membership of the range's last checkpoint, as [`Machine::recovered`](storage::machine::Machine::recovered)
+    /// returns it. Blocks on file I/O.
     ///
     /// # Errors
     /// The log or the marker can't be read.
@@ -73,7 +74,8 @@ impl RangeHost {
         Ok(())
     }
 
-    /// Visits the commands after the checkpoint with this marker, committed or not. Blocks on files.
+    /// Calls `visit` for each command in a range's log after a checkpoint, committed or not. `marker` is that
+    /// checkpoint's encoded log id and membership. Blocks on file I/O.
     ///
     /// # Errors
     /// The log or the marker can't be read, or `visit` fails.
@@ -124,7 +126,8 @@ impl RangeHost {
             Ok(())
         })
         .await?;
-        // If a snapshot was installed before a crash, the checkpoint may cover entries that the log never held.
+        // If the node crashed just after installing a snapshot, its checkpoint may be ahead of the end of its log.
+        // Purge the log up to the checkpoint, so that the next entry follows without a gap.
         if let Some(covered) = last.filter(|last| group.state().last < Some(*last)) {
             group.purge(covered);
         }
@@ -138,7 +141,8 @@ impl RangeHost {
         Ok(())
     }
 
-    /// Appends a command after the entry of [`Self::force_sole_voter`]. Durable when this returns.
+    /// Appends a command directly to a range's log, bypassing Raft. Call it after [`Self::force_sole_voter`], while the
+    /// range is not running. Durable when this returns.
     ///
     /// # Errors
     /// The log is empty, or can't be written.

@@ -8,13 +8,13 @@ use storage::ids::{NodeId, RangeId};
 /// The status of the members as this node knows it. The default is for a node without peers: all are alive and in sync.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// Members that neither this node nor the leader of any range can reach, that are cut off from the majority, or
-    /// whose process has ended.
+    /// The members that count as unreachable. A member does if its process has ended, if it is cut off from the
+    /// majority, or if neither this node nor any range's leader can reach it.
     pub unreachable: BTreeSet<NodeId>,
     /// Members that this node can't call now, neither directly nor through another member. A member appears here some
     /// seconds before it counts as `unreachable`.
     pub cut_off: BTreeSet<NodeId>,
-    /// The pairs of live members of which one can't call the other directly. Another member relays their calls.
+    /// The links between live members on which direct calls fail. A third member relays the calls instead.
     pub broken_links: BTreeSet<BrokenLink>,
     /// For each range, the voters that are close to the end of its log, as its leader reports them. `None` if this node
     /// has no peers.

@@ -146,8 +146,8 @@ impl FileSystem for Disk {
             return Ok(None);
         }
         let dir = fs::File::open(dir)?;
-        // `syncfs` is used only on ext4, where it is known to flush the device's cache as well, and where it was
-        // measured.
+        // Use `syncfs` only on ext4. Only there do we know that it also flushes the device's cache, and only there have
+        // we measured its speed.
         if rustix::fs::fstatfs(&dir)?.f_type != libc::EXT4_SUPER_MAGIC {
             return Ok(None);
         }

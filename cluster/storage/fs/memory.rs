@@ -21,8 +21,8 @@ use std::time::Duration;
 #[debug("MemoryFs")]
 pub struct MemoryFs {
     state: Arc<Mutex<State>>,
-    /// The value of `State::generation` when the process that uses this clone started. `None` for the test's own clone,
-    /// which outlives crashes.
+    /// Identifies the simulated process that uses this clone, by the number of crashes and kills before it started
+    /// (`State::generation`). `None` for the test's own clone, which keeps working after a crash.
     process: Option<u64>,
 }
 
@@ -90,8 +90,8 @@ impl MemoryFs {
         }
     }
 
-    /// A view of these files for one simulated process. After a crash or a kill, all calls through the view fail. A
-    /// test can't end the threads of that process at once, and this keeps them from disturbing the next process.
+    /// A view of these files for one simulated process. After a crash or a kill, all calls through the view fail. The
+    /// threads of the old process may still be running then, and must not disturb the files of the next process.
     pub fn for_process(&self) -> Arc<dyn FileSystem> {
         Arc::new(Self {
             state: self.state.clone(),

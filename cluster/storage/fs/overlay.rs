@@ -1,5 +1,5 @@
-//! A copy-on-write view of a file system. Recovery writes to the files that it reads. When it runs on this view, it can
-//! check the files without changing them.
+//! A copy-on-write view of a file system. Recovery normally modifies the files that it reads. Running it on this view
+//! checks the files without changing them.
 
 use super::{DirEntry, File, FileSystem, Lock, PAGE, VolumeSpace};
 use parking_lot::Mutex;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 const SLOW_WRITE: Duration = Duration::from_millis(250);
 const MIN_BYTES_PER_SECOND: f64 = 16e6;
 
-/// The disk is slow once consecutive slow writes have taken this long, or one write has.
+/// The disk counts as slow once an unbroken series of slow writes, or a single write, has taken this long.
 const SLOW_RUN: Duration = Duration::from_secs(4);
 
 /// A disk that was found slow counts as slow for this long, so that leaderships don't move back and forth.

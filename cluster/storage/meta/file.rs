@@ -37,9 +37,11 @@ pub(super) fn reopen(files: &dyn FileSystem, path: &Path) -> Result<Database, Me
     Ok(builder().create_with_backend(Backend(files.open(path)?))?)
 }
 
-/// Writes a new anchor, the file that reveals an outdated metadata store, if the anchor of the store at `path` is
-/// missing or damaged. The caller must be sure that the metadata store is up to date. Otherwise the node's next start
-/// deletes the records that the store does not list.
+/// Replaces a missing or damaged anchor of the metadata store at `path`. The anchor is the file that counts the store's
+/// writes, to reveal an outdated store.
+///
+/// The caller must be sure that the metadata store is up to date. An outdated one would be accepted, and the node's
+/// next start would delete the records that it does not list.
 ///
 /// # Errors
 /// The metadata store itself is damaged, or the anchor can't be written.

@@ -1,8 +1,9 @@
 //! The checksums of the metadata store's rows.
 //!
-//! redb verifies its own checksums only on request. A write reads pages unverified, and stores what it read under a new
-//! checksum. So each value ends with a checksum of its table, key and content. A summary row holds the number of rows
-//! and the sum of their checksums, which reveals a row that is missing or outdated.
+//! redb's own checksums are not enough, because redb verifies them only on request. A write could read a damaged page,
+//! and store the damaged data again under a new, valid checksum. So each value ends with our own checksum of its table,
+//! key and content. A summary row holds the number of rows and the sum of their checksums, which reveals a row that is
+//! missing or outdated.
 
 use super::{Change, MetaError};
 use crate::anchor::AnchorPoint;
@@ -58,7 +59,8 @@ impl Totals {
     }
 }
 
-/// The summary row, which describes all other rows. A store has no summary before its first write.
+/// The row that holds the number of all other rows and the sum of their checksums, to reveal missing or outdated rows.
+/// A metadata store has no summary before its first write.
 #[derive(Clone, Copy)]
 pub(super) struct Summary {
     /// The random number that identifies this metadata store. It must equal the `owner` in the anchor, the separate

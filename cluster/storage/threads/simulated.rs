@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 /// Stack size of a coroutine in bytes. Memory is taken only for the part in use.
 const STACK_BYTES: usize = 4 << 20;
 
-/// The future that a coroutine waits for. It lies on the coroutine's stack.
+/// A pointer to the future that a suspended coroutine waits for. The future lives on the coroutine's stack.
 type Wait = *mut (dyn Future<Output = ()> + 'static);
 
 thread_local! {

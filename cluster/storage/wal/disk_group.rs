@@ -15,7 +15,7 @@ pub(super) struct DiskGroup {
     /// one that does.
     pub segments: BTreeMap<u64, u64>,
     /// The sequence number of the newest segment to which the Raft group has appended since the node started. Used to
-    /// find idle groups, so copies of old entries don't count as appends.
+    /// find idle groups. Copying old entries forward to a newer segment does not update it.
     pub last_append: u64,
 }
 
@@ -26,7 +26,8 @@ impl DiskGroup {
         *end = (*end).max(record.id.index + 1);
     }
 
-    /// Sets the group's state after a job, and forgets the segments that no longer hold any of its entries.
+    /// Sets the Raft group's on-disk state after a write, and forgets the segments that no longer hold any of its
+    /// entries.
     pub fn set_state(&mut self, state: GroupLogState) {
         self.state = state;
         self.segments.retain(|_, end| {

@@ -1,16 +1,16 @@
 //! Extents: large batches that stay where the write-ahead log wrote them. A partition log refers to such a batch
 //! instead of copying it, so its bytes reach the disk once.
 //!
-//! ```text
-//!   wal/<name>.wal --Raft releases it--> no extent claimed: the log reuses the file
-//!                                   \--> else: wal/extents/<seq>-<sum>.data --sweeps punch holes--> deleted with its last extent
+//! When Raft no longer needs a segment file, `wal/<name>.wal`, it releases the file:
 //!
-//!   wal/extents/<seq>.list       the extents of the segment, with their partitions and offsets
-//! ```
+//! * If the segment has no extents, the log reuses the file.
+//! * Otherwise the file moves to `wal/extents/<seq>-<sum>.data`. A background thread, the sweeper, punches holes where
+//!   bytes are no longer needed, and deletes the file once none of its extents is needed.
 //!
-//! A list is durable before a checkpoint refers to its extents, and Raft releases a segment only after that checkpoint.
-//! So a segment with needed extents is never reused, not even after a crash. A segment whose list is damaged is kept
-//! whole, until the list is rebuilt from the partition logs.
+//! The file `wal/extents/<seq>.list` lists a segment's extents, with their partitions and offsets. A list is durable
+//! before a checkpoint refers to its extents, and Raft releases a segment only after that checkpoint. So a segment with
+//! needed extents is never reused, not even after a crash. A segment whose list is damaged is kept whole, until the
+//! list is rebuilt from the partition logs.
 
 mod list;
 mod pinned;
@@ -66,7 +66,8 @@ pub struct Extents {
 struct ExtentState {
     /// The segments that Raft uses, and the segments that are kept for their extents, by sequence number.
     files: BTreeMap<u64, ExtentFile>,
-    /// Newly claimed extents that are not yet durable in their segment's list file, by the segment's sequence number.
+    /// New extents that are not yet durably recorded in the file that lists their segment's extents, by the segment's
+    /// sequence number.
     unlisted: BTreeMap<u64, Vec<Claim>>,
     /// The file names of the segments that Raft no longer needs, and that wait to be moved to the extents directory, by
     /// sequence number.
@@ -76,13 +77,13 @@ struct ExtentState {
     /// Whether the next sync must rewrite the file `sums`, which holds the checksums of the extent lists, even if no
     /// extent was added.
     sums_changed: bool,
-    /// Replacements for damaged extent lists, by segment. Raft no longer uses these segments, so the sweeper thread
-    /// writes the new lists.
+    /// Replacements for damaged extent lists that wait to be written, by the segment's sequence number. These are for
+    /// segments that Raft has released. The sweeper thread, which frees their space, also writes their lists.
     rebuilt: BTreeMap<u64, Vec<Claim>>,
     /// The length in bytes of each segment file in which needed extents fill only a small part, by sequence number.
     sparse: BTreeMap<u64, u64>,
-    /// Each call of [`Extents::pinned`] examines only some of the files in `sparse`. The next call continues at this
-    /// sequence number.
+    /// The sequence number at which the next call of [`Extents::pinned`] resumes its scan of the mostly empty segment
+    /// files (`sparse`). Each call examines only some of them.
     next_sparse: u64,
     /// The files that are kept open for later reads, with their sequence numbers, oldest first.
     open: VecDeque<(u64, Arc<dyn File>)>,
@@ -145,8 +146,8 @@ impl Extents {
         segments.for_each(|(seq, segment)| extents.add_segment(seq, segment));
         let entries = extents.fs.list(&extents.dir)?;
         let mut state = std::mem::take(&mut *extents.state.lock());
-        // A file in the extents directory takes precedence over a file of the same segment in the log's directory,
-        // which may be incomplete.
+        // If a segment has a file in both the extents directory and the WAL directory, use the one in the extents
+        // directory. The other may be incomplete.
         for (seq, sum) in entries.iter().filter_map(|entry| sums::parse_data_name(&entry.name)) {
             let wal_name = None;
             let handle = None;
@@ -188,8 +189,8 @@ impl Extents {
             match listed {
                 Ok((sum, mut claims)) => {
                     file.sum = Some(sum);
-                    // The rows beyond the `sum.rows` that are known to be durable may not have been synced, so they are
-                    // queued to be written again.
+                    // Only the first `sum.rows` rows of the extent list are known to be durable. Any further rows may
+                    // not have been synced, so queue them to be written again.
                     let later = claims.split_off(sum.rows as usize);
                     state.unlisted.extend((!later.is_empty()).then_some((*seq, later)));
                 }
@@ -206,10 +207,10 @@ impl Extents {
         Ok(())
     }
 
-    /// Reports a segment that the log takes into use.
+    /// Registers a segment that the write-ahead log begins to use, so that batches in it can become extents.
     pub(super) fn add_segment(&self, seq: u64, segment: &WalSegment) {
-        // The kernel would read ahead into the extents of other partitions. Instead, readers prefetch the extents that
-        // they need.
+        // Turn off the kernel's read-ahead, which would also read the neighbouring extents of other partitions. Readers
+        // prefetch the extents that they need instead.
         segment.file.disable_read_ahead();
         let file = ExtentFile {
             wal_name: Some(segment.name.clone()),
@@ -239,9 +240,10 @@ impl Extents {
         !claimed
     }
 
-    /// Claims an extent: keeps its bytes for as long as `partition` needs `last_offset`. Does not block.
+    /// Registers a batch in the write-ahead log as an extent of `partition`. Its bytes are then kept for as long as the
+    /// partition needs `last_offset`, the batch's last offset. Does not block.
     ///
-    /// Returns `false` if the extent is too small, if Raft has released its segment, or if the segment's extent list is
+    /// Returns `false` if the batch is too small, if Raft has released its segment, or if the segment's extent list is
     /// damaged. The caller must then copy the bytes.
     pub fn claim(&self, extent: Extent, partition: PartitionId, last_offset: i64) -> bool {
         if (extent.len as usize) < self.min_bytes {
@@ -302,8 +304,8 @@ impl Extents {
         Ok(())
     }
 
-    /// The file of a segment, if it is open. While the caller holds the handle, all extents that were needed when this
-    /// returned stay readable.
+    /// The file of a WAL segment, if it is open. No holes are punched into the file while the caller holds the handle,
+    /// so the extents that are in use at this moment stay readable.
     pub fn opened(&self, segment: u64) -> Option<Arc<dyn File>> {
         self.state.lock().files.get(&segment)?.handle()
     }

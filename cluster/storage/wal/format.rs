@@ -35,7 +35,8 @@ pub(super) enum RecordKind {
     GroupDeleted = 5,
 }
 
-/// Random values that distinguish records of this log from all other bytes.
+/// Random values that are specific to one write-ahead log, and go into each of its record headers. With them, recovery
+/// can tell this log's records from other bytes that look like records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Salt {
     mark: u32,
@@ -181,7 +182,8 @@ impl RecordHeader {
     }
 }
 
-/// An entry ready to be written. Only its fixed part is encoded: the payload is referenced.
+/// A Raft entry that is ready to be written to the WAL. Only its header fields are encoded. The payload is referenced
+/// instead of copied.
 pub(super) struct EncodedEntry {
     pub id: LogId,
     fixed: Vec<u8>,

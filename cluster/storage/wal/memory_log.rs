@@ -11,8 +11,8 @@ use std::sync::Arc;
 /// A Raft group's in-memory log, shared by the group's `GroupLog` handles and the writer thread.
 pub(super) type SharedLog = Arc<Mutex<MemoryLog>>;
 
-/// Where the record of an entry is on disk. The id identifies the entry, because Raft never gives two entries the same
-/// id.
+/// Where an entry is stored in the write-ahead log. The entry is identified by its log id (term and index), which Raft
+/// never gives to two different entries.
 #[derive(Clone, Copy)]
 pub(super) struct EntryRecord {
     pub id: LogId,
@@ -96,8 +96,8 @@ impl MemoryLog {
         self.assert_consistent();
     }
 
-    /// Asserts that there is one record for each index from the first to the last, and that the cache is a suffix of
-    /// these records.
+    /// Asserts that each index from the first to the last has exactly one `EntryRecord`, and that the cached entries
+    /// are the last ones of the log.
     fn assert_consistent(&self) {
         let ends = self.records.front().zip(self.records.back());
         let are_all = ends.is_none_or(|(first, last)| {
@@ -117,8 +117,8 @@ impl MemoryLog {
         self.shrink_cache(cache_bytes);
     }
 
-    /// Records the location of an entry that was written or copied forward. Has no effect if the entry was dropped
-    /// meanwhile.
+    /// Records where an entry is on disk, after it was written or was copied to a newer segment. Has no effect if the
+    /// entry was dropped meanwhile.
     pub fn written(&mut self, record: EntryRecord, cache_bytes: usize) {
         if let Some(at) = record.id.index.checked_sub(self.state.first)
             && let Some(known) = self.records.get_mut(at as usize)
@@ -151,7 +151,7 @@ impl MemoryLog {
         }
     }
 
-    /// The records of the entries from index `from` on.
+    /// The locations on disk of the entries from index `from` on.
     pub fn records_from(&self, from: u64) -> impl DoubleEndedIterator<Item = &EntryRecord> {
         let skipped = from.saturating_sub(self.state.first).min(self.records.len() as u64);
         self.records.range(skipped as usize..)

@@ -60,8 +60,8 @@ pub(super) fn read_bodies(segments: &Segments, group: RangeId, entries: &[Stored
         let read = first.segment.file.read_exact_at(&mut bytes, begin(first));
         read.inspect_err(note_damage)?;
         let bytes = bytes.freeze();
-        // A slice would keep the whole buffer in memory, including the bytes of other groups. So bodies are copied out
-        // of a buffer that is mostly unneeded.
+        // Each entry's body is normally a slice of the read buffer, which keeps the whole buffer in memory. If most of
+        // the buffer belongs to other Raft groups, copy the bodies out instead.
         let needed: u64 = run.iter().map(|entry| u64::from(entry.record.len)).sum();
         let is_sparse = bytes.len() as u64 > 2 * needed;
         for entry in run {

@@ -1,8 +1,9 @@
 //! Recovery: reads the log when it is opened.
 //!
 //! Segments are read in the order of their sequence numbers, and records in the order in which they were written. The
-//! log ends at the first bad record. If there is evidence that this record was once durable, the log is damaged, and
-//! recovery fails. Such evidence is a later record, or the log's [`Anchor`].
+//! log ends at the first invalid record, which is normally a torn write. But if that record was once durable, the log
+//! is damaged, and recovery fails. Two things can prove this: a later record, whose header says how far the log was
+//! synced, or the [`Anchor`] file, which says how far it was written.
 
 use super::disk_group::DiskGroup;
 use super::format::{self, PAGE, RECORD_HEADER_LEN, RecordHeader, RecordKind, Salt, SegmentHeader};
@@ -22,7 +23,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// How many bytes after the apparent end of the log are searched for valid records, which would reveal damage in the
-/// middle of the log. No write is longer than this, except for the write of a single huge record.
+/// middle of the log. This is enough to reach the next write, because only the write of a single huge record is longer.
 const LOOK_AHEAD: usize = 24 << 20;
 
 pub(super) struct Recovered {
@@ -36,8 +37,8 @@ pub(super) struct Recovered {
 #[derive(Default)]
 struct Replay {
     state: GroupLogState,
-    /// The entries by index. The first entries may be missing for a while, because they were purged or were copied to a
-    /// later segment.
+    /// The entries that were replayed so far, by index. During replay, the log's first entries may be absent: a later
+    /// WAL record will either purge them or supply a copy of them.
     entries: BTreeMap<u64, EntryRecord>,
 }
 
@@ -60,9 +61,9 @@ pub(super) fn recover(files: Arc<dyn FileSystem>, dir: &Path, config: &WalConfig
     }
     let mut replays: BTreeMap<RangeId, Replay> = BTreeMap::new();
     let mut tail: Option<WalTail> = None;
-    // Describes an invalid record in a segment other than the newest, if one is found. That can be damage. It is
-    // harmless if the segment was already released, and was being overwritten for reuse when the power failed. So it is
-    // reported only if something turns out to be missing.
+    // The description of an invalid record in a segment other than the newest, if one is found. Such a record need not
+    // be damage: the segment may have been released, and the power may have failed while it was being overwritten for
+    // reuse. So this is reported only if needed data turns out to be missing.
     let mut bad: Option<String> = None;
     for (seq, (header, segment)) in used.range(begin..) {
         if let Some(before) = &tail
@@ -75,8 +76,9 @@ pub(super) fn recover(files: Arc<dyn FileSystem>, dir: &Path, config: &WalConfig
         let durable = if *seq == anchored.sequence { anchored.offset } else { 0 };
         tail = Some(read_segment(*header, segment, *seq == newest, durable, &mut replays)?);
     }
-    // The anchor names the last segment that is known to be durable, and replay must include that segment. Each segment
-    // begins with the states of all ranges, but in a newer segment that write may be torn, so ranges could be missed.
+    // Replay must begin no later than the last segment that is known to be durable, which the anchor file names. Each
+    // segment begins with the states of all ranges, but in a newer segment that write may be torn. A replay that began
+    // there could miss whole ranges.
     if begin > anchored.sequence.max(1) {
         let why = bad.unwrap_or_else(|| format!("it is missing, or {} is outdated", Anchor::path(dir).display()));
         return Err(OpenError::Corrupt(format!("segment {}: {why}", anchored.sequence)));
@@ -210,8 +212,9 @@ fn find_segments(files: &dyn FileSystem, dir: &Path) -> Result<(UsedSegments, Ve
             )));
         }
     }
-    // A file without a valid header normally had its first write torn, and counts as unused. But if its records show
-    // that it is the newest segment and was synced before, then its header is damaged.
+    // A file without a valid header normally counts as unused, because its first write was torn. But its records may
+    // show that it is the newest segment, and that it has been synced. Then the header was once durable, and is now
+    // damaged.
     let newest = used.values().next_back().map(|(header, _)| header);
     // The salt is the random value that marks this log's records. If no segment has a valid header, it is unknown, and
     // records with any salt are accepted.
@@ -360,7 +363,8 @@ impl Replay {
         Some(())
     }
 
-    /// Completes the recovery of a group. The error is the first missing index.
+    /// Completes the recovery of a Raft group's log. If an entry is missing, fails with the index of the first missing
+    /// one.
     fn finish(self) -> Result<DiskGroup, u64> {
         let Self { mut state, entries } = self;
         let records: VecDeque<EntryRecord> = entries.into_values().collect();

@@ -1,10 +1,13 @@
-//! Decides when commands are proposed, and when and in which order the log writes them.
+//! Decides when commands are proposed, and when and in which order the WAL writes them.
 //!
-//! | rule | applies | gains |
-//! |---|---|---|
-//! | [`in_flight`]: large commands wait for a permit | while small records arrive | small ones find short queues, on all members |
-//! | [`priority`]: small appends get a write of their own | if that saves time | they wait for no other range |
-//! | [`gather`]: writes keep a minimum interval | while many small appends arrive independently | fewer writes |
+//! There are three rules:
+//!
+//! - [`in_flight`]: while small records are arriving, a large command needs a permit before it is proposed. This keeps
+//!   the write queues short on all members, so that the small records wait less.
+//! - [`priority`]: small appends are written and synced before the queued large appends of other ranges. This applies
+//!   only if writing a large append takes much longer than the extra sync.
+//! - [`gather`]: while many small appends arrive independently of each other, WAL writes keep a minimum interval. Each
+//!   write then covers more appends, and fewer writes are needed.
 //!
 //! docs/internals/storage.md has the measurements.
 
@@ -24,13 +27,14 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A command with records that is smaller than this turns on the limit on large commands in flight, which protects the
-/// latency of small writes. The threshold is low so that the last, partly filled batches of a bulk producer rarely
-/// trigger it.
+/// A command with records counts as small below this size. While small commands arrive, the scheduler limits the large
+/// commands in flight, to keep the latency of the small ones low. The threshold is low, so that a bulk producer's last,
+/// partly filled batch rarely counts as small.
 const SMALL_BYTES: usize = 12 << 10;
 /// The limit on large commands in flight stays on for this long after the last small command with records.
 const APPLIES_FOR: Duration = Duration::from_secs(1);
-/// The lowest value of the limit on the bytes of large commands in flight. It admits one request of 1 MiB.
+/// The limit on the total bytes of large commands in flight is never lower than this, which is enough for one request
+/// of 1 MiB.
 const MIN_IN_FLIGHT_BYTES: usize = 1_100_000;
 /// A write counts as worth its own fdatasync if it takes at least this many times as long as the quickest recent write
 /// and sync. The fixed cost of a sync is then a small share of its time.
@@ -45,7 +49,8 @@ const PERMIT_WRITES: u32 = 8;
 
 /// Decides when large commands are proposed, and when and in which order one node's log writes its jobs.
 pub struct WriteScheduler {
-    /// See [`WalConfig::large_bytes`](super::WalConfig::large_bytes).
+    /// The size in bytes from which a command or a WAL write counts as large. A copy of
+    /// [`WalConfig::large_bytes`](super::WalConfig::large_bytes).
     large_bytes: usize,
     in_flight: Arc<InFlightLimit>,
     measured: Mutex<Measured>,
@@ -118,7 +123,8 @@ impl WriteScheduler {
         }
     }
 
-    /// Blocks until the next write is due. `queued` counts the jobs that wait.
+    /// Blocks until the minimum interval between small WAL writes has passed, if that interval currently applies.
+    /// `queued` returns the number of queued jobs, which shows whether the wait has gathered more of them.
     pub(super) fn wait_until_due(&self, queued: impl Fn() -> usize) {
         let half = threads::spin_time(self.gather.lock().delay(Instant::now())) / 2;
         if !half.is_zero() {
@@ -137,9 +143,12 @@ impl WriteScheduler {
 }
 
 impl Measured {
-    /// The size in bytes from which a write is worth its own fdatasync: what the disk writes in [`SYNC_RATIO`] times
-    /// the duration of its quickest write and sync. The size is larger on a disk with slow syncs. It does not grow when
-    /// the disk is merely busy, because the throughput then falls, too.
+    /// The size in bytes from which a write is worth its own fdatasync, because the sync's fixed cost is then a small
+    /// share of the write's time.
+    ///
+    /// The size is the disk's current throughput, times the duration of its quickest recent write and sync, times
+    /// [`SYNC_RATIO`]. A disk with slow syncs thus gets a larger size. A disk that is merely busy does not, because its
+    /// throughput falls as its syncs slow down.
     fn bytes_worth_a_sync(&self) -> usize {
         let least = threads::spin_time(self.least_write.value.unwrap_or_default());
         (SYNC_RATIO * least.div_duration_f64(self.large_write) * self.large_write_bytes as f64) as usize
@@ -198,8 +207,8 @@ impl RecentMinimum {
         }
     }
 
-    /// Lowers the minimum to `duration` if that is shorter, but does not count it as a sample. For the durations of
-    /// large writes, which overestimate the fixed cost of a write, and so must not make older samples expire.
+    /// Lowers the minimum to `duration` if that is shorter. Unlike a regular sample, this never makes older samples
+    /// expire. It is used for large writes, whose durations would be a poor estimate of a write's fixed cost.
     fn lower(&mut self, duration: Duration) {
         self.of_period = self.of_period.min(duration);
         self.value = Some(self.value.unwrap_or(duration).min(duration));

@@ -97,7 +97,9 @@ pub(super) struct Segments {
 }
 
 impl Segments {
-    /// `used` are the segments with a valid header, by sequence number. The segments before `first_live` were released.
+    /// Sets up the WAL's segments from the files that recovery has found. `used` has the files with a valid header, by
+    /// sequence number. Those below `first_live` are no longer needed by the log, and are released. `spare` has the
+    /// files that are free for reuse.
     pub fn new(
         files: Arc<dyn FileSystem>,
         dir: &Path,
@@ -195,8 +197,8 @@ impl Segments {
         }
     }
 
-    /// If a segment's file was deleted while in use, recreates it from the handle that is still open. That handle may
-    /// reach the last copy of the segment's extents.
+    /// If a segment's file was deleted while in use, recreates it from the handle that is still open. The deleted file
+    /// may hold the only copy of the segment's extents, which closing the handle would lose.
     fn restore_name(&self, seq: u64) -> io::Result<()> {
         let segment = self.get(seq)?;
         let path = self.dir.join(&segment.name);
@@ -244,7 +246,7 @@ impl Segments {
     fn spare(&self, more: impl IntoIterator<Item = Arc<WalSegment>>, limit: usize) {
         let mut spare = self.spare.lock();
         spare.extend(more);
-        // A segment that grew for a long record is not reused.
+        // A file that grew beyond the usual segment size, to hold one very long record, is deleted instead of reused.
         let usual = |segment: &Arc<WalSegment>| segment.file.len().is_ok_and(|len| len <= self.config.segment_bytes);
         let (mut kept, mut extra): (Vec<_>, Vec<_>) = std::mem::take(&mut *spare).into_iter().partition(usual);
         extra.extend(kept.drain(limit.min(kept.len())..));
@@ -375,7 +377,8 @@ impl Segments {
                 }
                 file.set_len(segment_bytes)?;
             } else {
-                // The new file may get the blocks of an old segment, whose header must not reappear after a crash.
+                // Zero the header page. The file system may give the new file the blocks of a deleted segment, and
+                // after a crash, recovery must not find that segment's header here.
                 file.write_all_at(&[0; PAGE as usize], 0)?;
             }
             file.sync_data()?;
@@ -399,7 +402,7 @@ pub(super) enum Blocks {
     Zeroed,
 }
 
-/// The number in a segment's name.
+/// Parses the number from a segment's file name, `<number>.wal`. `None` for any other name.
 pub(super) fn name_number(name: &str) -> Option<u64> {
     name.strip_suffix(SUFFIX)?.parse().ok()
 }

@@ -1,4 +1,4 @@
-//! Verifies the log's files while it is open, so that damage is known before a start needs them.
+//! Verifies the WAL's files while the node runs, so that damage is found before a restart has to replay them.
 //!
 //! A damaged segment is taken out of use: the writer begins the next segment, and the ranges purge their entries in the
 //! damaged one.
@@ -41,7 +41,8 @@ impl Wal {
         }
     }
 
-    /// Takes the segments with damaged lists of extents out of use, so that the lists can be rebuilt. Blocks.
+    /// Verifies the list files that name the extents of each WAL segment in use. If a list is damaged, marks its
+    /// segment as damaged. The segment is then taken out of use, which allows the list to be rebuilt. Blocks.
     pub fn verify_extent_lists(&self) {
         let segments = &self.shared.segments;
         for (seq, error) in segments.extents.verify_open_lists() {

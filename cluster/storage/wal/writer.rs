@@ -41,7 +41,8 @@ pub(super) struct WalTail {
     /// The byte position at which the last durable record in this segment ends. 0 if not even the segment's header is
     /// durable. The next write begins at the next page boundary.
     pub synced: u32,
-    /// The checksum of the last record's header. The next record repeats it, which links the records in order.
+    /// The checksum of the last WAL record's header. The next record includes this checksum, so that recovery can
+    /// verify that the two records follow each other.
     pub chain: u32,
     pub salt: Salt,
 }
@@ -122,12 +123,12 @@ impl Writer {
                 advanced => advanced?,
             }
         }
-        // The groups' states are written again, because a torn write may have lost those at the beginning of the
-        // segment.
+        // Each segment begins with the state of every Raft group. A crash may have torn that write in the current
+        // segment, so write the states again.
         writer.put_beginning()?;
         if writer.tail.synced == 0 {
-            // Syncs a new segment's header before any payload is written. The header has the salt, by which recovery
-            // tells real records from payload bytes that look like records.
+            // Sync a new segment's header before any payload is written. The header holds the log's salt, a random
+            // value. Recovery needs the salt to tell real WAL records from payload bytes that only look like records.
             writer.flush()?;
         }
         Ok(writer)
@@ -164,8 +165,9 @@ impl Writer {
         Some(self)
     }
 
-    /// Ends the log cleanly: writes each group's commit index. These last records also prove to recovery that
-    /// everything before them was durable.
+    /// Ends the log cleanly, by writing a final record with each Raft group's commit index. These records are written
+    /// only after all earlier ones were synced. If recovery finds them, it therefore knows that an invalid earlier
+    /// record is damage, not a torn write.
     pub fn finish(mut self) -> io::Result<()> {
         for group in self.groups.values_mut() {
             group.state.committed = group.log.lock().state.committed;
@@ -206,8 +208,9 @@ impl Writer {
                 return Ok(());
             }
         }
-        // The group's state changes only after the job's record was added. Adding it can trigger a flush, which must
-        // not release segments on account of a job that is not durable yet.
+        // Update the Raft group's state only after the job's WAL record was added. Adding the record can trigger a
+        // flush, which releases the segments that the states no longer need. With the new state, that flush could
+        // release a segment before the job is durable.
         self.group(id, &log).set_state(state);
         Ok(())
     }

@@ -8,8 +8,8 @@ use rdkafka::{Offset, TopicPartitionList};
 use std::ffi::{CString, c_char};
 use std::ptr::null_mut;
 
-/// Starts a commit of offsets. A later poll passes the result to the consumer's `commit_callback`. The asynchronous
-/// commit of `rdkafka` reports no result.
+/// Starts a commit of offsets. A later poll passes the result to the consumer's `commit_callback`. This function exists
+/// because the `rdkafka` crate's own asynchronous commit never reports its result.
 pub fn commit_in_background(consumer: &Client<impl ClientContext>, offsets: &TopicPartitionList) -> KafkaResult<()> {
     let client = consumer.native_ptr();
     // SAFETY: the client outlives the reference to its queue, and the call copies the list.

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 pub struct Needs {
     /// The operations needed on each topic.
     pub(super) topics: BTreeMap<String, Vec<Operation>>,
-    /// Consumer groups that are joined.
+    /// The consumer groups that the connector joins.
     pub(super) groups: Vec<String>,
     /// The topic that gets dead letters.
     pub(super) dead_letter: Option<String>,
@@ -82,9 +82,11 @@ pub(super) fn commands(
     apache(kafka.get("bootstrap.servers").unwrap_or_default(), user, missing)
 }
 
-/// Whether the node interprets `name` as `namespace.database.topic`. With `--kafka-plain-names`, dots are part of the
-/// topic's name instead. That mode is detected by describing a name with one dot, which is valid only in that mode and
-/// needs no permission.
+/// Whether the node interprets `name` as `namespace.database.topic`. A node with `--kafka-plain-names` does not: there,
+/// dots are ordinary characters of a topic's name.
+///
+/// To detect that mode, this function asks the node to describe a topic whose name has one dot. Only a node with plain
+/// names accepts such a name as valid. The request needs no permission.
 fn is_full_name(cluster: &ClusterInspector, name: &str) -> bool {
     const ONE_DOT: &str = "connect.check";
     let invalid = ReportedAccess::Refused(RDKafkaErrorCode::InvalidTopic);
@@ -118,8 +120,9 @@ fn apache(servers: &str, user: &str, missing: &Needs) -> Vec<String> {
         .collect()
 }
 
-/// `GRANT` statements for everything that the connector needs, so that its user can have the role `none`. A topic name
-/// without a database belongs to the node's `--kafka-database`, which the operator must select first.
+/// `GRANT` statements for everything that the connector needs, so that its user can have the role `none`. Topic names
+/// without a database are left as they are. Before running the statements, the operator must therefore select the
+/// node's default database (`--kafka-database`).
 fn tessaridb(user: &str, needs: &Needs, is_full_name: impl Fn(&str) -> bool) -> Vec<String> {
     let grants = needs.topics.iter().map(|(name, operations)| {
         let names: Vec<String> = operations.iter().map(|o| o.to_string().to_lowercase()).collect();

@@ -186,8 +186,8 @@ impl KafkaProperties {
                     .set("fetch.queue.backoff.ms", "20")
                     .set("queued.min.messages", "1000")
                     .set("queued.max.messages.kbytes", "1024")
-                    // Kept small, because the limit counts compressed bytes and librdkafka decompresses all that it
-                    // fetches.
+                    // The fetch size per partition is kept small to bound memory use. It counts compressed bytes, and
+                    // librdkafka decompresses everything that it fetches.
                     .set("fetch.message.max.bytes", "131072");
                 // With KIP-848, the broker assigns the partitions, and librdkafka refuses this property.
                 if !self.uses_consumer_protocol() {

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 /// Failures in a row that open the breaker.
 const FAILURE_THRESHOLD: u32 = 5;
-/// If bad records may have opened the breaker, the pause before the first probe (trial delivery) is the usual pause
-/// divided by this number.
+/// When the circuit breaker opens, the cause may be a few bad records rather than a broken handler. In that case, the
+/// first trial delivery comes early: after the usual pause divided by this number.
 const FIRST_PAUSE_DIVISOR: u32 = 64;
 
 /// A circuit breaker for the handler. While it is open, only one delivery at a time is admitted, as a probe. It reads
@@ -75,12 +75,14 @@ impl Breaker {
         self.failures = self.failures.saturating_add(1);
         if let Some(open) = &mut self.open {
             reason.clone_into(&mut open.reason);
-            // Deliveries that began before the breaker opened also fail here. They do not count as probes.
+            // Deliveries that began before the breaker opened may still fail afterwards. They do not count as failed
+            // trial deliveries (probes).
             if open.probing {
                 open.probing = false;
                 open.failed_probes += 1;
                 open.outage = outage;
-                // The pause never exceeds `base`, because the next record may be a good one.
+                // The pause between trial deliveries never grows beyond the configured `base` pause. The failures may
+                // come from bad records, and a longer pause would delay the good records behind them.
                 open.pause = match outage {
                     Outage::Unclear => (open.pause * 2).min(self.base),
                     Outage::Unavailable => self.base,
@@ -121,7 +123,8 @@ impl Breaker {
         self.open.as_ref().map(|open| (open.since, open.reason.as_str()))
     }
 
-    /// How many probes have failed, and what the last one showed. `None` while the breaker is closed.
+    /// How many trial deliveries (probes) have failed since the breaker opened, and the kind of outage that the latest
+    /// failure suggests. `None` while the breaker is closed.
     pub fn failed_probes(&self) -> Option<(usize, Outage)> {
         self.open.as_ref().map(|open| (open.failed_probes, open.outage))
     }

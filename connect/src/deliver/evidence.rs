@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-/// The handler counts as working if its first-try successes exceed this many times its successes after a retry. Only
-/// then do failures count against their records.
+/// The handler counts as working only if it accepts most records at the first try: more than this many for each record
+/// that it accepts after a retry. Failures count against their records only while the handler is working.
 const DIRECT_PER_RECOVERED: u64 = 4;
 
 /// Statistics of the records that the handler has accepted. It reads no clock: the caller passes the time.
@@ -21,12 +21,13 @@ pub struct Evidence {
     recovered: u64,
     /// The latest start time among the deliveries that the handler has accepted.
     latest_start: Option<Instant>,
-    /// A flag that the `FailureMark`s of all failures since the last accepted record share. If those failures turn out
-    /// to be an outage of the handler, setting it keeps them from counting against their records.
+    /// A flag that is shared by all failures since the last accepted record: each `FailureMark` holds a clone. It is
+    /// set if these failures turn out to be an outage of the handler. They then do not count against their records.
     in_outage: Option<Arc<AtomicBool>>,
 }
 
-/// A snapshot of the `Evidence` counters, taken when a record failed.
+/// The time of a record's failure, and the handler's success counts at that time. A later comparison with the current
+/// counts shows whether the handler has worked for other records since.
 #[derive(Debug)]
 pub struct FailureMark {
     at: Instant,

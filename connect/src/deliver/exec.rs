@@ -34,8 +34,8 @@ const MAX_MESSAGE_BYTES: usize = 64 * 1024;
 /// Time that a command has to end after its standard input was closed.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The size of the semaphore that lets one delivery run alone, by taking all permits. It exceeds any possible number of
-/// concurrent deliveries.
+/// The number of permits in the semaphore that deliveries to the command share. A normal delivery takes one permit, and
+/// a delivery that must run alone takes all. The number exceeds any possible concurrency.
 const ALL_PERMITS: u32 = 1 << 24;
 
 /// A command that gets events on its standard input.
@@ -90,8 +90,9 @@ impl ExecRun {
         }
         drop(permit);
         let _alone = self.permits.acquire_many(ALL_PERMITS).await;
-        // Retry until there is a verdict. If the command dies again, the next iteration starts a new process for only
-        // this event. That always gives a verdict, so the loop runs at most twice.
+        // Deliver the event again, now with no other event in flight. If the command dies again, its process may still
+        // have handled other events before, so the cause remains unknown. The second iteration then uses a new process
+        // that gets only this event, which always gives a verdict.
         loop {
             if let Ok(verdict) = self.send(event).await {
                 return verdict;

@@ -9,7 +9,7 @@ use std::time::Instant;
 /// Whose fault a refusal is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Blame {
-    /// The handler refused the record before, and has accepted other records since.
+    /// The record is at fault: the handler has refused it before, and has accepted other records since.
     Record,
     /// The handler is at fault: it has refused too many different records in a row.
     Run,

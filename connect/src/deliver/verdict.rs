@@ -27,8 +27,8 @@ pub enum Verdict {
     Failed(Failure),
     /// The handler is down or overloaded. The record is not the cause.
     Unavailable(Failure),
-    /// The URL, the credentials or the form of the request are wrong. If the handler accepts other records, the cause
-    /// is instead a firewall or rule that blocks this record.
+    /// The response suggests that the URL, the credentials or the form of the request are wrong. A firewall that blocks
+    /// only this record causes the same responses. That case shows when the handler accepts other records.
     Misconfigured(Failure),
 }
 

@@ -28,8 +28,8 @@ pub(super) struct Dispatcher {
     in_flight: HashMap<QueueId, AbortHandle>,
     breaker: Breaker,
     evidence: Evidence,
-    /// Since when the handler seems misconfigured (wrong URL or credentials, say), and why. This is tracked apart from
-    /// the circuit breaker, which a single failing record does not open.
+    /// Since when the handler seems misconfigured (wrong URL or credentials, say), and why. The circuit breaker does
+    /// not cover this: it opens only after several records have failed, and there may be only one record to deliver.
     misconfigured: Option<(Instant, String)>,
     refusals: Refusals,
     /// Refused records that wait until it is known whether they or the handler are at fault.
@@ -74,8 +74,9 @@ impl Dispatcher {
         self.breaker.open().or_else(|| self.refusals.fault()).or(misconfigured)
     }
 
-    /// How many keys beyond `MAX_KEYS` may have unfinished records in each partition. It grows while bad records may be
-    /// keeping the circuit breaker open, so that good records are found.
+    /// How many additional keys may have unfinished records in each partition, beyond the usual limit `MAX_KEYS`. The
+    /// number grows while the circuit breaker is open and bad records may be the cause. Reading further ahead then
+    /// finds good records to try.
     pub fn read_ahead(&self) -> usize {
         probes::read_ahead(&self.breaker)
     }
@@ -215,7 +216,9 @@ impl Dispatcher {
                 if matches!(verdict, Verdict::Misconfigured(_)) && partition.ledger.attempts(item.record.offset) == 0 {
                     self.report_misconfigured(&item, failure);
                 }
-                // A record that fails again says nothing new about the handler, so it does not open the breaker.
+                // A repeated failure of the same record says nothing new about the handler, so it does not count
+                // towards opening the circuit breaker. If the breaker is already open, every failure is reported,
+                // because it may end a trial delivery.
                 if item.failed_at.is_none() || self.breaker.open().is_some() {
                     self.run_failed(failure, Outage::Unclear);
                 }
@@ -268,8 +271,9 @@ impl Dispatcher {
         }
     }
 
-    /// Gives up on all refused records that were waiting to see whether the handler itself is broken. Called when the
-    /// handler accepts a record, or when no other record is left to try.
+    /// Treats all refused records whose blame was still undecided as bad, and gives up on them. They had been waiting
+    /// in case the handler itself was broken. Called when the handler accepts a record, or when no other record is left
+    /// to try.
     fn blame_undecided(&mut self) {
         for item in std::mem::take(&mut self.undecided) {
             self.give_up(item, Stage::Deliver);
@@ -303,9 +307,9 @@ impl Dispatcher {
     /// The attempt counts only if the handler has worked for other records since the record's last failure.
     fn retry_or_give_up(&mut self, mut item: Item, failure: &Failure, partition: &mut Partition) {
         let is_outage = self.breaker.open().is_some();
-        // `failed_at` starts the period in which the handler must accept other records for a failure to count against
-        // this one. Do not restart that period at every retry: a slow handler may accept nothing within one retry
-        // pause.
+        // A failure counts against this record only if the handler has accepted other records since `item.failed_at`.
+        // So keep the old `failed_at` until the handler has accepted one, or has an outage. If every retry reset it, a
+        // slow handler might never accept a record in time, and no failure would count.
         if item.failed_at.is_none() || item.was_overtaken || is_outage {
             item.failed_at = Some(self.evidence.fail(Instant::now()));
         }

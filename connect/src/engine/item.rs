@@ -38,8 +38,9 @@ pub struct Item {
     pub retries: u8,
     /// When the record's latest delivery or dead-letter write began. Before the first one, when the record was read.
     pub started: Instant,
-    /// The time of a failure that this record may have caused, with the handler's success counts at that time. Later
-    /// failures replace it only if the handler has accepted another record since, or during an outage.
+    /// The time of a failure that this record may have caused, with the handler's success counts at that time. It is
+    /// used to tell whether the handler has worked for other records since. A later failure replaces the value only if
+    /// the handler has accepted another record in between, or has an outage.
     pub failed_at: Option<FailureMark>,
     /// Whether the handler accepted another record between this record's failure (`failed_at`) and the start of its
     /// current attempt.
@@ -56,8 +57,8 @@ pub struct Item {
 }
 
 impl Item {
-    /// Wraps a record that was just read. `attempts` is the number of its failed deliveries under the partition's
-    /// former owners.
+    /// Wraps a record that was just read. `attempts` is the number of failures that the partition's former owners
+    /// blamed on the record.
     pub(super) fn new(record: Record, queue: QueueId, attempts: u32) -> Self {
         Self {
             record,
@@ -155,8 +156,8 @@ impl Work {
         if first.body.len() <= SMALL_EVENT_BYTES {
             return Ok((self.run.deliver(&first, item.attempts).await, first));
         }
-        // Drop the event and build it again once there is capacity, so that no delivery holds a large event while it
-        // waits.
+        // A large event must wait for its share of the memory budget. Drop the event before that wait, and build it
+        // again afterwards, so that waiting deliveries hold no large events in memory.
         let size = (first.body.len() >> 10).min(LARGE_EVENTS_KIB) as u32;
         drop(first);
         let _capacity = self.large.acquire_many(size).await;

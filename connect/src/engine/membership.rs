@@ -98,8 +98,9 @@ impl Membership {
         self.rebalances.push_back(rebalance);
     }
 
-    /// With KIP-848, librdkafka does not report an empty assignment. So a member without partitions counts as assigned
-    /// while it is connected to the coordinator.
+    /// Uses librdkafka's statistics to detect that this member has joined the group, but got no partitions. With
+    /// KIP-848, librdkafka does not report an empty assignment. So a member without partitions counts as having its
+    /// assignment while it is connected to the coordinator.
     pub fn on_statistics(&mut self, statistics: &Statistics, partitions: &Partitions) {
         let is_idle = self.subscribed && self.is_settled() && partitions.is_empty();
         if self.environment.uses_consumer_protocol

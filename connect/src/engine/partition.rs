@@ -32,8 +32,11 @@ pub(super) struct Partition {
     pub failed_keys: HashSet<QueueId>,
     /// Whether the partition may exceed its share of `source.buffer` to find a record of a key that has not failed.
     ///
-    /// A failing record becomes a dead letter only if the handler accepts other records meanwhile. So a buffer that
-    /// holds only failing keys would never empty.
+    /// Set when a record fails, if there is a dead-letter topic and the handler is not simply unavailable. Cleared when
+    /// a record of a key that has not failed is read.
+    ///
+    /// A failure counts towards `retry.attempts` only if the handler accepts other records. If all buffered records
+    /// belong to failing keys, that can't happen, and the partition would be stuck without reading further.
     pub needs_other_key: bool,
     /// The last stable offset, which ends what `read_committed` may read. `None` until the cluster has reported it.
     pub end: Option<i64>,

@@ -217,9 +217,9 @@ impl Partitions {
                     continue;
                 }
                 None => {
-                    // The queue is empty, so advance to the consumer's position, past any transaction markers. Trust
-                    // that position only if it changed during this call: after a seek, librdkafka reports the old one
-                    // for a while.
+                    // No fetched record is left. Advance to the consumer's position, which also skips trailing
+                    // transaction markers. After a seek, librdkafka reports the old position for a while, so the
+                    // position is used only if it has changed during this call.
                     if let Some(position) =
                         librdkafka::position(self.consumer.client(), &partition.topic, partition.number)
                         && Some(position) != first_position
@@ -251,8 +251,9 @@ impl Partitions {
                 observer.metrics.skipped.inc();
             }
         }
-        // The limit of records per call is reached, and more may be waiting. Wake the event loop explicitly: if all
-        // records read were already finished, no delivery will end and wake it.
+        // This call has read its maximum number of records, and more may be waiting. Signal the event loop to continue.
+        // Normally the end of a delivery wakes the loop, but there is no delivery if the partition's former owner had
+        // already finished all these records.
         let _ = self.environment.signals.send(Signal::Readable(assignment));
         Ok(())
     }
@@ -287,8 +288,8 @@ impl Partitions {
                 self.read_again(assignment, 0, dispatcher)?;
             }
         }
-        // The partitions that just restarted have lost their topic id. Set it now, so that even their first commit
-        // records it.
+        // Restarting a partition at offset 0 has cleared the topic id in its progress. Set the new id now, so that the
+        // partition's first commit already includes it.
         for partition in self.owned.values_mut().filter(|p| *p.topic == *name) {
             partition.ledger.bind(status.tag);
         }

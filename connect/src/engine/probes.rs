@@ -1,6 +1,7 @@
-//! Chooses the records that probe a handler while its breaker is open.
+//! Chooses the records for trial deliveries (probes) while the handler's circuit breaker is open.
 //!
-//! Bad records often come in a row. If probes took them in order, good records would wait one pause for each bad one.
+//! Bad records often come in a row, and each failed probe is followed by a pause. If probes took the records in order,
+//! the good records behind such a row would wait for all those pauses.
 
 use super::item::Item;
 use crate::deliver::{Breaker, Outage};
@@ -19,8 +20,8 @@ pub(super) fn take(scheduler: &mut Scheduler<Item>, breaker: &Breaker) -> Option
     chosen.or_else(|| scheduler.take())
 }
 
-/// How many keys beyond `MAX_KEYS` may have unfinished records in each partition. This lets the open breaker's trial
-/// deliveries reach past a long sequence of bad records.
+/// How many additional keys may have unfinished records in each partition, beyond the usual limit `MAX_KEYS`. While the
+/// circuit breaker is open, reading further ahead lets its trial deliveries reach past a long sequence of bad records.
 pub(super) fn read_ahead(breaker: &Breaker) -> usize {
     match breaker.failed_probes() {
         Some((count, Outage::Unclear)) => count * MAX_KEYS,

@@ -1,8 +1,10 @@
-//! Where partitions without a committed offset begin.
+//! Finds the start offsets of partitions that have no committed offset.
 //!
-//! `source.from` applies once for each topic: to the partitions that exist when the group first reads the topic.
-//! Partitions that are added later begin at their start. The offsets are therefore queried before the process joins the
-//! group, while the commits of other members still show whether the topic is new to the group.
+//! The setting `source.from` applies only to the partitions that exist when the group first reads a topic. Partitions
+//! that are added later are read from their beginning.
+//!
+//! A topic is new to the group if none of its partitions has a committed offset. This is checked before the process
+//! joins the group. After the join, other members could commit offsets first, and a new topic would no longer look new.
 
 use super::group::{self, ConnectorConsumer, QUERY_TIMEOUT};
 use crate::config::StartFrom;
@@ -20,8 +22,8 @@ impl Starts {
     pub fn query(consumer: &ConnectorConsumer, topics: &[String], from: StartFrom) -> KafkaResult<Self> {
         let mut starts = Self::default();
         let wanted = match from {
-            // No query is needed: partitions default to offset 0, or to their first retained offset. So a partition
-            // without a leader cannot delay the others.
+            // No query is needed: a partition without an entry starts at offset 0, or at its first retained offset.
+            // Skipping the query also means that a partition without a leader can't delay the start.
             StartFrom::Earliest => return Ok(starts),
             StartFrom::Latest => Offset::End,
             StartFrom::Time(time) => Offset::Offset(time.as_millisecond()),
@@ -31,8 +33,8 @@ impl Starts {
             for number in 0..partitions_if_unread(consumer, topic)? {
                 open.add_partition_offset(topic, number, wanted)?;
             }
-            // Tell the watchdog that the client is not hung. Its usual heartbeats come from polling the consumer, which
-            // this loop does not do, and the loop is slow with many topics.
+            // Tell the watchdog that the client is not hung. Heartbeats normally come from polling the consumer. This
+            // loop does not poll, and can take long if there are many topics.
             consumer.context().watchdog.heartbeat();
         }
         // For a time after the last record, the cluster returns "end" instead of an offset. A second query resolves

@@ -18,8 +18,8 @@ const GROUPS_AT_ONCE: usize = 64;
 #[derive(Debug, Default)]
 pub(crate) struct KafkaGroup {
     pub id: String,
-    /// The protocol type, if the group is not a consumer group. The type is empty for share and streams groups.
-    /// librdkafka cannot describe the members of such groups, and drops their states from the ListGroups response.
+    /// The group's protocol type, or `None` for a consumer group. For share groups and streams groups it is an empty
+    /// string. librdkafka can report neither the members nor the state of a group that is not a consumer group.
     pub other_protocol: Option<String>,
     /// The client id and host of each member.
     pub members: BTreeSet<String>,
@@ -106,8 +106,8 @@ impl KafkaGroup {
             .map(String::as_str)
     }
 
-    /// Returns false for GROUP_ID_NOT_FOUND, which a share group or a group deleted since the listing causes. Any other
-    /// error code becomes an error.
+    /// Whether the group exists, judging by the error code of a request for it. GROUP_ID_NOT_FOUND gives false: the
+    /// group is a share group, or was deleted after it was listed. Any other error code is returned as an error.
     fn is_found(&self, code: RDKafkaErrorCode) -> Result<bool, EngineError> {
         if code == RDKafkaErrorCode::GroupIdNotFound {
             return Ok(false);

@@ -8,7 +8,8 @@ use rdkafka::producer::Producer;
 use rdkafka::{Offset, TopicPartitionList};
 use std::collections::BTreeMap;
 
-/// Partitions or topics in one request. librdkafka's time grows with the square of this number.
+/// The maximum number of partitions or topics in one request. The time that librdkafka needs for a request grows with
+/// the square of this number.
 const ITEMS_PER_REQUEST: usize = 500;
 
 /// A map from setting names to values.

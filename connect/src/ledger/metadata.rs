@@ -21,7 +21,8 @@ use std::collections::BTreeSet;
 pub const MAX_METADATA_BYTES: usize = 4096;
 
 const FORMAT_PREFIX: &str = "t2:";
-/// Bytes that [`MAX_METADATA_BYTES`] leaves for the keys, after the checksum and the end offset.
+/// The bytes available for the list of unfinished keys in a commit's metadata, before base64 encoding. This is what
+/// remains of [`MAX_METADATA_BYTES`] after all other fields.
 const KEY_BYTES: usize = (MAX_METADATA_BYTES - FORMAT_PREFIX.len() - TopicTag::LENGTH) / 4 * 3 - 4 - 10;
 
 /// Why the metadata of a commit is not used.

@@ -21,8 +21,9 @@ impl TopicTag {
         }
     }
 
-    /// Whether this topic is a recreation of the `former` topic, whose offsets are then invalid. Offsets from another
-    /// cluster stay valid: a mirror has copied them along with the records.
+    /// Whether this topic is a recreation of the `former` topic: it has another id in the same cluster. Offsets of
+    /// `former` are then invalid. If `former` is in another cluster, the result is false, because a mirroring tool is
+    /// assumed to have copied the offsets along with the records.
     pub fn replaces(self, former: Self) -> bool {
         self.cluster == former.cluster && self.topic != former.topic
     }

@@ -15,7 +15,8 @@ const DENY: i8 = 2;
 const ANY_USER: &str = "User:*";
 
 impl Migrator {
-    /// The ACLs to migrate for the pending topics and for the groups of `source`. Reports the ACLs that are left out.
+    /// Selects the ACLs to migrate: those for the topics whose migration is not finished yet, and those for the
+    /// consumer groups in `source`. Reports the ACLs that are left out.
     pub(super) fn acls(&self, survey: &Survey, source: &Source) -> Result<Vec<SourceAcl>, StepError> {
         if !self.config.section.acls {
             self.report
@@ -51,8 +52,11 @@ impl Migrator {
     }
 }
 
-/// Splits ACLs into those that are migrated and those that stay. Besides the ACLs that `is_of_wave` selects, two kinds
-/// are migrated: the non-topic ACLs of the users of the selected topics, and each DENY that limits a migrated ACL.
+/// Splits ACLs into those that are migrated and those that stay in Kafka. These are migrated:
+///
+/// - The ACLs that `is_of_wave` selects.
+/// - If one of those is a topic ACL: all ACLs of the same user on resources other than topics.
+/// - Each DENY that restricts a migrated ACL.
 fn select(mut acls: Vec<SourceAcl>, is_of_wave: impl Fn(&SourceAcl) -> bool) -> (Vec<SourceAcl>, Vec<SourceAcl>) {
     acls.sort();
     let (mut migrating, mut staying): (Vec<_>, Vec<_>) = acls.into_iter().partition(is_of_wave);

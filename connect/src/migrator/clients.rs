@@ -141,8 +141,9 @@ impl Migrator {
         Some(found)
     }
 
-    /// Warns of transactional producers. They are detected by their markers, which leave offsets without a record.
-    /// Compaction leaves such gaps too, but never at the end of a partition.
+    /// Warns if transactional producers write to the migrating topics. Their transaction markers take up offsets
+    /// without a record, so the last offsets of each partition are searched for such gaps. In a compacted topic, only
+    /// the very last offset is checked, because compaction can leave gaps anywhere else.
     pub(super) fn warn_of_transactions(&self, survey: &Survey, reader: &SpanReader) -> Result<(), StepError> {
         let mut spans = Vec::new();
         let mut topics = BTreeSet::new();

@@ -15,7 +15,8 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
 use tokio::runtime::Handle;
 
-/// The maximum keys of a compacted partition that one pass compares. That many keys take about 60 MB.
+/// A compacted partition is compared in passes, each of which tracks at most this many keys. That many keys take about
+/// 60 MB.
 const MAX_KEYS: usize = 1_500_000;
 
 /// The hasher for fingerprints. It is seeded randomly, so no producer can craft records with colliding hashes.
@@ -156,7 +157,8 @@ pub(super) struct Comparison {
     pub equal: usize,
     /// The first difference of each partition that has one.
     pub differences: Vec<String>,
-    /// Keys that only Kafka has, and that clients of the store may have deleted since the cut-over.
+    /// The number of keys that have a value in Kafka, but none in the store, and yet are not reported as differences.
+    /// Clients of the store may have deleted them since the cut-over.
     pub undecided_keys: usize,
 }
 
@@ -183,7 +185,8 @@ impl Pass {
         }
     }
 
-    /// Handles a record that exists only on `side`. In a compacted partition, that alone is not yet a difference.
+    /// Handles a record that exists only on `side`. In a compacted partition, this need not be a difference, because
+    /// the other side may have compacted the record away.
     fn unpaired(&mut self, side: Side, record: &Fingerprint) {
         self.has_unpaired = true;
         match (&mut self.keys, side) {
@@ -232,15 +235,15 @@ impl Pass {
         Ok(())
     }
 
-    /// Compares the last value of each key on both sides. If another pass is needed, returns the key hash at which it
-    /// starts.
+    /// Compares the last value of each key in Kafka and in the store. To bound memory, one pass covers only a range of
+    /// key hashes. Returns the hash at which the next pass starts, or `None` if no further pass is needed.
     fn compare_keys(&mut self, cursor: &mut StoreCursor<'_>) -> Result<Option<u64>, StepError> {
         let (true, Some(mut keys)) = (self.has_unpaired, self.keys.take()) else {
             return Ok(None);
         };
-        // Ignore keys that were rewritten in the store after the cut-over. Also count the store's offsets since the
-        // cut-over that no longer hold a record. Each may have been a tombstone, since compacted away, that explains
-        // one missing key.
+        // Read the records that clients wrote to the store after the cut-over, and exclude their keys from the
+        // comparison. Also count the offsets there that compaction has emptied. Each may have held a tombstone, and so
+        // can explain one key that is missing in the store.
         let end = cursor.bounds.end;
         let mut removed = end - cursor.span.to;
         while let Some(later) = cursor.next_below(end)? {

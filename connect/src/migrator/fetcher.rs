@@ -19,10 +19,11 @@ use std::time::{Duration, Instant};
 
 /// Partitions that are read at the same time.
 const PARTITIONS_AT_ONCE: usize = 16;
-/// A read fails if this much time passes without a record, and with fewer than [`STALL_BYTES`] of other data.
+/// A read from Kafka fails as stalled if, for this long, it gets no record and receives fewer than [`STALL_BYTES`]
+/// bytes.
 const STALL_TIME: Duration = Duration::from_secs(30);
-/// A read counts as making progress, and does not time out, whenever it receives this many bytes, even if all their
-/// records are aborted.
+/// Receiving this many bytes from Kafka restarts a read's timeout, even if they yield no record. That happens with the
+/// records of aborted transactions, which the client drops.
 const STALL_BYTES: u64 = 4 << 20;
 /// The memory that librdkafka needs for each record, in addition to the record's bytes.
 const RECORD_OVERHEAD_BYTES: usize = 400;
@@ -61,8 +62,8 @@ impl SpanFetcher {
             .set("enable.partition.eof", "true")
             .set("fetch.max.bytes", fetch_bytes)
             .set("max.partition.fetch.bytes", fetch_bytes)
-            // librdkafka requires that this setting does not exceed the fetch size. It does not limit the records that
-            // are read.
+            // librdkafka requires `message.max.bytes` to be no larger than the fetch size. The setting does not limit
+            // the size of the records that are read.
             .set("message.max.bytes", fetch_bytes)
             .set("receive.message.max.bytes", "2147483647")
             .set("queued.min.messages", queued_records.to_string())
@@ -157,7 +158,8 @@ impl SpanFetcher {
         })
     }
 
-    /// Waits for a message. If none comes, the error names the `oldest` active span.
+    /// Waits for the next message from Kafka. On a timeout, the error names the partition of `oldest`, the span that
+    /// has been fetched for the longest time.
     fn receive(&self, oldest: &Span<'_>) -> Result<FetchedMessage<'_>, StepError> {
         let received = || self.consumer.client().context().0.load(Ordering::Relaxed);
         let mut since = Instant::now();

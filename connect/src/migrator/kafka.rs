@@ -58,7 +58,8 @@ impl SourceCluster {
         }
     }
 
-    /// The cluster id. Fails without DESCRIBE on the cluster, because groups and ACLs would be missing silently.
+    /// Returns the Kafka cluster's id. Fails if the user lacks DESCRIBE on the cluster. Without that permission, groups
+    /// and ACLs would be missing from later queries, with no error.
     pub fn id(&self) -> Result<String, StepError> {
         self.query(|inspector| match inspector.cluster()? {
             (id, access) if access.lacking(&[Operation::Describe]).is_empty() => Ok(id),

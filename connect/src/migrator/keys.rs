@@ -14,8 +14,9 @@ pub(super) enum Side {
 /// The placeholder offset of a key that is missing or deleted.
 const NO_VALUE: i64 = -1;
 
-/// Tracks the keys whose hashes lie in a range. If the table exceeds `max_keys`, the range shrinks, and the excluded
-/// keys need another pass.
+/// The last value of each key in both copies of a compacted partition. To bound memory, the table covers only the keys
+/// whose hashes lie in one interval. If it grows beyond `max_keys`, the interval shrinks, and the dropped keys are
+/// compared in a later pass.
 pub(super) struct KeyTable {
     hashes: RangeInclusive<u64>,
     max_keys: usize,

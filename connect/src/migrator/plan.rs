@@ -10,7 +10,8 @@ use super::{Migrator, StepError, repeat};
 /// `plan` warns of a `delete.retention.ms` below this value, because tombstones are then likely to expire between
 /// `copy` and `finish`.
 const SHORT_TOMBSTONE_MS: i64 = 3_600_000;
-/// Offsets that are searched for a partition's first record. Markers and aborted records may come before it.
+/// How many offsets from a partition's start are searched for its first record. Transaction markers and aborted records
+/// may come before that record.
 const FIRST_OFFSETS: i64 = 100;
 
 impl Migrator {

@@ -19,7 +19,8 @@ pub(super) struct Progress {
     bytes: u64,
     /// The rate limit, in bytes per second.
     rate: Option<ByteSize>,
-    /// The earliest time at which the rate limit allows `throttled_bytes` to have been read.
+    /// The time until which reading must pause, so that the bytes counted so far (`throttled_bytes`) stay within the
+    /// rate limit.
     due: Instant,
     throttled_bytes: u64,
     started: Instant,

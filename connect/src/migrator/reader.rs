@@ -12,12 +12,13 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 const SMALL_FETCH_BYTES: &str = "4096";
-/// The fetch size for topics that do not need small fetches to bound memory, unless `[kafka]` sets `fetch.max.bytes`.
+/// The normal fetch size, in bytes, unless `[kafka]` sets `fetch.max.bytes`. Topics with a very high compression ratio
+/// are read with smaller fetches, to bound memory.
 const LARGE_FETCH_BYTES: &str = "262144";
 /// How many records the client with large fetches reads ahead.
 const QUEUED_RECORDS: usize = 2000;
-/// A topic is read with small fetches if one small fetch decompresses to this many bytes. Small fetches are then fast
-/// enough, and a large fetch could take 100 MB.
+/// The reader tests each topic with a small fetch. If that decompresses to at least this many bytes, the topic is read
+/// with small fetches only. They yield enough data to be fast, whereas one large fetch could decompress to 100 MB.
 const EXPANDED_BYTES: usize = 1536 << 10;
 /// A span with at most this many offsets is too short to be used for measuring its topic's compression ratio.
 const SHORT_SPAN: i64 = 4;
@@ -44,7 +45,8 @@ pub(super) enum SpanEvent<'a> {
 pub(super) struct SpanReader {
     small: SpanFetcher,
     large: SpanFetcher,
-    /// Whether each sampled topic may be read with large fetches.
+    /// For each topic whose compression ratio was measured: whether it may be read with large fetches. False if they
+    /// would take too much memory once decompressed.
     allows_large: RefCell<BTreeMap<String, bool>>,
 }
 
@@ -75,8 +77,9 @@ impl SpanReader {
         Ok(())
     }
 
-    /// Chooses the fetch size for each topic not yet sampled, by sampling its longest span. The span is sampled at two
-    /// offsets, so that one large batch does not force small fetches on the whole topic.
+    /// Chooses small or large fetches for each topic that has no choice yet, by measuring the decompressed size of test
+    /// fetches from its longest span. Small fetches are chosen only if the tests at both the start and the middle of
+    /// the span are too big. One unusually large batch thus does not slow down the whole topic.
     fn sample(&self, spans: &[Span<'_>]) -> Result<(), StepError> {
         let mut sampled = self.allows_large.borrow_mut();
         let mut spans = Vec::from_iter(spans.iter().filter(|span| span.to - span.from > SHORT_SPAN));

@@ -21,14 +21,15 @@ const TRUNCATED: &str = "Kafka has lost or replaced records that were copied, as
 pub(super) type Renewals = BTreeMap<String, &'static str>;
 
 impl SurveyedTopic {
-    /// Whether Kafka may have written and already removed a tombstone since the copy's last complete round began.
+    /// Whether the store's copy may have missed a tombstone. That is possible if its last complete round of copying
+    /// began at least `delete.retention.ms` ago: Kafka may have received a tombstone since, and already removed it.
     pub fn may_lack_tombstones(&self) -> bool {
         let Some(copy) = &self.copy else {
             return false;
         };
         let age_ms = now_ms() - copy.round_ms;
-        // Also check the `delete.retention.ms` that the store saved with the copy. Kafka's setting may have been raised
-        // since, which does not bring back removed tombstones.
+        // Also compare against the topic's earlier `delete.retention.ms`, which the store saved with the copy. If the
+        // setting has been raised since, Kafka may have removed tombstones under the earlier, shorter value.
         let exceeds_earlier = copy.tombstone_ms.is_some_and(|ms| age_ms >= ms.cast_signed());
         exceeds_earlier || (self.is_compacted() && age_ms >= self.number("delete.retention.ms").unwrap_or(0))
     }
@@ -168,8 +169,9 @@ impl Migrator {
                 .any(|(declared, now)| declared.end > now.end)
             {
                 TRUNCATED
-            // If tombstones may have been missed, restart the topic's copy, but only once per command. Every round
-            // might take longer than `delete.retention.ms`, and `move finish` compares the keys anyway.
+            // If tombstones may have been missed, restart the topic's copy, but only once per command. Otherwise the
+            // restarts would never end if each round takes longer than `delete.retention.ms`. This is safe, because
+            // `move finish` finds missed tombstones by comparing the keys.
             } else if topic.may_lack_tombstones() && !self.renewed.contains(&kafka.name) {
                 "its last round is older than delete.retention.ms, so a tombstone may be missing"
             } else {
@@ -219,7 +221,8 @@ impl Migrator {
         span.from = span.from.max(stored.start);
         let last = fingerprints(batches)?.pop().filter(|last| last.offset >= span.from);
         span.from = last.map_or(span.from, |last| last.offset);
-        // Ignore a record beyond the span: another migrator wrote it, and has checked the copy itself.
+        // Ignore a record beyond the span. A migrator that runs concurrently has just copied it, and that migrator has
+        // done its own check for truncation in Kafka.
         Ok((span, last.filter(|last| last.offset < span.to)))
     }
 }

@@ -13,7 +13,8 @@ use std::time::{Duration, Instant};
 const QUIET_TIME: Duration = Duration::from_secs(5);
 /// How long `finish` retries its final request, which performs the cut-over.
 const CUT_OVER_TIME: Duration = Duration::from_secs(25);
-/// `copy` warns if its last round takes longer than this, because `finish` will have about as much left to copy.
+/// `move copy` warns if its last round of copying takes longer than this. `move finish` will have about as much left to
+/// copy, and the applications are stopped during that time.
 const LONG_ROUND: Duration = Duration::from_secs(10);
 
 impl Migrator {
@@ -69,7 +70,8 @@ impl Migrator {
         let looked = Instant::now();
         self.warn_of_groups(&first, &groups);
         repeat(|| self.warn_of_expired(&first, &self.reader(&first)?))?;
-        // Wait before the round, so that active clients are reported at once and not after a long copy.
+        // Let `QUIET_TIME` pass, so that the next survey of Kafka shows whether clients are still active. Doing this
+        // before the last round of copying reports such clients at once, instead of after a long copy.
         std::thread::sleep(QUIET_TIME.saturating_sub(looked.elapsed()));
         let mut first_request = None;
         let migrated = repeat(|| {
@@ -79,8 +81,8 @@ impl Migrator {
             self.check_keys(&mut survey)?;
             let (_, mut source) = self.resurvey(&first, &groups)?;
             self.report.check()?;
-            // Name the copies that were just checked by their ids, so that the cut-over cannot make visible a copy that
-            // another migrator has started since.
+            // Put the ids of the copies that were just checked into the cut-over request. Another migrator may have
+            // restarted a copy since, under a new id, and that unchecked copy must not become visible.
             for topic in &mut source.topics {
                 topic.known = survey.topics.get(&topic.name).and_then(|checked| checked.kafka.known);
             }
@@ -133,8 +135,9 @@ impl Migrator {
         Ok((survey, source))
     }
 
-    /// Compares each key's last value in Kafka and in the store, for topics whose copying took so long that Kafka may
-    /// have removed a tombstone before it was copied. Topics that differ are emptied in the store, to be copied again.
+    /// Checks the topics whose copying took so long that Kafka may have removed a tombstone before it was copied. For
+    /// these, compares each key's last value in Kafka and in the store. Topics that differ are emptied in the store, to
+    /// be copied again.
     fn check_keys(&mut self, survey: &mut Survey) -> Result<(), StepError> {
         if !survey.pending().any(SurveyedTopic::may_lack_tombstones) {
             return Ok(());
@@ -179,7 +182,7 @@ impl Migrator {
         Ok(has_work.then_some(survey))
     }
 
-    /// The surveyed topics with their groups and ACLs.
+    /// Builds the migration request for the store: the surveyed topics, with their consumer groups and ACLs.
     pub(super) fn whole_source(&self, survey: &Survey, groups: &[KafkaGroup]) -> Result<Source, StepError> {
         let mut source = self.source(survey);
         source.groups = committed_offsets(survey, groups);
@@ -189,8 +192,8 @@ impl Migrator {
 
     /// Reports what the store would refuse or change.
     pub(super) fn dry_run(&self, mut source: Source) -> Result<(), StepError> {
-        // Plan as if every copy restarted: a copy that no longer matches Kafka's topic is no obstacle, because the next
-        // round replaces it.
+        // Ask the store to plan as if each existing copy started from scratch. Otherwise it would refuse a copy that no
+        // longer matches Kafka's topic, although the next round of copying simply replaces that copy.
         for topic in &mut source.topics {
             topic.starts_anew = topic.known.is_some();
         }
@@ -221,7 +224,7 @@ fn committed_offsets(survey: &Survey, groups: &[KafkaGroup]) -> BTreeMap<String,
     found
 }
 
-/// A line about a topic that has changed in Kafka after its cut-over.
+/// A report line that describes how the topic has changed in Kafka after its cut-over. `None` if it has not changed.
 pub(super) fn late_change(topic: &SurveyedTopic) -> Option<String> {
     let copy = topic.copy.as_ref().filter(|copy| copy.is_finished)?;
     let change = topic.change_since(copy.uuid, &copy.declared)?;

@@ -25,8 +25,9 @@ const RETRY_TIME: Duration = Duration::from_secs(40);
 /// How long a request is retried if the address has never responded, and so is probably wrong.
 const FIRST_RETRY_TIME: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
-/// The minimum time between two requests for a session token. A token is valid only at the member that issued it, so
-/// behind a load balancer the client would otherwise request new ones constantly.
+/// The minimum time between two requests for a session token. A token is valid only at the member that issued it.
+/// Behind a load balancer, other members keep refusing it, and without this limit each refusal would trigger a new
+/// request.
 const SESSION_INTERVAL: Duration = Duration::from_secs(30);
 const LARGE_RESPONSE_BYTES: u64 = 2 << 20;
 /// The number of idle connections to keep open.

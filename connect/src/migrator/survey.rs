@@ -34,9 +34,10 @@ pub(super) struct SurveyedTopic {
     pub kafka: SourceTopic,
     /// The end offset of each partition in Kafka, including the records of open transactions.
     pub high_watermarks: Vec<i64>,
-    /// The topic's copy in the store, with Kafka's end offsets as a migrator last reported them. It is read before
-    /// Kafka is queried, so those offsets exceed Kafka's current ones only if Kafka has lost records, even if another
-    /// migrator runs.
+    /// The topic's copy in the store, with Kafka's end offsets as a migrator last reported them.
+    ///
+    /// The survey reads this before it queries Kafka, so these offsets are never newer than the survey's own, even if
+    /// another migrator is running. If one is higher than Kafka's current end offset, Kafka has therefore lost records.
     pub copy: Option<MigratedTopic>,
 }
 
@@ -249,7 +250,8 @@ impl Migrator {
                  Kafka's brokers run, or allow the user of [kafka] Describe on that topic"
             ));
         }
-        // Probe with a topic that does not exist: Kafka denies describing it unless an ACL covers its prefix.
+        // Tests whether Kafka may be hiding topics with this prefix from the user, by describing a made-up topic name
+        // with the prefix. Kafka denies that request unless an ACL lets the user describe the whole prefix.
         let may_hide = |prefix: &str| is_hidden(&format!("{prefix}tessaridb-probe"));
         let selection = &self.config.section.topics;
         if selection.is_all() && may_hide("")? {
@@ -288,8 +290,8 @@ fn read_details(inspector: &ClusterInspector, survey: &mut Survey) -> Result<(),
     for (name, topic) in &survey.topics {
         partitions.extend((0..topic.kafka.partitions.len()).map(|partition| (name.as_str(), partition)));
     }
-    // Query the high watermark before the last stable offset. Then only an open transaction, and no concurrent write,
-    // can leave the last stable offset lower.
+    // Query the high watermark before the last stable offset. A last stable offset below the high watermark then proves
+    // that a transaction is open. In the opposite order, a write between the two queries would look the same.
     let starts = inspector.offsets(&partitions, OffsetKind::Start)?;
     let high_watermarks = inspector.offsets(&partitions, OffsetKind::HighWatermark)?;
     let ends = inspector.offsets(&partitions, OffsetKind::LastStable)?;

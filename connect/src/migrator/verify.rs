@@ -40,8 +40,8 @@ impl Migrator {
                 }
             }
         }
-        // Keep only the topics that were cut over, and make them look not yet migrated by clearing `copy`.
-        // `whole_source` then selects the same groups and ACLs for them as in `move finish`.
+        // Check the groups and ACLs of the topics that were cut over. `whole_source` selects them only for topics that
+        // are not migrated yet. So keep just the cut-over topics, and clear their `copy` to make them look unmigrated.
         survey
             .topics
             .retain(|_, topic| topic.copy.take().is_some_and(|copy| copy.is_finished));
@@ -93,8 +93,8 @@ impl Migrator {
     }
 }
 
-/// Whether the store has deleted records at or after this committed offset that Kafka still has. `None` if the
-/// partition was not migrated.
+/// Whether a group has lost unread records in the migration: Kafka still has records at or after the group's
+/// `committed` offset, but the store has already deleted them. `None` if the partition was not migrated.
 fn lost_unread_records(survey: &Survey, committed: &SourceOffset) -> Option<bool> {
     let topic = survey.topics.get(&committed.topic)?;
     let kafka = topic.kafka.partitions.get(committed.partition as usize)?;

@@ -28,11 +28,12 @@ pub struct Metrics {
     buffered_bytes: Gauge,
     blocked_keys: Gauge,
     breaker_open: Gauge,
-    /// Records that were read again, though an earlier owner had finished them.
+    /// Records that were read but not delivered, because a former owner of the partition had already finished them.
     pub skipped: Counter,
     /// Rebalances of the group that reached this process.
     pub rebalances: Counter,
-    /// Times that partitions were given up before their deliveries had ended and were committed.
+    /// How often partitions were given up with deliveries unfinished or uncommitted, because the drain timed out or the
+    /// partitions were lost.
     pub drain_timeouts: Counter,
     /// Commits that the cluster refused.
     pub commit_failures: Counter,

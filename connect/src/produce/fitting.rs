@@ -1,8 +1,8 @@
 //! Writes records that may be close to their topic's size limit.
 //!
-//! A record that was read from a topic may have been within the size limit only because of its producer's compression
-//! codec. The connector's user may lack the permission to read a topic's limit, so this module tries each codec and
-//! lets the cluster decide.
+//! The limit applies after compression. A record may have fitted into its original topic only thanks to the codec that
+//! its producer used. The connector may not be allowed to read a topic's limit, so it can't work out which codec
+//! suffices. Instead, it tries each codec until the cluster accepts the record.
 
 use super::publisher::Batching;
 use super::{OutgoingRecord, PublishError, Publisher, Receipt};

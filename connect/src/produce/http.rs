@@ -196,8 +196,9 @@ async fn discard(body: Body) {
     let _ = tokio::time::timeout(DISCARD_TIMEOUT, read).await;
 }
 
-/// The body format that the headers specify. There is deliberately no default: a browser lets any web page POST plain
-/// text to any address, but JSON needs a CORS preflight.
+/// The body format that the headers specify. A missing or unknown content type deliberately has no default, so that web
+/// pages can't publish records. A browser lets any page POST plain text to any address, whereas a JSON content type
+/// needs a CORS preflight.
 fn form(headers: &HeaderMap) -> Option<Form> {
     if cloud_event::is_binary(headers) {
         return Some(Form::Binary);

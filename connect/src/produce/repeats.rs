@@ -34,7 +34,8 @@ struct RecentRequests {
 #[derive(Debug)]
 struct Request {
     since: Instant,
-    /// Hash of the record.
+    /// The hash of the request's record. It shows whether a later request with the same idempotency key has the same
+    /// record.
     record: u64,
     outcome: Shared<Receipt>,
 }
@@ -101,8 +102,8 @@ impl RecentRequests {
             && (since.elapsed() > KEY_LIFETIME || self.by_age.len() >= MAX_KEYS)
             && let Some((since, key)) = self.by_age.pop_front()
         {
-            // If this old request failed, a retry may have stored a newer entry under the same idempotency key. Compare
-            // the times, so that the newer entry stays.
+            // The expired request may have failed, and a retry may have stored a newer entry under the same idempotency
+            // key. Remove the entry only if its time is that of the expired request.
             if self.requests.get(&key).is_some_and(|request| request.since == since) {
                 self.requests.remove(&key);
             }

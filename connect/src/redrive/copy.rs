@@ -5,7 +5,8 @@ use crate::produce::{FittingPublisher, OutgoingRecord, PublishError, Receipt};
 use crate::record::Record;
 use tokio::runtime::Handle;
 
-/// A dead letter's write back to its source topic, whose outcome is not known yet. The methods block the thread.
+/// A dead letter that is being written back to its source topic. The outcome of the write is not known yet. The methods
+/// block the thread.
 pub(super) struct PendingCopy<'a> {
     pub topic: String,
     publisher: &'a FittingPublisher,

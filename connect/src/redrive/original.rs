@@ -23,7 +23,8 @@ pub(super) fn read(config: &ConnectorConfig, origin: &DeadLetterOrigin) -> Resul
         offset,
         ..
     } = origin;
-    // Use a new consumer: it has no records left from earlier fetches, so its first result is conclusive.
+    // Use a new consumer. A reused one could still return records from earlier fetches, whereas a new one's first
+    // result shows whether the wanted record still exists.
     let consumer = reader::consumer(config)?;
     let mut assignment = TopicPartitionList::new();
     assignment.add_partition_offset(topic, *partition, Offset::Offset(*offset))?;
@@ -37,8 +38,8 @@ pub(super) fn read(config: &ConnectorConfig, origin: &DeadLetterOrigin) -> Resul
                 return Ok(is_same.then_some(record));
             }
             Some(Err(KafkaError::PartitionEOF(_))) => return Ok(None),
-            // Keep waiting after connection errors, because the client reconnects. Other errors must fail: the client
-            // might skip the record, which would then seem gone.
+            // Keep waiting after connection errors, because the client reconnects. Return any other error: after it,
+            // the client might skip the wanted record, and we would wrongly conclude that the record was deleted.
             Some(Err(KafkaError::MessageConsumption(BrokerTransportFailure | AllBrokersDown | Resolve))) | None => {}
             Some(Err(e)) => return Err(e.into()),
         }

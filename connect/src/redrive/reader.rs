@@ -15,7 +15,8 @@ use std::time::Duration;
 /// Time limit for a query of the first and last offsets.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The dead letters that were in the topic when it was opened, without those that the group has committed.
+/// Reads the dead letters that still have to be copied back: from the redrive group's committed offsets, up to the end
+/// that the dead-letter topic had when the reader was opened.
 pub(super) struct DeadLetterReader {
     consumer: Arc<BaseConsumer<LoggingContext>>,
     topic: Arc<str>,
@@ -81,8 +82,9 @@ impl DeadLetterReader {
         let Some(end) = self.open.get(&partition).copied() else {
             return Ok(None);
         };
-        // This partition is read once the consumer has reached `end`, its end offset when reading began. The offsets
-        // just before `end` may hold no record, so a later record or an end-of-partition event counts, too.
+        // The partition is finished once the consumer has reached `end`, the partition's end offset when reading began.
+        // The offsets just before `end` may hold no record. So a record beyond `end`, or an end-of-partition event,
+        // also finishes the partition.
         if next >= end {
             self.open.remove(&partition);
         }

@@ -1,7 +1,10 @@
 //! Permissions on Kafka's groups, queues and named readers.
 //!
-//! Role and grants add up, with one exception: a `read` grant that names a group closes that group to other viewers.
-//! The exception applies only to the group that the name resolves to for the grantee.
+//! A user has the permissions of its role plus those of its grants. There is one exception: once a user has a `read`
+//! grant that names a group, other users with the role `viewer` need a grant of their own for that group.
+//!
+//! Groups in different group scopes may have the same id. The grant then restricts only the group that the granted name
+//! means for the user who has the grant.
 
 use super::{AccessTarget, Action, Permissions};
 use crate::group_names::full_name;
@@ -13,8 +16,9 @@ impl Permissions<'_> {
     pub fn may_group(&self, action: Action, group_scope: Scope, group: &str, names: &TopicNames) -> bool {
         let Some(user) = self.user else { return true };
         let view = self.view;
-        // A grant with a bare group id applies only in the group scope where the grantee's own bare ids resolve. So a
-        // grant on Kafka's wildcard `*` does not cover the groups of other teams.
+        // Example: a grant names the group `billing` without a group scope. It then applies only to the group that this
+        // user reaches as `billing`, not to groups with that id in other group scopes. Likewise, a grant on Kafka's
+        // wildcard `*` does not cover the groups of other teams.
         let is_own = |scope| names.group_scope_for(view, scope) == group_scope;
         let in_full = || full_name(view, group_scope, group);
         let is_granted = |operation| {
@@ -43,8 +47,8 @@ impl Permissions<'_> {
                 || self.has_grant(action.operation(), ResourceKind::Group, group))
     }
 
-    /// True if the user's role allows `action` on a group. `is_closed_by` returns whether a grant to a user of the
-    /// given scope closes the group to other viewers.
+    /// True if the user's role allows `action` on a group. The role `viewer` is not enough if a grant has reserved
+    /// (closed) the group. `is_closed_by(scope)` returns whether any user of `scope` has such a grant.
     fn role_allows(&self, action: Action, group_scope: Scope, is_closed_by: impl Fn(Scope) -> bool) -> bool {
         self.role() >= action.role()
             && (self.role() > Role::Viewer || !self.view.scopes_around(group_scope).any(is_closed_by))

@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 use storage::ids::TopicId;
 
 impl ClosedTopic {
-    /// Whether this entry describes `topic`. A store that was set back to an old data directory reuses ids, so the uuid
-    /// must match, too.
+    /// Whether this entry describes `topic`. Compares the uuid as well as the id, because a store that was restarted
+    /// from an old copy of its data directory can assign the same id to another topic.
     pub(super) fn is(&self, topic: &Topic) -> bool {
         self.topic == topic.id.0 && self.uuid == topic.uuid.to_string()
     }
@@ -99,7 +99,8 @@ impl RestorePoint {
         Ok(())
     }
 
-    /// For a restore: notes that a topic may have received more records between this restore point and its drop.
+    /// Marks every partition of a dropped topic as possibly incomplete, with an unknown end offset. The topic may have
+    /// received more records between this restore point and its drop.
     pub(super) fn note_unknown_ends(&mut self, topic: &Topic) {
         let complete_ms = self.complete_ms(topic);
         let lags = &mut self.lags.partitions;

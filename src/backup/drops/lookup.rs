@@ -18,8 +18,8 @@ impl Backup {
     /// saved.
     ///
     /// # Errors
-    /// The members still have unsaved records of the topic. A range that does not respond is not an error, because its
-    /// loss may be the reason for the restore.
+    /// The members still have unsaved records of the topic. Records in a range that does not respond cause no error:
+    /// the range may be lost for good, and the operator may be restoring for that very reason.
     pub(crate) async fn history_for(&self, request: &RestoreRequest) -> Result<History> {
         let bucket = self.bucket()?;
         // This member may not know of the drop yet.

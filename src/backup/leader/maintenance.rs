@@ -31,8 +31,8 @@ const MAX_PAUSE: Duration = Duration::from_secs(600);
 pub(super) struct Maintenance {
     /// Objects of the restore point that are lost or damaged.
     pub damaged: BTreeSet<ObjectId>,
-    /// The partitions in which compaction may have removed an unsaved tombstone. Each must be uploaded again as a
-    /// whole.
+    /// The partitions in which compaction may have removed a tombstone before the backup saved it. A restore would
+    /// bring the deleted key back, so each partition must be uploaded again as a whole.
     pub overtaken: BTreeSet<PartitionId>,
     rounds_since_plan: u32,
     paused_until: Option<Instant>,
@@ -40,16 +40,18 @@ pub(super) struct Maintenance {
     /// The `n` in the names (`data/<n>-<random>`) of the objects that the running background re-upload writes. It was
     /// the next manifest's number when the re-upload began.
     rewrite_number: u64,
-    /// For each partition in the running background re-upload: how often it had been uploaded as a whole when the
-    /// re-upload was planned. If that count changes, the re-upload's result is outdated.
+    /// For each partition in the running background re-upload: the number of times that the whole partition had been
+    /// replaced in the backup when the re-upload was planned. If the number has grown since, the re-upload's result is
+    /// outdated.
     planned: BTreeMap<PartitionId, u64>,
     clean_up: JoinSet<Result<Losses>>,
     cleaned_up: Option<Instant>,
 }
 
 impl Maintenance {
-    /// The number of the next manifest at the time when the running background re-upload began; `None` if none is
-    /// running. Objects named with this number or a later one must not be deleted as unused yet.
+    /// The manifest number in the names of the objects that the running background re-upload writes; `None` if none is
+    /// running. No manifest refers to these objects yet, so the clean-up must spare all objects with this number or a
+    /// later one.
     pub fn open_since(&self) -> Option<u64> {
         (!self.rewrite.is_empty()).then_some(self.rewrite_number)
     }

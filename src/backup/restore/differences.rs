@@ -1,4 +1,5 @@
-//! Finds what a restore does not bring back as it was. `readers.rs` does so for committed offsets and queues.
+//! Finds the records and declarations that a restore can't bring back as they were, for the restore's report.
+//! `readers.rs` does the same for committed offsets and queues.
 
 use crate::history::LoadedRestorePoint;
 use cluster::catalog::{
@@ -7,7 +8,7 @@ use cluster::catalog::{
 };
 use std::sync::Arc;
 
-/// Reports what a restore point lacks of the given topics.
+/// Reports which data of `topics` is missing from the restore point.
 pub(super) fn of_restore_point(read: &LoadedRestorePoint, topics: &[&Arc<Topic>]) -> RestoreReport {
     let mut lacks = Vec::new();
     let mut differences = Vec::new();

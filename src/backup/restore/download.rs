@@ -19,7 +19,8 @@ use tokio::time::Instant;
 
 const FIRST_WINDOW_BYTES: u64 = 8 << 20;
 const MAX_WINDOW_BYTES: u64 = 64 << 20;
-/// Maximum number of concurrent requests. The limit leaves some of the provider's connections to the backup rounds.
+/// Maximum number of concurrent download requests. It is below the node's limit on reads from the bucket, so that
+/// backup rounds can continue during a restore.
 const MAX_REQUESTS: usize = 48;
 /// A response that takes longer than this halves the number of bytes that are read ahead.
 const SLOW_RESPONSE: Duration = Duration::from_secs(3);

@@ -1,14 +1,16 @@
-//! Plans the requests of a restore, so that the runs of one object are read together.
+//! Plans the download requests of a restore, so that the backup runs in one object are read together.
 //!
-//! Each partition must get its runs in the order of their offsets. The numbers of the objects do not give that order,
-//! because a merge puts old offsets into a new object. So the objects are sorted topologically.
+//! Each partition must get its runs in offset order. Reading the objects from oldest to newest would not achieve that,
+//! because merging runs puts old offsets into a new object. So the objects are sorted topologically: an object should
+//! come after those that hold earlier offsets of the same partitions.
 
 use crate::manifest::{ObjectId, Run};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-/// A request includes a gap of up to this size between two runs, to save another request.
+/// If two backup runs in an object are at most this many bytes apart, one request reads both and the bytes between
+/// them.
 const MAX_GAP_BYTES: u64 = 1 << 20;
 
 /// A byte range of one object in the bucket, which a restore reads with a single request.
@@ -28,16 +30,17 @@ impl Span {
 /// The backup runs in one object that are not yet assigned to a download request.
 #[derive(Default)]
 struct Unplanned {
-    /// The partitions whose next run is in the object.
+    /// The partitions for which the next backup run to restore, in offset order, is in this object.
     ready: Vec<usize>,
-    /// The number of the object's runs that must wait for earlier runs of their partitions.
+    /// How many backup runs in this object can't be downloaded yet, because a run with lower offsets of the same
+    /// partition is not planned yet.
     blocked: usize,
 }
 
 impl Unplanned {
-    /// The sort key for choosing the object to download next, lowest first. It prefers objects in which no backup run
-    /// must wait for earlier offsets from another object, because those need only one visit. Next it prefers objects
-    /// that let more partitions advance.
+    /// The sort key for choosing the object to download next, lowest first. Objects whose backup runs can all be
+    /// restored now come first, because they need not be read a second time. Ties go to the object that holds the next
+    /// run of more partitions.
     fn rank(&self) -> (bool, Reverse<usize>) {
         (self.blocked > 0, Reverse(self.ready.len()))
     }

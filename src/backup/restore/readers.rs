@@ -196,8 +196,8 @@ impl<'r> Mapping<'r> {
             let topic = self.topic(id.topic)?;
             let committed = CommittedOffset {
                 offset: self.limit_to_end(name, topic, id.index, saved.offset),
-                // Drop the saved leader epoch. The restored log knows only the epochs that still have records, so a
-                // consumer might fail to validate its offset against it.
+                // Drop the saved leader epoch. A consumer validates its offset by asking the broker where that epoch
+                // ends. This could fail, because the restored log knows only the epochs that still have records.
                 leader_epoch: -1,
                 commit_ms: now_ms,
                 ..saved.clone()
@@ -290,8 +290,8 @@ impl<'r> Mapping<'r> {
         if saved == present {
             return Some(group_scope);
         }
-        // Whether the group scope has existed in this store ever since the restore point. If so, no drop has erased the
-        // group's settings: a user has changed them on purpose.
+        // Whether the group scope has existed in this store ever since the restore point. If so, the group's settings
+        // were not lost by dropping that scope. They differ from the backup because a user has changed them on purpose.
         let has_lived_on = group_scope == saved_group_scope && self.catalog.store() == self.point.declarations.store();
         if !present.is_empty() || (has_lived_on && !self.is_whole_store) {
             self.note(format!(
@@ -315,8 +315,9 @@ impl<'r> Mapping<'r> {
         Some(group_scope)
     }
 
-    /// Finds the store's scope with the same name as `saved`. If there is none, the groups of a topic's own database
-    /// and namespace follow the topic to its new name. Any other group is not restored.
+    /// Finds the group scope of a restored group: the store's scope with the same name as `saved`. If there is none,
+    /// but `saved` was the restored topic's database or namespace, the group moves to the topic's new database or
+    /// namespace. Otherwise returns `None`, and the group is not restored.
     fn group_scope(&mut self, group: &str, saved: Scope, topic: Option<TopicPair<'_>>) -> Option<Scope> {
         if let Some(group_scope) = self.scope(saved) {
             return Some(group_scope);

@@ -99,7 +99,8 @@ impl Target<'_> {
     fn continuation(&self, run: Run, mut batches: Vec<StampedBatch>) -> Vec<StampedBatch> {
         let from = self.saved.start.max(self.end.unwrap_or(0));
         batches.retain(|batch| batch.last_offset.0 >= from);
-        // Retention and searches by time need a time for the fillers, too.
+        // Find where the missing offsets end, and an append time for the fillers that replace them. Retention and
+        // lookups by timestamp need a time on every batch.
         let (gap_end, append_ms) = match (batches.first(), run.last) {
             (Some(first), _) => (first.base_offset, first.append_ms),
             (None, Some(last)) => (Offset(run.to), last.append_ms),
@@ -131,9 +132,9 @@ struct Copier<'r> {
 
 impl Copier<'_> {
     async fn copy_rest(&mut self) -> Result<()> {
-        // Querying the partitions' end offsets takes Raft commands, which a full disk refuses with a transient error.
-        // Check the disks before returning that error, so that a full disk ends the restore instead of causing endless
-        // retries.
+        // Query the partitions' end offsets, but return an error only after checking the disks. The query uses Raft
+        // commands, which fail with a transient error on a full disk, so the restore would retry forever. The disk
+        // check ends the restore instead.
         let queried = self.query_ends().await;
         space::check_disks(self.backup, self.missing_bytes()).await?;
         queried?;
@@ -199,7 +200,8 @@ impl Copier<'_> {
         self.targets.iter().map(|target| (target.id, bytes(target))).collect()
     }
 
-    /// The offsets of the damaged runs. Fails if there are any, unless the restore skips damage.
+    /// Returns the offsets of the damaged backup runs in `runs`. If there are any, fails instead, unless the restore
+    /// was started with `SKIP DAMAGED`.
     fn lacks(&self, runs: &[DownloadedRun]) -> Result<Vec<LackingOffsets>> {
         let mut lacks = Vec::new();
         for DownloadedRun {
@@ -238,9 +240,9 @@ impl Copier<'_> {
         let saved = target.saved;
         let bytes = batches.iter().map(batch_bytes).sum();
         let end = batches.last().map(|last| last.last_offset.0 + 1);
-        // Choose the log start offset to send. A command without batches sends 0 if the partition has saved batches:
-        // the first batch may begin before the saved log start, and would no longer fit if the log had already advanced
-        // to there.
+        // Choose the log start offset to send. A command without batches only queries the partition's end, so it sends
+        // 0 if batches will follow. Sending the saved log start would move the empty log's end to that offset. The
+        // first saved batch may begin before it, and could then no longer be appended.
         let start = if batches.is_empty() && !saved.runs.is_empty() {
             0
         } else {

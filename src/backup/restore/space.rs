@@ -12,18 +12,21 @@ use std::time::Duration;
 use storage::ids::{NodeId, PartitionId};
 use tokio::time::{Instant, sleep};
 
-/// The time between two checks of the disks, which other writers fill, too.
+/// How often a restore checks the free disk space again. One check at the start is not enough, because clients keep
+/// writing.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a restore waits for space before it fails.
 const SPACE_WAIT: Duration = Duration::from_secs(3);
-/// A member that takes longer to respond is left out of a check, because a restore must also work while members are
-/// down.
+/// How long a restore waits for a member to report its free disk space. A member that takes longer is not checked,
+/// because a restore must also work while members are down.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long the check of a quota waits for leaders. Each restore starts with an election in the ranges that it fills.
+/// How long the storage quota check waits for partitions to have a leader that can report their size. Leaders may be
+/// missing briefly, because each restore triggers an election in the ranges that it writes to.
 const LEADER_WAIT: Duration = Duration::from_secs(10);
 /// Maximum number of partitions in one query for their sizes.
 const MAX_QUERIES: usize = 1000;
-/// A migration needs disk space for this many writes of the requested size, because it sends several writes at once.
+/// The disk space check for a migration from Kafka multiplies the size of a write by this factor, because the migrator
+/// sends several writes at once.
 const PARALLEL_WRITES: u64 = 8;
 
 impl Backup {
@@ -69,7 +72,8 @@ impl Backup {
     }
 }
 
-/// Fails with [`BackupError::Invalid`] unless each member has space for the missing bytes of its partitions.
+/// Fails with [`BackupError::Invalid`] unless each member has disk space for its replicas of the given partitions.
+/// `missing` has the bytes that remain to be written to each partition.
 pub(super) async fn check_disks(backup: &Backup, missing: Vec<(PartitionId, u64)>) -> Result<()> {
     let deadline = Instant::now() + SPACE_WAIT;
     loop {
@@ -107,7 +111,8 @@ async fn check_disk(backup: &Backup, node: NodeId, bytes: u64) -> Result<()> {
     else {
         return Ok(());
     };
-    // Until the next checkpoint, the write-ahead log has a second copy of small batches.
+    // Small batches take space twice until the next checkpoint: in their segment and in the write-ahead log. Allow up
+    // to a quarter of the headroom for that second copy.
     let needed = bytes + bytes.min(headroom / 4) + headroom;
     if free < needed {
         return Err(BackupError::Invalid(format!(

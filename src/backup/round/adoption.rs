@@ -1,6 +1,6 @@
-//! Lets the backup of a restored topic reuse (adopt) the backup runs that the topic was restored from. So the first
-//! restore point with the topic has all its records, without uploading them again. That restore point also has the
-//! topic's committed offsets, even if a coordinator does not respond.
+//! Lets the backup of a restored topic reuse (adopt) the backup runs that the topic was restored from. The next restore
+//! point then has all of the topic's records, without uploading them again. If a coordinator does not respond, the
+//! topic's committed offsets are taken from the same source.
 
 use super::Topics;
 use super::committed_offsets::RoundOffsets;
@@ -15,10 +15,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::PartitionId;
 use storage::planted::{self, Bug};
 
-/// For each restored topic that is not in the newest restore point yet, finds the saved partitions that it was restored
-/// from, so that their objects can be reused. If that source has expired or is damaged, the topic is left out, and is
-/// uploaded like a new topic. For group scopes that could not be read in this round, the restored offsets are added to
-/// `committed_offsets`.
+/// Finds saved data to reuse for topics that were restored but are not backed up yet. Returns their partitions as the
+/// source restore point has them. A topic whose source has expired or is damaged is left out, and is uploaded like a
+/// new topic.
+///
+/// If this round could not read the committed offsets of some group scope, also adds that scope's offsets from the
+/// source to `committed_offsets`.
 pub(super) async fn find(
     chain: &Chain,
     catalog: &CatalogState,

@@ -39,8 +39,9 @@ impl RoundOffsets {
     ) -> Result<(Self, Arc<CatalogState>)> {
         let last_done = |catalog: &CatalogState| {
             let done = catalog.restores().filter(|restore| restore.state == RestoreState::Done);
-            // Detect a finished restore by the id of the last one. That does not work for migrations from Kafka, which
-            // end in any order and may serve some topics early. For them, compare the list of migrated topics.
+            // To detect that a restore has finished meanwhile, the caller compares two things. For restores from the
+            // bucket, the id of the last finished one is enough. Migrations from Kafka finish in any order, and may
+            // serve some topics before they finish, so for them it compares the list of migrated topics.
             let migrated = catalog.topics().filter(|topic| topic.migrated_from.is_some());
             let last = done.filter(|restore| restore.spec.cluster.is_none()).last();
             (
@@ -110,8 +111,8 @@ impl RoundOffsets {
         Ok(())
     }
 
-    /// Adds the committed offsets of a restored topic to the readers whose group scopes could not be read in this
-    /// round.
+    /// For group scopes whose readers could not be read in this backup round, falls back to `restored`: the committed
+    /// offsets that a topic got when it was restored.
     pub fn adopt(&mut self, point: &RestorePoint, restored: Vec<((ScopeKey, String), ConsumerOffsets)>) {
         for (key, restored) in restored {
             if self.failed_group_scopes.contains(&key.0.0) {
@@ -133,7 +134,8 @@ impl RoundOffsets {
     }
 
     /// Adds to the manifest the committed offsets that differ from the restore point. `waiting` lists the topics whose
-    /// namespace is not completely backed up. There, a saved offset may decrease, but does not advance.
+    /// namespace has records that are not backed up yet. In these topics, a saved offset may decrease but not advance,
+    /// so that a restored client skips no input whose output is missing.
     pub fn add_to(
         self,
         changes: &mut Manifest,
@@ -190,15 +192,16 @@ impl RoundOffsets {
     }
 }
 
-/// Whether a restored or migrated topic came with committed offsets that the restore point still lacks. Unlike other
-/// offsets, these are saved without waiting until the namespace's records are backed up, because the first upload of a
-/// migrated topic may take hours.
+/// Whether a restored or migrated topic came with committed offsets that the restore point still lacks. Such offsets
+/// are saved at once. Normally, offsets are saved only once their namespace's records are backed up, but the first
+/// upload of a migrated topic may take hours.
 fn brings_offsets(topic: &Topic, point: &RestorePoint) -> bool {
     if !point.has_topic(topic) {
         return topic.restored_from.is_some() || topic.migrated_from.is_some();
     }
-    // Keep trying for a migrated topic until its offsets are saved. If a coordinator does not respond, a restored topic
-    // gets them from the restore point that it came from, but a migrated topic has no such fallback.
+    // The topic is already in the restore point, but its offsets may be missing if a coordinator did not respond. That
+    // affects only topics migrated from Kafka, so keep trying for them. For a restored topic, the backup has copied the
+    // offsets from the restore point that it came from.
     topic.migrated_from.is_some() && point.may_lack_all_offsets(topic.id)
 }
 

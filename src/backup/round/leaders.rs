@@ -14,7 +14,8 @@ use storage::ids::{NodeId, PartitionId, RangeId};
 pub(super) struct Starts {
     /// The log start of each partition; `None` if it could not be read.
     pub offsets: BTreeMap<PartitionId, Option<i64>>,
-    /// The ranges that did not respond. The round does not wait for them again.
+    /// The ranges that did not respond. Later steps of this backup round skip them, instead of waiting for another
+    /// timeout.
     pub failed_ranges: BTreeSet<RangeId>,
     pub problem: Option<String>,
 }

@@ -12,7 +12,8 @@ use storage::ids::PartitionId;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-/// If no upload begins within this time, the round counts as abandoned, and its holds on deleted records are released.
+/// If a backup round's upload does not begin within this time after it took its holds, the round counts as abandoned.
+/// The holds are then released, so that deleted records can be removed from disk.
 const HOLD_TIME: Duration = Duration::from_secs(20);
 
 /// A partition log with a hold, so that records deleted after the hold was taken stay readable for the upload.

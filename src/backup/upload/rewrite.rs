@@ -20,7 +20,8 @@ const WRITES: WriteLimits = WriteLimits {
     parallel: 1,
     attempts: 3,
 };
-/// A request starts no further rewrite after this time, so that a manifest can save the finished rewrites.
+/// A member starts no further re-upload of backup runs once it has worked on a request for this long. It responds
+/// instead, so that the finished re-uploads get into a manifest.
 const REQUEST_TIME: Duration = Duration::from_secs(60);
 /// When a compacted log must be uploaded again in full, a log up to this size is uploaded within the backup round. A
 /// larger log is uploaded in the background.
@@ -79,8 +80,9 @@ pub(crate) async fn rewrite(backup: &Backup, request: RewriteRequest) -> Result<
     Ok(uploaded)
 }
 
-/// Reads the records of backup runs that are to be uploaded again: from the local log if it has them all, and otherwise
-/// from the bucket. So records that the log no longer has stay in the backup, unless their object is damaged too.
+/// Reads the records of backup runs that are to be uploaded again. Uses the local log if it has all of them, and
+/// otherwise the runs' existing objects in the bucket. The fallback keeps records in the backup that the log no longer
+/// has.
 async fn read_runs(
     bucket: &Bucket,
     source: &Source,
@@ -139,7 +141,8 @@ pub(super) fn is_small(source: &Source) -> bool {
     source.log().is_none_or(|log| log.size() <= SMALL_LOG_BYTES)
 }
 
-/// Uploads a compacted log from `start` on, in place of all its runs.
+/// Uploads a compacted log from offset `start` on. The result replaces all backup runs that were saved for the
+/// partition.
 pub(super) async fn copy_whole(packer: &mut Packer<'_>, source: &Source, start: i64) -> TaskResult<PartitionUpdate> {
     let mut update = source.update(i64::MIN..start);
     update.compacted_end = Some(0);
@@ -157,8 +160,9 @@ pub(super) async fn copy_whole(packer: &mut Packer<'_>, source: &Source, start: 
             .filter(|chunk| chunk.offsets.start <= update.replaces_to);
         let chunk = chunk.ok_or(TaskError::Deleted)?;
         if chunk.gaps.is_some() {
-            // Compaction has removed records here in favour of newer records of the same keys. Those may be anywhere in
-            // the log, so upload up to the log's current end.
+            // Compaction has removed records from this chunk because newer records have the same keys. The restore
+            // point must include those newer records, or the keys would be missing. They may be anywhere in the log, so
+            // upload up to the log's current end.
             end = end.max(log.log_end().0);
         }
         update.replaces_to = chunk.offsets.end;

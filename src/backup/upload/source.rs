@@ -25,7 +25,7 @@ pub(super) async fn confirm_leaderships(backup: &Backup, ranges: BTreeSet<u32>) 
 /// The partition to upload, as its leader stores it.
 pub(super) struct Source {
     pub task: UploadTask,
-    /// The log's offsets after the read barrier.
+    /// The log's start and end offsets. They were read after a read barrier, so they cover all acknowledged writes.
     pub offsets: Range<i64>,
     /// The partition's log, with a hold that keeps deleted records readable. `None` if the partition has never stored a
     /// record.
@@ -59,8 +59,9 @@ impl Source {
         self.held_log.as_ref().map(|held_log| &held_log.log)
     }
 
-    /// Fails if the log has lost the last saved batch. A batch that was deleted, compacted or damaged does not count as
-    /// lost.
+    /// Checks that the log continues what the backup has saved. Fails with `Diverged` if the log ends before the saved
+    /// end offset, or has a different batch there. If that batch was deleted, compacted or damaged, it can't be
+    /// compared, and the check passes.
     pub async fn check_continues(&self) -> TaskResult<()> {
         let end = self.task.saved_end;
         if self.offsets.end < end {
@@ -130,8 +131,9 @@ impl Source {
     }
 }
 
-/// Reads batches, and retries with smaller sizes after an error. It fails only if the first batch is damaged, so that
-/// all batches before a damaged batch are saved.
+/// Reads batches from the start of `offsets`, up to about `max_bytes`. After an error, retries with ever smaller sizes,
+/// so that the intact batches before a damaged one can still be saved. Fails only if even the first batch can't be
+/// read.
 fn read_intact(held_log: &HeldLog, offsets: Range<i64>, mut max_bytes: usize) -> Result<Vec<StampedBatch>> {
     let read = |max_bytes| -> io::Result<Vec<StampedBatch>> {
         let read_chunk = || {

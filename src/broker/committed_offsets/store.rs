@@ -15,13 +15,14 @@ use std::sync::Arc;
 use storage::ids::{PartitionId, RangeId, TopicId};
 use storage::machine::Payload;
 
-/// A list of the committed offsets in a topic is cut off after the reader that makes it exceed this size. No response
-/// could hold more.
+/// When the committed offsets in a topic are listed, no further readers are added once the list exceeds this many
+/// bytes. No response could hold more.
 const MAX_LISTED_BYTES: usize = 32 << 20;
 
 /// Reads and changes the committed offsets of readers and consumer groups.
 ///
-/// For a group, `scope` is the [scope key](cluster::catalog::Scope::key) of its group scope.
+/// The methods identify a reader by its name and a `scope`, which is a [scope key](cluster::catalog::Scope::key). For a
+/// consumer group, that is the key of its group scope. For other readers, it is the key of their database.
 pub struct OffsetStore {
     catalog: Catalog,
     ranges: Arc<Ranges>,
@@ -62,8 +63,8 @@ impl OffsetStore {
         changed(&response)
     }
 
-    /// Like [`Self::change`], but only while this node leads the coordinator range in `term`. For callers
-    /// whose decision depends on state of that term.
+    /// Like [`Self::change`], but applies the changes only if this node still leads the coordinator range in the Raft
+    /// term `term`. Use it if the changes were computed from in-memory state that a change of leader invalidates.
     pub async fn change_in(
         &self,
         term: u64,

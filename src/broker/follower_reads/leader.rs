@@ -1,5 +1,5 @@
-//! The leader's side of follower reads: it reports its commits, pushes new commits, and remembers which members have
-//! read leases.
+//! The leader's side of follower reads: it reports its commit indexes on request, pushes new ones to waiting followers,
+//! and remembers which members have read leases.
 
 use super::{FollowerReads, READ_LEASE};
 use crate::ranges::LocalRange;
@@ -53,12 +53,12 @@ impl FollowerReads {
         }
     }
 
-    /// The commits of the requested ranges that this node leads.
+    /// The commit index of each requested range that this node leads.
     pub(super) async fn commits(&self, query: &CommitQuery) -> Vec<RangeCommit> {
         let mut commits = Vec::new();
         for range in &query.ranges {
-            // A range that hangs must not delay the other ranges. After this timeout, a lease would have expired
-            // anyway.
+            // Limit the wait for each range, so that one that hangs does not hold up the response for the others. The
+            // limit is the duration of a read lease, because a lease granted any later would already have expired.
             commits.push(timeout(READ_LEASE, self.commit(RangeId(*range), query)));
         }
         join_all(commits).await.into_iter().flatten().flatten().collect()
@@ -67,9 +67,9 @@ impl FollowerReads {
     async fn commit(&self, range: RangeId, query: &CommitQuery) -> Option<RangeCommit> {
         let replica = self.ranges.get(range)?;
         if query.purpose() == Purpose::Lease {
-            // Record the lease holder before reading the commit index. Then a concurrent deletion either sees the
-            // holder and notifies it, or is covered by the commit index, which the holder applies before it uses the
-            // lease.
+            // Record the lease holder before reading the commit index, so that the holder can't miss a concurrent
+            // deletion of records. A deletion after this point sees the holder and notifies it. An earlier deletion is
+            // included in the commit index, which the holder applies before it uses the lease.
             let holder = query.sender.parse().ok()?;
             replica.read_leases.lock().granted.insert(holder, Instant::now());
             replica.range.read_barrier().await.ok()?;
@@ -91,7 +91,8 @@ impl FollowerReads {
     }
 }
 
-/// Sends the last commit whenever it changes, until the range stops. A slow connection skips intermediate commits.
+/// Sends the range's commit index to a follower whenever it changes, until the range stops. On a slow connection,
+/// intermediate values are skipped.
 async fn push_commits(replica: &LocalRange, response: &ResponseSender) {
     let mut sent = LogIndex(0);
     while let Some(entry) = replica.range.next_commit(sent).await {

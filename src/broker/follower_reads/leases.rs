@@ -1,8 +1,8 @@
-//! Read leases: they let a replica serve a backlog without a round trip for each read.
+//! Read leases: they let a follower serve a backlog without asking the leader before each read.
 //!
-//! A read that ends at a size limit, before the end of the log, would return the same records at the leader, unless
-//! they were deleted. So a deletion is acknowledged only once each lease holder knows of the deletion, or its lease has
-//! expired.
+//! A consumer that is behind fills its response before it reaches the end of the follower's log. Newer records at the
+//! leader would not change that response. Only a deletion of records could. So a deletion is acknowledged only once
+//! each lease holder knows of it, or its lease has expired.
 
 use super::FollowerReads;
 use crate::ranges::LocalRange;
@@ -22,23 +22,25 @@ use storage::planted::{self, Bug};
 use storage::tasks;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// The duration of a read lease, counted from when its request was sent. A silent member delays a deletion by this
-/// time.
+/// The duration of a read lease, counted from when the follower sent its request. If a lease holder does not respond, a
+/// deletion of records must wait this long for the lease to expire.
 pub(crate) const READ_LEASE: Duration = Duration::from_millis(500);
-/// A lease that is in use is renewed at this interval. The rest of the lease's duration allows for two round trips.
+/// A read lease that is in use is renewed at this interval. That leaves time for two round trips to the leader before
+/// the lease expires.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(125);
 
 /// A follower's lease on one range.
 #[derive(Default)]
 pub(super) struct ReadLease {
-    /// When the last granted request was sent, by the monotonic clock and by the system clock. Both are needed, because
-    /// the monotonic clock stops while the machine is suspended.
+    /// The start of the read lease: when the follower sent the last request that was granted. It is kept by both the
+    /// monotonic clock and the system clock, because the monotonic clock stops while the machine is suspended.
     began: Option<(Instant, i64)>,
     requested: Option<Instant>,
 }
 
-/// For each partition, the new log start that a deletion notice has announced, and when the notice arrived. An entry is
-/// needed until all read leases from before it have expired. It is then removed when another notice arrives.
+/// The deletions of records that this follower was notified of: for each partition, the new log start and when the
+/// notice arrived. An entry is needed until all read leases older than it have expired. Outdated entries are removed
+/// when the next notice arrives.
 pub(super) type Deletions = BTreeMap<PartitionId, (Offset, Instant)>;
 
 impl FollowerReads {
@@ -102,8 +104,9 @@ impl FollowerReads {
         }
     }
 
-    /// Resolves once no replica serves the records below `log_start`, after [`READ_LEASE`] at the latest. The deletion
-    /// must already be committed in `range`, at `index`.
+    /// Notifies the holders of read leases that the records below `log_start` are deleted. Resolves once no replica
+    /// serves them any more, after [`READ_LEASE`] at the latest. The deletion must already be committed in `range`, at
+    /// `index`.
     pub(crate) async fn announce_deletion(&self, range: RangeId, index: LogIndex, id: PartitionId, log_start: Offset) {
         if planted::has(Bug::TrustsOwnStart) {
             return;
@@ -124,15 +127,16 @@ impl FollowerReads {
         }
     }
 
-    /// The members that may have a lease from before the entry at `index`. `None` if they are unknown.
+    /// The members that may hold a read lease that was granted before the Raft log entry at `index`. `None` if they are
+    /// unknown.
     async fn lease_holders(&self, range: RangeId, index: LogIndex) -> Option<Vec<NodeId>> {
         let leader = match self.ranges.leader(range).await.ok()? {
             LeaderLocation::Here => self.ranges.node,
             LeaderLocation::At(node) => node,
         };
         let commit = self.commits_at(leader, &[range], Purpose::Deletion).await.pop();
-        // A commit index below `index` comes from a deposed leader. Ignore its response, because it does not know the
-        // read leases that its successor has granted.
+        // The entry at `index` is known to be committed, so a lower commit index must come from a deposed leader.
+        // Ignore its response, because it does not know the read leases that its successor has granted.
         let commit = commit.filter(|commit| commit.index >= index.0)?;
         commit.lease_holders.iter().map(|node| node.parse().ok()).collect()
     }
@@ -147,8 +151,8 @@ impl FollowerReads {
         self.forward.request(holder, request, READ_LEASE).await.is_ok()
     }
 
-    /// Records a deletion notice. From now on, no lease covers the partition until the local replica has applied the
-    /// deletion.
+    /// Records another member's notice that records of a partition were deleted. Until the local replica has applied
+    /// that deletion, reads of the partition can't use a read lease.
     pub(crate) fn note_deletion(&self, notice: DeletionNotice) {
         let id = PartitionId::new(notice.topic, notice.index);
         let mut deletions = self.deletions.lock();

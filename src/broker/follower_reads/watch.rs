@@ -1,7 +1,7 @@
-//! Lets the leader push its commits while readers wait at a replica.
+//! Lets the leader stream its commit index to a follower while readers there wait for new records.
 //!
-//! Raft's own commit notifications are not enough. They are delayed in a busy range, and a replica that gets no entries
-//! would not notice that it lags.
+//! Raft's own messages also carry the commit index, but that is not enough. They are delayed in a busy range, and a
+//! replica that gets no messages would not notice that it lags.
 
 use super::FollowerReads;
 use crate::ranges::LocalRange;
@@ -39,9 +39,11 @@ pub(super) struct Watchers {
 pub struct FollowerWatch(Vec<Arc<Watchers>>);
 
 impl FollowerReads {
-    /// While the result is kept, the replicas of these ranges learn of each commit at once. If a replica falls behind
-    /// or loses its leader, it stops serving reads, and all subscriptions are woken. All readers of a range share one
-    /// stream.
+    /// Makes the leaders of `ranges` stream their commit indexes to this node for as long as the returned guard is
+    /// kept. The local replicas then learn of each commit at once. All readers of a range share one stream.
+    ///
+    /// If a replica falls behind or loses its leader, it stops serving reads. Waiting readers are then woken, so that
+    /// they can retry at the leader.
     pub fn watch(self: &Arc<Self>, ranges: &BTreeSet<RangeId>) -> FollowerWatch {
         let mut watch = FollowerWatch::default();
         for (leader, replica) in ranges.iter().filter_map(|range| self.ranges.followed_range(*range)) {

@@ -56,8 +56,9 @@ impl PartitionMachine {
         verdicts
     }
 
-    /// The verdict on a retry or on a refused batch; `None` if the batch must be stored. This creates no partition,
-    /// because a checkpoint lists only partitions that have stored records.
+    /// Returns the outcome for a batch that must not be stored, because it is a retry or is refused. Returns `None` if
+    /// the batch must be stored. Does not create the partition's state, which must exist only once it has stored a
+    /// record.
     fn verdict_without_storing(&self, batch: &IncomingBatch, context: &AppendContext<'_>) -> Option<BatchVerdict> {
         let known = self.partitions.get(&batch.id);
         let is_dropped = known.is_none() && self.view.dropped.lock().contains(&batch.id.topic);
@@ -144,10 +145,11 @@ impl PartitionMachine {
         }
     }
 
-    /// Evicts idempotent producers until at most `most` remain. It picks the namespace with the most producers, and
-    /// then that namespace's database with the most. There, each large producer table loses its least recently active
-    /// half. So a tenant that creates very many producers loses only its own, and evictions are rare enough to cost
-    /// little per append.
+    /// Evicts idempotent producers until at most `most` remain in the range.
+    ///
+    /// The victims come from the namespace with the most producers, and within it from the database with the most. So a
+    /// tenant that creates very many producers loses only its own. Each of that database's largest producer tables
+    /// loses its least recently active half. Evicting so many at once keeps evictions rare.
     fn bound_producers(&mut self, most: usize) {
         while self.producers > most {
             let partitions = self.partitions.iter_mut();
@@ -170,8 +172,8 @@ impl PartitionMachine {
     }
 }
 
-/// Removes from `tables` all but those of the namespace or database with the most producers. `id_of` selects which of
-/// the two levels to group by. The result does not depend on the order of the tables.
+/// Keeps only the producer tables of the owner that has the most producers. `id_of` selects whether the owner is the
+/// namespace or the database. The result does not depend on the order of the tables.
 fn keep_largest_owner(tables: &mut Vec<(PartitionId, &mut ProducerTable)>, id_of: fn(TopicOwner) -> u32) {
     let mut counts = BTreeMap::<_, usize>::new();
     for (_, table) in tables.iter() {
@@ -195,9 +197,9 @@ pub(super) struct IncomingBatch {
 }
 
 impl IncomingBatch {
-    /// Parses the batch that `item` describes from the next of the command's payload `parts`, or from the next two if
-    /// its header is separate. Returns `None` if they are not a whole batch. `stored` is the location of the remaining
-    /// parts in the write-ahead log, and is advanced.
+    /// Takes the next batch, which `item` describes, from the `parts` of a command's payload. A batch is one part, or
+    /// two if its header is stored separately. Returns `None` if the parts are not a whole batch. `stored` tracks where
+    /// the remaining parts lie in the write-ahead log, and is advanced past this batch.
     pub(super) fn take(
         item: &AppendItem,
         parts: &mut std::slice::Iter<'_, Bytes>,

@@ -11,7 +11,8 @@ use std::sync::atomic::Ordering::Release;
 use storage::ids::PartitionId;
 use storage::machine::{BulkFetcher, CheckpointJob};
 
-/// A range's partition logs, each with the checkpoint up to whose end offset it must have records.
+/// The partition logs of a snapshot that is being installed. Each comes with its checkpoint from the snapshot, which
+/// says up to which offset records must be copied from another member.
 pub(super) type WantedLogs = Vec<(PartitionId, Arc<PartitionLog>, LogCheckpoint)>;
 
 impl PartitionMachine {

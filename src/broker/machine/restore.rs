@@ -11,8 +11,9 @@ use storage::ids::PartitionId;
 use storage::machine::{EntryPosition, Payload};
 
 impl PartitionMachine {
-    /// Appends restored batches, and returns the end of the partition. Returns `None` if the range does not have the
-    /// partition, or if the range's term is too low: later batches must not get a lower leader epoch.
+    /// Appends restored batches, and returns the partition's end offset. Returns `None` if the range does not have the
+    /// partition, or if the range's Raft term is not above `restore.min_term`. The restored batches keep their leader
+    /// epochs, and new batches get the term as their epoch, so a low term would make the epochs go backwards.
     pub(super) fn restore_batches(
         &mut self,
         at: EntryPosition,

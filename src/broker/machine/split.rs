@@ -1,14 +1,14 @@
-//! Applies a split: partitions leave the range, and become the first checkpoint of a new one, the child. No record is
-//! copied, because logs belong to partitions and not to ranges.
+//! Applies a split: partitions leave the range, and become the first checkpoint of a new range, the child. No record is
+//! copied, because logs belong to partitions and not to ranges. A split has three steps:
 //!
-//! ```text
-//!   SplitOff      the parent refuses the partitions. Its state keeps a snapshot of them
-//!   checkpoint    one write takes them from the parent's rows, and makes them the child's
-//!   ReleaseChild  a majority of the child has them, so the parent forgets the snapshot
-//! ```
+//! 1. `SplitOff`: the parent refuses further commands for the partitions. It keeps their state as the child's initial
+//!    state.
+//! 2. The next checkpoint moves the partitions' rows from the parent to the child, in one write.
+//! 3. `ReleaseChild`: a majority of the child's voters has the initial state, so the parent discards its copy.
 //!
-//! A replica that gets the parent's snapshot before `ReleaseChild` takes the child's initial state from that snapshot.
-//! A replica that gets the snapshot later deletes the partitions, and joins the child as a new replica.
+//! A lagging replica may miss the split, and get a snapshot of the parent instead. A snapshot from before
+//! `ReleaseChild` contains the child's initial state, and the replica starts the child from it. With a later snapshot,
+//! the replica deletes the partitions, and joins the child as a new replica.
 
 use super::install::WantedLogs;
 use super::{LogEnds, Partition, PartitionMachine, RangeView};
@@ -29,14 +29,15 @@ use storage::planted::{self, Bug};
 /// A range's record of its splits: the newest child range, and the children that still have to be checkpointed.
 #[derive(Default)]
 pub(super) struct Splits {
-    /// The newest split, as checkpoints store it. The list of moved partitions is left empty here, and is kept in
-    /// `RangeView::moved`.
+    /// The state of the range's newest split, in the form that checkpoints store. Its list of moved partitions is
+    /// empty, because the in-memory list is in `RangeView::moved`.
     row: SplitRow,
     /// Whether `row` or the list of moved partitions has changed since the last checkpoint.
     pub(super) is_changed: bool,
     /// The Raft log index of the range's last split, according to the catalog when this replica was started.
     known_index: LogIndex,
-    /// Children that may be in no checkpoint yet. A replay can apply several splits before the next checkpoint.
+    /// The child ranges whose initial state may not be in a durable checkpoint yet. There can be several, because a
+    /// replay can apply several splits before the next checkpoint.
     unsaved: Vec<Child>,
 }
 
@@ -56,12 +57,13 @@ pub(super) struct NewChildren {
 }
 
 impl NewChildren {
-    /// Lets the new child ranges start on this node. Call it only once the parent's checkpoint is durable, and the
-    /// partition logs that are no longer in it are dropped.
+    /// Lets the new child ranges start on this node. Before the call, the parent's checkpoint must be durable, and the
+    /// partition logs that it no longer lists must be dropped.
     pub(super) fn announce(self) {
         if self.view.saved_child.load(Acquire) < self.last_child.0 {
-            // Add the children to `stored_ranges` before publishing `saved_child`. If a child has itself been split,
-            // its own child waits for it only if `stored_ranges` lists it.
+            // Add the children to `stored_ranges` before publishing `saved_child`, which lets ranges start. A child may
+            // itself have been split. The grandchild must then wait for it, and does so only if `stored_ranges` lists
+            // the child.
             self.stored_ranges.add(&self.ids);
             self.view.saved_child.store(self.last_child.0, Release);
             self.stored_ranges.notify();
@@ -98,8 +100,8 @@ impl PartitionMachine {
             return;
         }
         ids.retain(|id| !self.view.dropped.lock().contains(&id.topic));
-        // Mark the partitions as moved before removing their logs, because a partition with neither the mark nor a log
-        // looks empty.
+        // Mark the partitions as moved before removing their logs. In the other order, a concurrent reader could find
+        // neither the mark nor a log, and would report the partition as empty.
         let moved = self.view.moved.load().iter().chain(&ids).copied().collect();
         self.view.moved.store(Arc::new(moved));
         let mut partitions: Vec<Partition> = ids.iter().filter_map(|id| self.partitions.remove(id)).collect();
@@ -182,7 +184,8 @@ impl PartitionMachine {
         }
     }
 
-    /// Gives the rows of partitions that were split off to their children, unless an earlier checkpoint has done so.
+    /// Adds the pending splits to a checkpoint: moves the rows of the split-off partitions from this range to its new
+    /// child ranges. Skips the children that a durable checkpoint already has.
     pub(super) fn save_children(&mut self, rows: &mut CheckpointRows, ends: &mut LogEnds) -> NewChildren {
         // Keep each child in `unsaved` until a checkpoint with it is durable. The checkpoint being built may never be
         // written, because a snapshot can supersede it.

@@ -1,16 +1,19 @@
 //! Schedules the compaction of this node's partitions, one at a time.
 //!
-//! Every member compacts its own replica, so replicas may have different gaps. Only tombstones need coordination. A
-//! member that was away copies from its own log end onward. If a tombstone were gone by then, the member would keep the
-//! deleted key forever. So a tombstone stays until every replica is compacted past it. That includes the replica of a
-//! member that has left the range and not yet deleted it, because that member may return. Consumers switch between
-//! replicas, so the tombstone must also have expired in each replica.
+//! Every member compacts its own replica, so replicas may have different gaps. Only the removal of tombstones needs
+//! coordination. A member that was away catches up by copying records from its own log end onward. If a tombstone were
+//! gone by then, the member would keep the deleted key forever. So a tombstone stays until every replica is compacted
+//! past it. That includes the replica of a member that has left the range and not yet deleted it, because that member
+//! may return. The tombstone's retention must also have passed in each replica, because a consumer may read a key from
+//! one replica and continue at another.
 //!
-//! Raft logs have old records, too. A replica that replays a key, and then continues with a snapshot, would lack the
-//! key's tombstone. So a member that may still replay counts as a replica, and new replicas begin with a snapshot.
+//! Raft logs contain old records, too. A replica could get a key by replaying the Raft log, and then catch up from a
+//! snapshot in which the key's tombstone is already removed. Two rules prevent that. Tombstones also stay for a member
+//! that may still replay the key. And new replicas begin with a snapshot instead of a replay.
 //!
-//! A member's catalog may be far behind. So records are compacted only if the topic was compacted at some time after
-//! they were written, which a read barrier on the catalog proves.
+//! A member's catalog may be outdated, and still show a topic as compacted after compaction was turned off. So the task
+//! first notes the log's end, and then does a read barrier on the catalog. If the topic is still compacted, it compacts
+//! the records up to that end.
 //!
 //! The same task also repairs damaged segments and relocates extents, because these jobs replace segments, as
 //! compaction does.
@@ -87,7 +90,8 @@ impl Compactor {
             .filter(|(_, log)| log.has_expired_tombstones(self.clock.surely_passed_ms()));
         let expired = expired.map(|(id, _)| *id).collect();
         let everywhere = self.compacted_everywhere(replica, expired).await;
-        // On a full disk, the active segment is compacted, too, and any saving is worth a pass.
+        // On a full disk, compact more aggressively: include the active segment, and run a pass however little it
+        // saves.
         let is_full = !logs.is_empty() && replica.range.space().full;
         let rules = |id: PartitionId, up_to| {
             let topic = self.compacted_topic(id)?;
@@ -176,8 +180,8 @@ impl Compactor {
         threads::blocking(move || log.compact(&rules, &throttle)).await?
     }
 
-    /// Copies extents out of write-ahead log files that are mostly unused, so that the files can be deleted. The copy
-    /// itself frees no space, so nothing is relocated while the disk is full.
+    /// Copies extents out of write-ahead log files that are mostly unused, so that the files can be deleted. Does
+    /// nothing while the disk is full, because the copy needs additional space until the old file is deleted.
     async fn relocate_extents(&self, failed: &mut HashMap<PartitionId, Instant>) {
         if self.ranges.is_disk_full() {
             return;
@@ -203,7 +207,8 @@ impl Compactor {
 
     fn compaction_rules(&self, topic: &Topic, up_to: Offset, compacted_everywhere: Offset) -> Compaction {
         let cleanup = &topic.cleanup;
-        // Retention deletes whole segments, so merged segments must stay small relative to the retention limits.
+        // Compaction merges small segments, but retention can only delete whole ones. Limit a merged segment to a
+        // fraction of each retention limit, so that its records are not kept much too long.
         let share = |limit: Option<u64>| {
             limit
                 .filter(|_| cleanup.policy.deletes())
@@ -216,7 +221,8 @@ impl Compactor {
             min_dirty_ratio: cleanup.min_dirty_ratio.unwrap_or(Cleanup::MIN_DIRTY_RATIO),
             min_lag_ms: cleanup.min_lag_ms.unwrap_or(0),
             max_lag_ms: cleanup.max_lag_ms,
-            // Timestamps are stored as differences from the delete horizon, and the differences must not overflow.
+            // Cap the delete horizon (the time at which tombstones expire). Kafka's batch format stores record
+            // timestamps as differences from it, and these must not overflow.
             delete_horizon_ms: self
                 .clock
                 .now_ms()
@@ -229,8 +235,8 @@ impl Compactor {
         }
     }
 
-    /// For each partition, the offset up to which all replicas are compacted and the other replicas' tombstones have
-    /// expired. Empty if a member does not respond.
+    /// For each partition, the offset below which tombstones may be removed. Below it, every replica is compacted, and
+    /// the tombstones have expired in all other replicas. Empty if a member does not respond.
     async fn compacted_everywhere(
         &self,
         replica: &LocalRange,
@@ -248,8 +254,8 @@ impl Compactor {
                 return HashMap::new();
             };
             for (least, end) in least.iter_mut().zip(ends) {
-                // Ignore a member without a replica, unless the range is assigned to it. Such a member is about to copy
-                // the records, so tombstones must stay for it.
+                // A member without a replica does not hold back the removal of tombstones. The exception is a member
+                // that the range is assigned to: it is about to copy the records, so tombstones must stay for it.
                 if end != NO_REPLICA || replicas.contains(&node) {
                     *least = end.min(*least);
                 }
@@ -262,8 +268,9 @@ impl Compactor {
     }
 }
 
-/// The offset below which this member's replica is compacted: see [`PartitionLog::compacted_end`]. [`NO_REPLICA`] if
-/// this member has no log of the partition, and can get the records only from a snapshot.
+/// The offset below which this member's replica is compacted: see [`PartitionLog::compacted_end`]. If this member has
+/// no log of the partition, returns 0 while it may still replay the records from a Raft log, and otherwise
+/// [`NO_REPLICA`].
 pub(crate) fn compacted_end(logs: &Logs, ranges: &Ranges, id: PartitionId) -> Offset {
     match logs.get(id) {
         Some(log) => log.compacted_end(),
@@ -290,8 +297,9 @@ fn may_replay(ranges: &Ranges, id: PartitionId) -> bool {
         return true;
     };
     let runs = |range: RangeId| ranges.get(range).is_some();
-    // Ancestors of the partition's range count too, if this member still runs one after leaving it. That replica may
-    // not have applied the split, and so may still replay the partition's records.
+    // Also check the ranges from which the partition's range was split. This member may still run a replica of such a
+    // range although it is no longer a voter there. That replica may not have applied the split, and so may still
+    // replay the partition's records.
     let has_left = |range: RangeId| {
         !catalog
             .range(range)

@@ -51,8 +51,9 @@ enum Attempt {
     /// No checkpoint covers the segment yet, so it can't be replaced. A checkpoint was requested, and the repair is
     /// retried later.
     NeedsCheckpoint,
-    /// The segment was not replaced, because the source replica is compacted further than this one. Its batches can't
-    /// be mixed with this replica's older segments, so those must be replaced too.
+    /// The segment was not replaced, because the source replica is compacted further than this one. The source may have
+    /// removed tombstones for keys that this replica's older segments still have. So those segments must be replaced
+    /// too.
     Overtaken,
 }
 
@@ -75,8 +76,8 @@ impl Repairer {
         }
     }
 
-    /// Repairs the segment that contains `offset`, or requests the checkpoint that the next run needs for the repair. A
-    /// node without peers changes nothing.
+    /// Repairs the segment that contains `offset`. If no checkpoint covers the segment yet, only requests one, and a
+    /// later call does the repair. Does nothing if there is no other member to copy from.
     async fn repair(&self, log: Arc<PartitionLog>, offset: Offset) -> RewriteResult<()> {
         let partition = log.id();
         let examined = log.clone();
@@ -101,8 +102,8 @@ impl Repairer {
         Ok(())
     }
 
-    /// Replaces all segments up to the one that contains `offset` by the batches of other replicas. The oldest segment
-    /// is replaced first, so that the damage is still found after an interruption.
+    /// Replaces all segments up to the damaged one, which contains `offset`, by the batches of other replicas. It works
+    /// from oldest to newest. If it is interrupted, the damaged segment is still there, and triggers the repair again.
     async fn replace_up_to(
         &self,
         log: &Arc<PartitionLog>,
@@ -153,17 +154,18 @@ impl Repairer {
         }
     }
 
-    /// The members that may have a replica, beginning with the range's own members. Any other member may still have a
-    /// replica from before a reassignment. Compaction keeps tombstones for such a replica, so its batches revive no
-    /// deleted key.
+    /// The members to ask for intact batches: first the range's own members, then all others, which may still have a
+    /// replica from before a reassignment. Copying from such an old replica can't bring back a deleted key, because
+    /// compaction keeps tombstones for as long as that replica exists.
     fn sources(&self, replica: &LocalRange) -> Vec<NodeId> {
         let replicas = self.ranges.other_replicas(replica);
         let others = &self.ranges.other_members() - &replicas;
         replicas.into_iter().chain(others).collect()
     }
 
-    /// Fetches a chunk from the first member that has the batches, if possible with their append times. Members that
-    /// can't open their data directories are tried last.
+    /// Fetches the requested batches from the first member that has them. A response that has lost the batches' append
+    /// times is used only if no member has the times. As a last resort, asks members that failed to start to salvage
+    /// the batches from their damaged data directories.
     async fn fetch(&self, replica: &LocalRange, query: ChunkQuery) -> io::Result<Bytes> {
         let mut refusals = Vec::new();
         let mut absent = Vec::new();

@@ -19,7 +19,8 @@ const MAX_TRIMS: usize = 1000;
 /// The maximum number of groups of dropped databases or namespaces that one retention pass deletes in a range.
 const MAX_DELETED_READERS: usize = 10_000;
 
-/// A segment may cover at most the topic's retention time or size divided by this number.
+/// Retention deletes only whole segments, so a topic's retention must span at least this many. A segment is closed once
+/// it reaches the retention time or size divided by this number.
 pub(crate) const MIN_SEGMENTS: u64 = 8;
 
 /// Deletes the records that exceed their topic's retention time or size.
@@ -47,7 +48,8 @@ impl Retention {
         // kept far beyond their retention.
         for range in self.ranges.all().keys() {
             for (_, log, ms, bytes) in with_retention(&catalog, &self.logs, *range) {
-                // `now_ms` is 0 while the time is unknown.
+                // Close no segment by age if `now_ms` is 0, which means that the node does not know the time for
+                // certain.
                 let age = ms.filter(|_| now_ms > 0).map(|ms| ms / MIN_SEGMENTS);
                 log.roll_if(now_ms, age, bytes.map(|bytes| bytes / MIN_SEGMENTS));
             }
@@ -56,7 +58,7 @@ impl Retention {
             let mut topics = replica.view.topics.lock().clone();
             topics.extend(replica.view.committed_offsets.lock().topics());
             topics.extend(replica.view.closed.lock().iter());
-            // Dropped topics that still have data in the range.
+            // Finish removing the dropped topics that still have data in the range.
             for topic in topics.into_iter().filter(|topic| catalog.is_deleted(*topic)) {
                 self.ranges.drop_in_range(range, topic).await;
             }

@@ -15,9 +15,9 @@ use tokio::time::{Instant, sleep};
 /// as much CPU time as verifying that amount.
 const MIN_STEP_BYTES: usize = 256 << 10;
 
-/// Each read of the scrubber counts against its rate limit as at least this many bytes times the number of partitions,
-/// up to [`SLOWEST_STEP_BYTES`]. This slows the scan of many small partitions, which would otherwise cost an idle
-/// member much CPU time.
+/// Slows the scrubber on a member with many small partitions, where scanning would otherwise cost much CPU time. Each
+/// read is charged to the rate limit with at least this many bytes for every partition on the member. That minimum
+/// charge is capped at [`SLOWEST_STEP_BYTES`].
 const STEP_BYTES_PER_PARTITION: usize = 256;
 const SLOWEST_STEP_BYTES: usize = 4 << 20;
 
@@ -25,8 +25,8 @@ const SLOWEST_STEP_BYTES: usize = 4 << 20;
 /// more than the read.
 const BYTES_BETWEEN_PAUSES: usize = 8 << 20;
 
-/// After a full scan, the scrubber pauses for this many times the scan's duration, but at most [`MAX_PAUSE_FACTOR`]
-/// times the minimum pause.
+/// After a full scan, the scrubber pauses this many times as long as the scan took. The pause is capped at
+/// [`MAX_PAUSE_FACTOR`] times the configured minimum, `ScrubConfig::pause`.
 const PAUSE_FACTOR: u32 = 10;
 const MAX_PAUSE_FACTOR: u32 = 180;
 
@@ -36,8 +36,10 @@ pub struct ScrubConfig {
     /// The read rate, which must be at least 1. The default is 8 MB per second, at which a terabyte takes a day and a
     /// half.
     pub bytes_per_second: u64,
-    /// The minimum pause between two full scans. Default 20 s. The first scan begins after half of this time, so that
-    /// ranges can first replay their deletions. Until then, files that were deleted on purpose would look lost.
+    /// The minimum pause between two full scans. Default 20 s.
+    ///
+    /// After the node starts, the first scan waits for half of this time, so that the ranges can replay their Raft
+    /// logs. Until a deletion is replayed, the scrubber would report its deleted files as lost.
     pub pause: Duration,
 }
 

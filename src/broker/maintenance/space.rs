@@ -1,10 +1,11 @@
 //! Frees space on a full disk at once.
 //!
-//! Deletions reach a replica through its range's log, and the files are removed after the next checkpoint. But a
-//! follower with a full disk accepts no records, so it never reaches the deletions that come after them. It therefore
-//! deletes on its own what is known to be deleted for good: the topics that its catalog lists as dropped, and the
-//! records below its leaders' log starts. It also gives up the deleted records and dropped topics that wait for the
-//! backup.
+//! Normally, a deletion reaches a replica through the Raft log, and the files are removed after the next checkpoint.
+//! But a follower with a full disk can't append to its Raft log, so it never gets to the deletions that would free
+//! space. It therefore deletes data on its own if the deletion is certain: the topics that its catalog lists as
+//! dropped, and the records below its leaders' log starts.
+//!
+//! It also stops keeping deleted records and dropped topics for the backup, even if they are not saved yet.
 
 use crate::{BackupAccess, OffsetQuery, PartitionQuery, Queries, Ranges};
 use cluster::catalog::Catalog;
@@ -56,7 +57,8 @@ impl SpaceWatch {
         }
     }
 
-    /// Releases the kept topics that take space on this disk. If that fails, the next check tries again.
+    /// Deletes the kept topics that take space on this full disk, although the backup has not saved them yet. If that
+    /// fails, the next check tries again.
     async fn release_kept(&self) {
         let catalog = self.catalog.view();
         let mut topics = BTreeSet::new();
@@ -98,7 +100,7 @@ impl SpaceWatch {
                 .query_offsets(partitions.iter().map(|(_, query)| query.clone()).collect())
                 .await;
             for ((log, _), response) in partitions.iter().zip(responses) {
-                // A partition without a leader waits for the next check.
+                // Delete up to the leader's log start. If the leader did not respond, try again at the next disk check.
                 if let Ok(response) = response {
                     log.trim(response.offsets.log_start);
                 }

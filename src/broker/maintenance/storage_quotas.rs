@@ -20,7 +20,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const MAX_QUERIES: usize = 1000;
 /// The pause after a query for `MAX_QUERIES` partitions, so that measuring many partitions takes little CPU time.
 const PAUSE: Duration = Duration::from_millis(50);
-/// A segment smaller than this many bytes is never closed early because of a quota.
+/// Under a storage quota, segments are closed early so that their space can be freed sooner. Segments smaller than this
+/// many bytes are exempt.
 const MIN_SEGMENT_BYTES: u64 = 256 << 10;
 
 /// The last measurement of the databases and namespaces that have a storage quota.
@@ -86,8 +87,8 @@ impl StorageMeter {
         }
     }
 
-    /// Closes segments early. Space is freed in whole segments, so deleted records in active segments could otherwise
-    /// fill a quota.
+    /// Closes the active segments that have grown large relative to their storage quota. Space is freed only in whole
+    /// segments, so deleted records in large active segments could otherwise use up the quota.
     fn roll_segments(&self, partitions: &[PartitionQuery], quotas: &BTreeMap<Scope, u64>) {
         let mut counts = BTreeMap::<Scope, u64>::new();
         for scope in partitions.iter().flat_map(|partition| scopes_of(&partition.topic)) {

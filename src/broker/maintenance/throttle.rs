@@ -22,9 +22,9 @@ impl Throttle {
     /// Like [`Self::steady`], but the returned function also interrupts the work when new damage is found in any log,
     /// so that the repair need not wait.
     ///
-    /// It also interrupts the work for as long as `partition` is damaged and another replica can repair it. Rewriting a
-    /// damaged segment would build a valid index without the append times, and no repair would then bring the times
-    /// back.
+    /// It also interrupts the work for as long as `partition` is damaged and another replica can repair it. A segment's
+    /// index holds the append times of its batches. Rewriting a damaged segment could produce a valid index without
+    /// these times. The damage would then be hidden, and no repair would restore them.
     pub fn yielding(
         &self,
         replica: &LocalRange,
@@ -47,8 +47,8 @@ impl Throttle {
     pub fn steady(&self, replica: &LocalRange) -> impl Fn(usize) -> RewriteResult<()> + Clone + Send + use<> {
         let stop = self.stop.clone();
         let logs = self.logs.clone();
-        // A rewrite may use the headroom, because its purpose is to free space. The last quarter is left for commands
-        // that free space.
+        // Rewriting a segment may use three quarters of the disk's headroom, because its purpose is to free space. The
+        // last quarter is left for Raft commands that free space, such as deletions.
         let reserve = replica.range.space().headroom / 4;
         move |bytes: usize| {
             threads::sleep(Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND));

@@ -7,13 +7,13 @@ use super::window::Window;
 use super::{RecordState, Span, WindowCommand};
 use std::ops::Range;
 
-/// The maximum number of records that a worker gets at once, if these records have used half of their allowed
-/// deliveries. On its last attempt, a record is delivered alone. So a record that crashes its worker does not use up
-/// the attempts of other records (KAFKA-17541).
+/// The maximum number of records in one delivery if these records have already used half of their allowed delivery
+/// attempts. On its last attempt, a record is delivered alone. Otherwise a record that crashes its worker would also
+/// use up the attempts of all records delivered with it (KAFKA-17541).
 const SUSPECT_RECORDS: i64 = 16;
 
-/// Up to this many records that wait for a delayed redelivery do not count towards the queue's limit on unfinished
-/// records. The bound keeps the scans and checkpoints of a window short.
+/// Records that wait for a delayed redelivery do not count towards the queue's limit on unfinished records, up to this
+/// many. The cap bounds the size of the queue's state in a partition, which is scanned and checkpointed.
 const MAX_SET_ASIDE: i64 = 100_000;
 
 /// The records that an acquire command will give to a worker, while the command is proposed but not yet applied. Other
@@ -34,13 +34,14 @@ pub(super) struct Candidates {
     pub next: i64,
     /// How many new records fit into the window.
     pub capacity: i64,
-    /// Whether there are new records that only the account's memory limit keeps out of the window.
+    /// Whether new records are waiting, but can't be delivered only because the queue's tenant has reached its memory
+    /// limit.
     pub lacks_memory: bool,
 }
 
 impl Candidates {
-    /// Finds the records that a worker could get, skipping those that pending commands have `reserved`. Collects enough
-    /// spans of records that await redelivery to supply `records` records, if there are that many.
+    /// Finds the records that a worker could get, skipping those that pending commands have `reserved`. `records` is
+    /// the number that the worker wants; it bounds the search for records that await redelivery.
     pub fn find(led: &LedWindow, reserved: &[Reserved], records: i64) -> Self {
         let stored = led.stored();
         led.with_window(|window, table| {
@@ -50,9 +51,9 @@ impl Candidates {
             let limit = led.max_unfinished - unapplied.map(|one| one.new_records).sum::<i64>();
             let capacity = (limit - in_flight(window, led.max_unfinished, stored.start)).min(stored.end - next);
             let affordable = (table.remaining_capacity(window, led.command.max_bytes) / RECORD_BYTES) as i64;
-            // Cap redeliveries at the queue's limit on held records. More records than that can await redelivery, if
-            // their delays have ended or the limit was lowered. A share group is not capped, because it takes whole
-            // batches.
+            // Limit how many records are redelivered, so that workers never hold more than the queue's limit on
+            // unfinished records. More than that may be waiting, after redelivery delays have ended or the limit was
+            // lowered. A Kafka share group is exempt, because it acquires whole batches.
             let free = if led.is_share_group {
                 i64::MAX
             } else {
@@ -72,8 +73,9 @@ impl Candidates {
         self.available.is_empty() && self.capacity <= 0
     }
 
-    /// Narrows the candidates, so that records that have failed often are not delivered together with other records. If
-    /// only such records remain, returns how many of them the worker may get at once.
+    /// Narrows the candidates, so that records that have failed often are not delivered together with other records.
+    /// `has_records` says whether the worker already gets other records. Returns a limit on the number of records if
+    /// the remaining candidates are such failing records, and otherwise `None`.
     pub fn isolate_suspects(&mut self, command: &WindowCommand, has_records: bool) -> Option<i64> {
         let max_deliveries = command.max_deliveries?;
         // As in Kafka, a share group (whose workers have sessions) isolates a record only after at least two failed
@@ -95,16 +97,17 @@ impl Candidates {
 
 /// The number of unfinished records that count towards the queue's limit.
 fn in_flight(window: &Window, limit: i64, log_start: i64) -> i64 {
-    // After a reset to an earlier offset, unfinished records may lie beyond `window.next`. They will be delivered as
-    // new records, so they must not count against the capacity for new records.
+    // After the queue was reset to an earlier offset, unfinished records may lie beyond its next new offset,
+    // `window.next`. They will be delivered as new records, so they must not count against the capacity for new
+    // records.
     let ahead: i64 = window
         .spans
         .within(window.next..i64::MAX)
         .map(|span| span.records())
         .sum();
     let deleted = count(window, RecordState::Delayed, 0..log_start.min(window.next));
-    // A queue that allows one unfinished record promises delivery in order. So its delayed record counts towards the
-    // limit, and blocks later records.
+    // Records that wait for a delayed redelivery normally don't count towards the limit on unfinished records. But a
+    // limit of 1 promises delivery in order, so there a delayed record must count, and block the later records.
     let most = if limit == 1 { 0 } else { MAX_SET_ASIDE };
     let set_aside = (count_before_next(window, RecordState::Delayed) - deleted).min(most);
     window.spans.total() - ahead - deleted - set_aside

@@ -34,8 +34,8 @@ impl Worker {
         Self::default()
     }
 
-    /// A hash of the name, which identifies the worker in a [`Span`](super::Span). Forging a collision gains nothing,
-    /// because any worker may use any name.
+    /// A hash of the worker's name, which identifies the worker in a [`Span`](super::Span). The hash need not be
+    /// cryptographic: a client that wants to impersonate a worker can simply use its name.
     pub fn key(&self) -> u64 {
         crc_fast::checksum(CrcAlgorithm::Crc64Nvme, self.name.as_bytes())
     }

@@ -1,7 +1,8 @@
 //! Reads the batches of a queue's records from this member's replica, so that the leader needs to send only their
 //! offsets.
 //!
-//! The leader has chosen the records after the request arrived, so the replica needs no proof that it is current.
+//! No read barrier is needed. The leader has selected the offsets for this very request, and the replica only supplies
+//! the committed records at them.
 
 use super::generated::queue_partition_response::Outcome;
 use super::generated::queue_request::Operation;
@@ -82,7 +83,8 @@ impl Queues {
             return response;
         }
         match self.read_at_leader(node, target, records).await {
-            // Use what the leader has read. It lacks any records that were deleted since they were selected.
+            // Use the records that the leader has read instead. They may be fewer, if some were deleted since they were
+            // selected.
             Some(found) => *records = found,
             // The batches could not be read. Records that the request has acquired stay held by the worker, as if the
             // response were lost.
@@ -91,8 +93,8 @@ impl Queues {
         response
     }
 
-    /// Reads the batches of these records from the local replica. Returns `None` if a record is missing, or if the
-    /// batches exceed `max_bytes`, their size on the leader. That happens if the replica lags, is damaged, or is
+    /// Reads the batches of these records from the local replica. `max_bytes` is their size on the leader. Returns
+    /// `None` if a record is missing or the batches are larger, which happens if the replica lags, is damaged, or is
     /// compacted differently.
     async fn read_replica(&self, id: PartitionId, records: &Records, max_bytes: u64) -> Option<Vec<StoredBatch>> {
         let local = &self.leader.local;

@@ -20,7 +20,8 @@ use storage::clock::Clock;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-/// How long a request waits for its range. Without a majority, a command neither succeeds nor fails.
+/// How long a request waits for its command to be committed. Without a quorum, the command neither succeeds nor fails,
+/// so the request would wait forever.
 pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The minimum time between two scans of all windows for expired locks and delays.
@@ -158,8 +159,8 @@ impl QueueLeader {
         responses
     }
 
-    /// Waits until an acquisition may get records or an error, or until the time is over. The expiry of a lock is
-    /// applied as a command, so it also ends the wait.
+    /// Waits until a worker's attempt to acquire records may yield records or an error, or until the request's timeout.
+    /// A lock that expires makes its records available again, and so also ends the wait.
     async fn wait(&self, targets: &[QueuePartition], request: WaitRequest) -> Vec<QueueResult<Ready>> {
         let deadline = Instant::now() + Duration::from_millis(request.wait_ms);
         if !request.workers.is_empty() {
@@ -216,7 +217,8 @@ impl QueueLeader {
         targets
     }
 
-    /// Up to `most` spans of records that wait for their dead letters, in a window that this node leads.
+    /// Returns up to `most` spans of rejected or exhausted records whose dead letters have yet to be written. This node
+    /// must lead the partition of `target`.
     pub fn dead_spans(&self, target: QueuePartition, most: usize) -> Result<Vec<Span>, QueueError> {
         let led = self.find(target, None)?;
         Ok(led.with_window(|window, _| window.spans.within(ALL).filter(Span::is_dead).take(most).collect()))
@@ -239,7 +241,8 @@ impl QueueLeader {
         }
     }
 
-    /// Submits the commands that are due in all led windows. Returns the time of the next sweep, if one is needed.
+    /// Scans the windows that this node leads, and submits commands that end expired locks and delete the windows of
+    /// dropped queues. Returns the time of the next scan, if one is needed.
     async fn sweep(&self) -> Option<i64> {
         let catalog = self.local.ranges.catalog.view();
         let now_ms = self.clock.now_ms();

@@ -135,7 +135,7 @@ impl LedWindow {
             .cloned()
     }
 
-    /// The offsets of the log.
+    /// The offsets that the partition's log covers, from its log start to its log end.
     pub fn stored(&self) -> std::ops::Range<i64> {
         let (start, end) = self.log().map(|log| log.bounds()).unwrap_or_default();
         start.0..end.0
@@ -156,7 +156,8 @@ impl LedWindow {
         .await
     }
 
-    /// Applies a change. Changes without an effect, which idle clients send again and again, write nothing to the log.
+    /// Submits a change to the window, and waits until it is applied. A change without an effect is not written to the
+    /// Raft log, because idle clients send such changes again and again.
     pub async fn change(&self, mut change: Option<WindowChange>) -> QueueResult<Changed> {
         if matches!(change, Some(WindowChange::Claim(_))) {
             self.note_seen();
@@ -217,8 +218,8 @@ impl LedWindow {
             summary: summary(window, stored, now_ms),
             ..list(window, inspection, now_ms)
         });
-        // Any worker may have contacted the previous leader just before the election, so no worker counts as idle for
-        // longer than this leadership.
+        // This node does not know when workers last contacted the previous leader. So treat each worker as last seen no
+        // earlier than the start of this node's leadership.
         let led_for = self
             .replica
             .view

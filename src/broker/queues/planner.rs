@@ -1,12 +1,16 @@
 //! Chooses the records that a worker gets. Only the leader chooses, because compaction leaves different gaps in each
 //! replica.
 //!
-//! ```text
-//!   take the window's permit --> candidates --> read the log --> reserve, submit --> release it --> applied: respond
-//! ```
+//! For each window, one request chooses at a time:
 //!
-//! The next worker's plan begins after the reserved offsets, so several acquisitions can share one sync. Reservations
-//! only avoid useless plans: the window checks each offset again.
+//! 1. It takes the window's semaphore permit.
+//! 2. It finds the offsets that are available, and reads their records from the log.
+//! 3. It reserves those offsets in memory, and submits the command that locks them for the worker.
+//! 4. It releases the permit, and responds once the command is applied.
+//!
+//! The next request skips the reserved offsets. It thus need not wait for the previous command, and several commands
+//! can share one disk sync. Reservations are only an optimization: the window checks each offset again when it applies
+//! the command.
 
 use super::candidates::{Candidates, Reserved};
 use super::generated::{Acquisition, ReadRequest};
@@ -140,7 +144,8 @@ impl Planner {
     }
 }
 
-/// Whether some locks have ended, so that an acquisition would first make their records available.
+/// Whether some locks or delays have ended, but the window has not yet made their records available again. The locks
+/// of an earlier session of this worker count as ended.
 fn has_ended_locks(led: &LedWindow) -> bool {
     led.has_expired() || led.with_window(|window, _| window.has_other_session(&led.command.worker))
 }

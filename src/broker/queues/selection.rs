@@ -194,8 +194,9 @@ impl Selection {
                 }
             }
         }
-        // If no record is selected yet, the batches taken so far had no wanted record: discard them and refund their
-        // bytes. Otherwise such a batch could use up the byte limit of every request, and none would get past it.
+        // If no record is selected yet, the batches taken so far had no wanted record: discard them, and do not count
+        // their bytes. Otherwise such a batch could use up the byte limit of every request, and no request would reach
+        // the records after it.
         if self.records.is_empty() {
             self.limits.bytes += self.records.bytes() as i64;
             self.records.batches.clear();

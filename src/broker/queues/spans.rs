@@ -1,5 +1,5 @@
-//! The unfinished records of a window, and the workers that hold them. Running totals save requests from scanning the
-//! records.
+//! The unfinished records of a window, and the workers that hold them. Totals are kept up to date with each change, so
+//! that requests need not scan the records.
 
 use super::{KnownWorker, RecordState, Span, Worker};
 use crate::entry_ids::{EntryId, entry_id, offset_of};
@@ -10,20 +10,20 @@ use std::ops::Range;
 /// The range that covers every offset.
 pub(super) const ALL: Range<i64> = 0..i64::MAX;
 
-/// Approximate memory of a `Span` (consecutive records in the same state), in bytes. Each record is charged this much
-/// in advance, because acknowledgements can split a span into single records and must never be refused for lack of
-/// memory.
+/// Approximate memory of a `Span` (consecutive records in the same state), in bytes. Acknowledgements can split a span
+/// into single records, and must never be refused for lack of memory. So each record is charged for a whole span in
+/// advance.
 pub(super) const RECORD_BYTES: u64 = 100;
 
 /// Approximate memory of a worker, not counting its name.
 const WORKER_BYTES: u64 = 150;
 
-/// Invariants are not checked in a window with more spans and workers than this, because each command would scan them
-/// all.
+/// Invariants are checked only in windows with at most this many spans and workers. The check scans them all after each
+/// command, which is too slow for larger windows.
 const MAX_CHECKED: usize = 128;
 
 impl Span {
-    /// Available records that were never delivered.
+    /// Creates a span for the records at these offsets. They are available, and have never been delivered.
     pub fn new(Range { start, end }: Range<i64>) -> Self {
         Self {
             start,

@@ -1,5 +1,5 @@
-//! The windows of a range. They are part of its applied state, so only its state machine changes them. The one
-//! exception is the time at which the leader has last seen a worker.
+//! The queue windows of a range. They are replicated state, so only the range's state machine changes them. The one
+//! exception is the time at which a worker last asked for records, which the leader updates directly.
 
 use super::generated::Changed;
 use super::window::Window;

@@ -1,14 +1,13 @@
 //! The workers that wait for records on this node. A new record wakes only one worker.
 //!
-//! ```text
-//!   a wait queue's task waits at the leaders --> n records are ready --> wake workers until they ask for n
-//!                  ^                                                                   |
-//!                  +----------------- they have tried to acquire, or have gone --------+
-//! ```
+//! Workers that wait for the same partitions share a wait queue. The task of each wait queue repeats these steps:
 //!
-//! Workers that wait for the same partitions share a wait queue. A worker that disconnects loses no wake-up: if the
-//! records are still there, the next wait reports them again. A wait queue has an entry for each waiting request, and
-//! ends when its last entry is dropped.
+//! 1. Wait until a partition's leader reports that n records are ready.
+//! 2. Wake workers until their requests add up to n records.
+//! 3. Wait until those workers have tried to acquire the records, or have disconnected.
+//!
+//! If a woken worker disconnects, the leader reports its records again, and another worker is woken. A wait queue has
+//! an entry for each waiting request, and ends when its last entry is dropped.
 
 use super::generated::WaitRequest;
 use super::{MAX_RECORDS, MAX_WAIT, QueuePartition, Queues, Worker};
@@ -22,7 +21,8 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// How long a wait queue waits for the workers that it has woken. A woken worker may itself be waiting for memory.
+/// How long woken workers have to acquire their records, before other workers may be woken for the same records. A
+/// woken worker can be slow because it waits for memory.
 const MAX_PERMIT_TIME: Duration = Duration::from_millis(100);
 
 /// The minimum time between two reports that tell the partition leaders which Redis consumers are waiting for records.
@@ -31,7 +31,8 @@ const REPORT_PAUSE: Duration = Duration::from_millis(100);
 /// A record count that wakes every worker of a wait queue.
 const ALL_RECORDS: i64 = i64::MAX;
 
-/// Keeps other workers from being woken for the same records. Drop it after the next [`Queues::acquire`].
+/// Given to a worker that was woken because records are ready. While the permit exists, other workers are not woken for
+/// the same records. Drop it after the next [`Queues::acquire`].
 #[derive(Default)]
 pub struct WakePermit {
     _receiver: Option<watch::Receiver<()>>,
@@ -92,8 +93,8 @@ impl Queues {
         };
         let entry = self.waiting.join(targets, waiter);
         if entry.number == 0 && !targets.is_empty() {
-            // A separate task must serve the wait queue. A worker's own request is not polled while its client is slow
-            // to read.
+            // Wake the workers from a separate task, and not from the first worker's request. That request is not
+            // polled while its client is slow to read, which would stall the other workers.
             storage::tasks::spawn("queue-waiters", self.clone().serve_wait_queue(entry.wait_queue.clone()));
         }
         match timeout(wait.min(MAX_WAIT), woken).await {

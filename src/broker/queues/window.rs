@@ -26,8 +26,8 @@ use storage::planted::{self, Bug};
 /// Approximate memory of an empty window.
 const WINDOW_BYTES: u64 = 1500;
 
-/// If a command's timestamp is more than this far behind the latest one that the window has seen, the clock counts as
-/// set back. A command that was only delayed on its way is at most half this far behind.
+/// If a command's timestamp is more than this far behind the latest one that the window has seen, the window assumes
+/// that the clock was set back. Normal delays in submitting a command cause at most half this difference.
 const SET_BACK_MS: i64 = 20_000;
 
 /// The progress of a queue in one partition.
@@ -99,7 +99,8 @@ impl Window {
         records * RECORD_BYTES + if adds_worker { worker_bytes(&command.worker) } else { 0 }
     }
 
-    /// The worker that the window knows under the name of `worker`, possibly with another session.
+    /// Looks up the window's entry for the worker with the same name as `worker`. The entry may belong to a different
+    /// session of that worker.
     pub(super) fn known(&self, worker: &Worker) -> Option<&Worker> {
         self.spans.workers().get(&worker.key()).map(|known| &known.worker)
     }
@@ -121,7 +122,8 @@ impl Window {
         self.known(worker).is_some_and(|known| known.session != worker.session)
     }
 
-    /// Applies a command. Locks and delays end first, even if the change is refused.
+    /// Applies a command. Expired locks and redelivery delays are ended first, even if the command's own change is then
+    /// refused.
     pub(super) fn apply(&mut self, command: &WindowCommand) -> Result<Changed, QueueError> {
         self.follow_clock(command.now_ms);
         self.add_deadlines(command);
@@ -169,8 +171,8 @@ impl Window {
         self.select(offsets, |span| span.holder == Some(key))
     }
 
-    /// Adjusts the window's timestamps if the clock was set back. Otherwise a clock that was a month ahead would leave
-    /// records locked or delayed for a month.
+    /// If the clock was set back, moves the window's timestamps back too. Otherwise, correcting a clock that was a
+    /// month ahead would leave records locked or delayed for a month.
     fn follow_clock(&mut self, now_ms: i64) {
         if self.is_set_back(now_ms) {
             self.spans.move_back_to(now_ms);
@@ -210,8 +212,9 @@ impl Window {
         }
         for span in self.select(ALL, |span| span.due_ms.is_some_and(|due| due <= command.now_ms)) {
             if span.has_delivery_left {
-                // Another record of the same delivery may have crashed the worker. So even at the delivery limit, this
-                // record is delivered once more, this time alone.
+                // The lock has expired, but the worker may have crashed on another record that was delivered together
+                // with this one. So make this record available again. If it has reached the delivery limit, it is
+                // delivered one last time, alone.
                 self.spans.put(span.with_state(RecordState::Available));
             } else {
                 self.release(span, 0, command);
@@ -232,8 +235,9 @@ impl Window {
         for run in &acquisition.runs {
             let earlier = run.start..run.end.min(self.next);
             let mut spans = self.select(earlier, |span| span.state() == RecordState::Available);
-            // Take new records only if these offsets include `next`, the first undelivered offset. Offsets that start
-            // beyond `next` were chosen on top of an acquisition that then failed, so taking them would skip records.
+            // Take new records only if these offsets include `next`, the first undelivered offset. If they start beyond
+            // `next`, the leader expected an earlier acquisition to take the records in between, and that acquisition
+            // failed. Moving `next` would then skip those records.
             if run.offsets().contains(&self.next) {
                 let new = Span {
                     id_ms: run.id_ms,
@@ -253,8 +257,8 @@ impl Window {
                         self.spans.remove(unheld.offsets());
                     }
                 } else {
-                    // `id_ms`, the time part of the Redis id, is 0 if it was unknown at a delivery. Taking the maximum
-                    // keeps a known value.
+                    // Keep the time part of the Redis id (`id_ms`) if either the previous delivery or this one knows
+                    // it. An unknown value is 0, so the maximum is the known one.
                     span.id_ms = span.id_ms.max(run.id_ms);
                     span.deliveries = span.deliveries.saturating_add(1);
                     // Decide now whether a lock timeout leads to another delivery, because the delivery limit may be

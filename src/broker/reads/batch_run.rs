@@ -63,8 +63,8 @@ impl BatchRun {
 }
 
 impl LocalReader {
-    /// Runs reads on partitions that this node leads, and on partitions of the followed ranges in `replicas`. May block
-    /// on the disk.
+    /// Runs `queries` on this node's replicas. A partition is read if this node leads it, or follows it and its range
+    /// is in `replicas`. May block on the disk.
     pub(crate) fn read_batch_runs(
         &self,
         queries: Vec<Result<BatchQuery, AccessError>>,
@@ -185,7 +185,8 @@ impl LocalReader {
         }
     }
 
-    /// Reads batches that end with the last batch in `range`. The result may also include later batches.
+    /// For a backward read: reads about `query.max_bytes` of batches from the end of the offsets in `range`. The result
+    /// may also include batches after `range`.
     fn read_up_to(
         &self,
         partition: &ServedPartition,

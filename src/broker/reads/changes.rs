@@ -1,6 +1,7 @@
 //! Tracks which of many idle partitions have changed, so that a fetch session reads only those.
 //!
-//! Only the first change of a partition is recorded. So a session that its client has abandoned does not slow appends.
+//! Once a partition is marked as changed for a session, further appends to it do no work for that session. So a session
+//! that its client has abandoned does not slow appends.
 
 use crate::LocalReader;
 use parking_lot::Mutex;
@@ -27,8 +28,8 @@ pub(crate) struct ChangeTrackers {
 struct TrackedPartitions {
     all: BTreeSet<PartitionId>,
     changed: BTreeSet<PartitionId>,
-    /// Whether all tracked partitions count as changed. `all` is copied to `changed` only when the changes are next
-    /// requested, so a tracker that is never asked costs nothing.
+    /// Whether all tracked partitions count as changed. Setting this flag is cheaper than marking each partition, which
+    /// is put off until the fetch session next asks for its changes.
     is_all_changed: bool,
     signal: watch::Sender<()>,
 }
@@ -72,7 +73,7 @@ impl ChangeTrackers {
     }
 }
 
-/// Collects the changes of partitions in this node's replicas, until it is dropped.
+/// Records which partitions of one fetch session have changed in this node's replicas, until it is dropped.
 pub struct ChangeTracker {
     local: Arc<LocalReader>,
     number: u64,

@@ -1,9 +1,12 @@
 //! Confirms leadership before a client learns where a partition begins or ends.
 //!
-//! A leader that is cut off serves reads until it notices. Everything that it returns is committed, but its successor
-//! may have more records, and a client may already have read them. If the old leader reported that client's offset as
-//! out of range, or ended an epoch before that offset, the consumer would be reset. If it reported its own log end, a
-//! client that reads up to that end would miss acknowledged records.
+//! A leader that is cut off serves reads until it notices. Everything that it returns is committed, but the new leader
+//! may have more records. Without the confirmation, two things could go wrong:
+//!
+//! - A consumer has already read some of those records. The old leader reports the consumer's offset as out of range,
+//!   or as beyond the end of its epoch, and the consumer resets its offset.
+//! - A client asks for the log end and reads up to it. The old leader's log end is too low, so the client misses
+//!   acknowledged records.
 
 use crate::{LocalReader, OffsetQuery};
 use futures::future::join_all;

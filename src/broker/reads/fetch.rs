@@ -24,9 +24,9 @@ pub(crate) const MAX_COLD_READS: usize = 32;
 /// Maximum number of concurrent read-aheads. Further read-aheads are skipped.
 pub(crate) const MAX_READ_AHEADS: usize = 4;
 
-/// How often a fetch may load missing data into the page cache on a blocking thread and then try again. More tries
-/// would be needed only if the system evicts pages as fast as they are read. After the last try, the fetch reads from
-/// the disk on its async worker.
+/// How many times a fetch may load missing data into the page cache on a blocking thread and then try again. After the
+/// last try, the fetch reads from the disk on its async worker. This happens only if the system evicts pages as fast as
+/// they are loaded.
 const MAX_WARM_PASSES: usize = 4;
 
 /// The parameters of a fetch from one partition.
@@ -48,16 +48,17 @@ pub struct Fetched {
     /// The partition's offsets. The high watermark is never below `slice.next`, and exceeds it only if a size limit
     /// ended the read.
     pub offsets: PartitionOffsets,
-    /// The largest common epoch and its end offset, if the client's log diverges. Nothing is read then.
+    /// Set if the client's log diverges from this one (KIP-595): the largest leader epoch that both have, and its end
+    /// offset. No records are read in that case.
     pub diverging: Option<(i32, Offset)>,
     /// Whole stored batches.
     pub slice: Slice,
 }
 
 impl Fetched {
-    /// Bytes that count towards the fetch's `min_bytes`, given that the fetch requested `max_bytes` of this partition.
-    /// If the read stopped before the high watermark, `max_bytes` counts in full, as in Kafka, because whole batches
-    /// may not fill that limit exactly.
+    /// The bytes that count towards the fetch's `min_bytes`. `max_bytes` is the fetch's limit for this partition. If
+    /// the partition has more records than were read, the result is at least `max_bytes`, as in Kafka. Otherwise the
+    /// fetch could wait for bytes that whole batches can never fill.
     pub fn available(&self, max_bytes: usize) -> usize {
         if self.slice.next < self.offsets.high_watermark {
             self.slice.bytes.max(max_bytes)
@@ -97,8 +98,8 @@ impl ReadPass {
         }
     }
 
-    /// Reads one partition with `fetch`, within what is left of the limit. `None`: its data is on the disk, and the
-    /// pass will run again.
+    /// Reads one partition by calling `fetch`, within the remaining byte limit. Returns `None` if the data must first
+    /// be loaded from the disk. All partitions are then read again.
     ///
     /// # Errors
     /// The errors of `fetch`. Also [`AccessError::NotLeader`] if the client is ahead of the log and the leadership is
@@ -236,7 +237,8 @@ impl LocalReader {
             return;
         };
         let logs = self.logs.clone();
-        // If the thread panics, the panic hook logs it, and the next read runs into the same fault.
+        // A panic of the thread can be ignored here. The panic hook logs it, and the fetch hits the same fault when it
+        // reads the data itself.
         let _ = storage::threads::blocking(move || logs.warm(&reads)).await;
     }
 }

@@ -150,7 +150,7 @@ impl LocalReader {
     }
 
     /// Append time of the batch that contains `offset`, in milliseconds since the epoch. Does not read the batch.
-    /// `None` if the offset is outside the log, or if the index with the time was lost.
+    /// `None` if the offset is outside the log, or if the index file that stored the append time was lost.
     pub fn append_ms(&self, topic: &Topic, index: u32, offset: Offset) -> Result<Option<i64>, AccessError> {
         let log = self.led_partition(topic, index)?.log;
         Ok(log

@@ -37,9 +37,9 @@ pub enum OffsetQuery {
     FromId(EntryId),
     /// Like `FromId`, but without a read barrier, so the log end may be too low.
     UnconfirmedFromId(EntryId),
-    /// Finds the Redis id of the record just before this offset. The result's timestamp is the time part of that id. If
-    /// the record was deleted or its append time was lost, nothing is found, unless it is the last record ever appended
-    /// to the partition.
+    /// Finds the Redis id of the record just before this offset. The result's timestamp is the time part of that id.
+    /// The id of the last record ever appended to the partition is always found. For other records, nothing is found if
+    /// the record was deleted or its append time was lost.
     IdBefore(Offset),
 }
 
@@ -185,12 +185,13 @@ fn find_max_timestamp(log: &PartitionLog) -> Result<Option<OffsetMatch>, ReadErr
             }));
         }
     }
-    // No record of this batch has the maximum timestamp in its header, because the batch is a filler. Search the
-    // following batches.
+    // The batch's header names a maximum timestamp, but no record in the batch has it: the batch is a filler. Search
+    // the following batches for that timestamp.
     find(log, offset, header.max_timestamp)
 }
 
-/// Finds the first record at or after `timestamp` in the batches from `offset` on. Decompresses up to a limit.
+/// Finds the first record at or after `timestamp` in the batches from `offset` on. Decompresses at most
+/// `BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES` of each batch.
 fn find(log: &PartitionLog, mut offset: Offset, timestamp: i64) -> Result<Option<OffsetMatch>, ReadError> {
     let limit = BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES;
     // A second batch is needed only if the matching records of the first batch lie below the log start.

@@ -27,8 +27,9 @@ impl Broker {
 }
 
 impl RecordWatch<'_> {
-    /// Resolves when a partition may have records from its offset in `ends` on, when a leader changes, or after `wait`.
-    /// The caller then reads again.
+    /// Waits for new records. `ends` lists each partition with the offset of the next record that the caller wants.
+    /// Resolves when one of those records may exist, when a leader changes, or after `wait`. The caller then reads
+    /// again.
     pub async fn wait(mut self, ends: Vec<(Arc<Topic>, u32, Offset)>, wait: Duration) {
         tokio::select! {
             () = self.local.changed() => {}

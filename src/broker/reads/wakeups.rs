@@ -26,7 +26,8 @@ pub(crate) struct Wakeups {
 #[derive(Default)]
 struct Waiting {
     next: u64,
-    /// Keyed by partition and subscription, so that an append visits only the subscriptions to its partition.
+    /// The subscriptions to at most `MAX_NARROW_PARTITIONS` partitions, keyed by partition and subscription number. An
+    /// append thus visits only the subscriptions to its partition.
     narrow: BTreeMap<(PartitionId, u64), Arc<Notify>>,
     /// The subscriptions to more than `MAX_NARROW_PARTITIONS` partitions, by subscription number. Each is stored once,
     /// because an entry per partition would cost more than the fetch itself.
@@ -117,7 +118,8 @@ impl Wakeups {
     }
 }
 
-/// See [`LocalReader::subscribe`](crate::LocalReader::subscribe). Dropping it unsubscribes.
+/// Lets a fetch wait for changes in some partitions. Created by
+/// [`LocalReader::subscribe`](crate::LocalReader::subscribe). Dropping it unsubscribes.
 pub struct Subscription {
     wakeups: Arc<Wakeups>,
     notify: Arc<Notify>,

@@ -139,7 +139,8 @@ impl MemberServer {
             Request::Chunk(query) => {
                 let logs = self.local.logs.clone();
                 let read = storage::threads::blocking(move || read_chunk(&logs, query)).await;
-                // An empty chunk means that this replica can't be read. An error would look like a network fault.
+                // If this replica can't be read, respond with an empty chunk. The requesting member would mistake an
+                // error for a network fault.
                 Part::Chunk(read.map_err(failed)?.unwrap_or_default())
             }
             Request::Kafka(_)
@@ -171,15 +172,14 @@ impl MemberServer {
         view.topic_by_id(partition.topic).cloned().ok_or(AccessError::NotLeader)
     }
 
-    /// Serves a fetch, and may wait for more records.
+    /// Serves a fetch that another member has forwarded.
     ///
-    /// ```text
-    ///   pass --enough, an error, nothing to wait for--> end
-    ///     |
-    ///     +--> wait --append--> enough, or an error? --> pass, end         The last pass is skipped if nothing
-    ///            ^                |no                                      changed since the first one.
-    ///            +----- more -----+          deadline --> pass if anything changed, end
-    /// ```
+    /// Reads all partitions and sends the results at once. The fetch ends there if it has enough bytes, an error, or
+    /// nothing to wait for. Otherwise it reads again after each append:
+    ///
+    /// - With enough bytes or an error, it sends the new results and ends.
+    /// - With too few bytes, it sends only their count, if that has grown, and keeps waiting.
+    /// - At the deadline, it ends. It first sends the results again if they have changed.
     async fn serve_fetch(&self, mut fetch: RecordFetch, sender: &ResponseSender) -> Result<(), HandlerError> {
         let update = fetch.session.take();
         let session = update

@@ -1,8 +1,10 @@
-//! Fetch sessions between members. A member without a replica names the idle partitions of a client's session once. The
-//! leader then adds the idle partitions that have changed to each of that member's fetches.
+//! Fetch sessions between members. A member without a replica forwards a client's fetches to the leader. It tells the
+//! leader only once which partitions of the client's session are idle. When such a partition changes, the leader adds
+//! it to the forwarded fetches.
 //!
-//! A changed partition is added until the member removes it from the session, so a cancelled fetch loses nothing.
-//! The leader may forget a session at any time. It then fails the fetch, and the member names all partitions again.
+//! The leader keeps adding a changed partition until the member removes it from the session, so a cancelled fetch loses
+//! nothing. The leader may forget a session at any time. It then fails the fetch, and the member lists all partitions
+//! again.
 
 use super::messages::{decode_part, encode_part};
 use crate::{ChangeTracker, FetchFrom, LocalReader};
@@ -24,7 +26,8 @@ const SESSION_SIZE: usize = 16;
 /// A session that has been unused for this long is removed the next time any session is used.
 const EXPIRY: Duration = Duration::from_secs(120);
 
-/// The requesting member's side of a session: the changes that have not yet been sent to the leader.
+/// A fetch session with a remote leader, as the forwarding member sees it. Holds the added and removed partitions that
+/// have not yet been sent to the leader.
 #[derive(Clone, Debug)]
 pub struct RemoteSession {
     id: u64,
@@ -44,7 +47,7 @@ impl RemoteSession {
         }
     }
 
-    /// Adds a partition that was read to its end.
+    /// Adds an idle partition, which the client has read to its end, so that the leader watches it for changes.
     pub fn add(&mut self, id: PartitionId, from: FetchFrom, log_start: Offset) {
         self.added.insert(id, (from, log_start));
     }
@@ -79,7 +82,7 @@ impl RemoteSession {
     }
 }
 
-/// The leader's side of a session.
+/// A fetch session that another member has open at this leader: the idle partitions to watch for changes.
 pub(super) struct LeaderSession {
     pub tracker: ChangeTracker,
     idle: Mutex<BTreeMap<PartitionId, FetchFrom>>,
@@ -111,9 +114,8 @@ impl LeaderSession {
         SESSION_SIZE + idle.len()
     }
 
-    /// Appends the session's changed partitions to `parts`. The first `named` entries of `parts` come from the request,
-    /// and the rest from previous calls, whose partitions are not appended again. Returns whether any partition was
-    /// appended.
+    /// Appends the session's changed partitions to `parts`, and returns whether it appended any. The first `named`
+    /// entries of `parts` come from the request. The rest were appended by previous calls, and are not appended again.
     pub fn add_changed(&self, parts: &mut Vec<(PartitionId, FetchFrom)>, named: usize) -> bool {
         let known: BTreeSet<_> = parts[named..].iter().map(|(id, _)| *id).collect();
         let before = parts.len();

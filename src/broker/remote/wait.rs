@@ -16,8 +16,9 @@ const REQUEST_WAIT: Duration = Duration::from_secs(30);
 const UNREACHABLE_DELAY: Duration = Duration::from_millis(200);
 
 impl RemoteReader {
-    /// Resolves when one of these partitions may have records from its offset on, or after `wait`. Each leader gets one
-    /// request. Partitions that this node leads are ignored; if no partition has a remote leader, this never resolves.
+    /// Waits for new records. Each partition comes with the offset of the next record that the caller wants. Resolves
+    /// when one of those records may exist, or after `wait`. Each leader gets one request. Partitions that this node
+    /// leads are ignored; if no partition has a remote leader, this never resolves.
     pub(crate) async fn wait_for_records(&self, partitions: Vec<(Arc<Topic>, u32, Offset)>, wait: Duration) {
         let mut leaders: BTreeMap<NodeId, Vec<(PartitionId, FetchFrom)>> = BTreeMap::new();
         for (topic, index, offset) in partitions {
@@ -51,8 +52,8 @@ impl RemoteReader {
             wait,
             min_bytes: 1,
             max_bytes: 1,
-            // The response ends as soon as a batch exists, but omits the batch, because the caller reads it afterwards
-            // anyway.
+            // The leader responds as soon as a batch exists, but need not send the batch: the caller reads it
+            // afterwards anyway.
             first_whole: false,
             parts,
         };

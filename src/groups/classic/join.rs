@@ -40,8 +40,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether the limit on members admits `id`. While a rebalance is being prepared, only waiting members count, so a
-    /// full group accepts the members that rejoin first.
+    /// Whether member `id` may join without exceeding the group's maximum size. While a rebalance is being prepared,
+    /// only members with a waiting JoinGroup count. In a full group, the places thus go to those that rejoin first.
     fn has_capacity_for(&self, id: &str) -> bool {
         let max = self.limits.max_members;
         let member = self.members.get(id);
@@ -123,9 +123,11 @@ impl ClassicGroup {
         let id = join.member_id;
         let unchanged = self.members.get(&id).is_some_and(|m| m.protocols == join.protocols);
         let respond_at_once = match self.state {
-            // The response to the member's earlier JoinGroup may have been lost.
+            // If the member's protocols are unchanged, it has probably lost its JoinGroup response. Send the response
+            // again instead of starting a rebalance.
             GroupState::CompletingRebalance => unchanged,
-            // The leader rejoins to trigger a new assignment.
+            // An unchanged member gets its response at once. The exception is the group leader, which rejoins in order
+            // to trigger a rebalance.
             GroupState::Stable => unchanged && !self.is_leader(&id),
             _ => false,
         };
@@ -182,8 +184,9 @@ impl ClassicGroup {
         let mut response = self.joined(&id);
         response.skip_assignment = was_leader && can_skip_assignment;
         if !can_skip_assignment {
-            // A client without `skip_assignment` would compute a new assignment if it saw itself as the group leader.
-            // So respond with the leader id from before the replacement, which is never the client's new id.
+            // This client does not support `skip_assignment`, and would compute a new assignment if it saw itself as
+            // the group leader. So report the leader's id from before this static member was replaced. That id never
+            // equals the client's new member id.
             response.leader = old_leader;
             response.members.clear();
         }

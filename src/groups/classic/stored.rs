@@ -1,9 +1,11 @@
 //! What is stored of a classic group, and how the next coordinator continues from it.
 //!
 //! The whole group is stored twice in a rebalance: before members learn the new generation, and before they get their
-//! assignments. So a new coordinator knows every member id and generation that a member can send. Kafka stores a group
-//! only at the second point, so its members lose their partitions if the coordinator fails between the two. A removed
-//! member is deleted from storage at once, so that no rebalance waits for it after a failover.
+//! assignments. So a new coordinator knows every member id and generation that a member can send. Apache Kafka does
+//! only the second write, so its members lose their partitions if the coordinator fails between JoinGroup and
+//! SyncGroup.
+//!
+//! A removed member is deleted from storage at once, so that no rebalance waits for it after a failover.
 
 use super::{ClassicGroup, ClassicMember};
 use crate::group::GroupLimits;

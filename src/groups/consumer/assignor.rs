@@ -173,8 +173,8 @@ impl<'p> PoolShares<'p> {
             .collect()
     }
 
-    /// Assigns each partition that has not stayed with its previous member to the member with the fewest partitions.
-    /// `loads` has the number of partitions of each member.
+    /// Assigns the remaining partitions, which no member has kept. Each goes to the member that has the fewest
+    /// partitions. `loads` has the number of partitions of each member.
     fn give_rest(&mut self, loads: &mut [usize]) {
         let mut by_load = self.by_load(loads);
         let topics = self.pool.topics.iter();

@@ -13,17 +13,18 @@ use storage::ids::PartitionId;
 /// The epoch with which a static member leaves. Its partitions stay reserved for one session timeout.
 pub const STATIC_LEAVE_EPOCH: i32 = -2;
 
-/// The default time between the heartbeats of a KIP-848 member. It is below Kafka's 5 s, because moving a partition
-/// takes up to two intervals. A coordinator with many members chooses a longer interval.
+/// The default time between the heartbeats of a KIP-848 member. It is shorter than Kafka's 5 s to speed up rebalances:
+/// moving a partition takes up to two heartbeat intervals. A coordinator with many members chooses a longer interval.
 const HEARTBEAT_INTERVAL_MS: u32 = 1_000;
 /// The default session timeout of a KIP-848 member, as in Kafka.
 const SESSION_TIMEOUT_MS: u32 = 45_000;
 /// The shortest heartbeat interval while a group reconciles, in milliseconds. It must cover a round trip and a
 /// replicated write, because librdkafka also uses it as the heartbeat's timeout.
 const MIN_INTERVAL_MS: u32 = 250;
-/// The longest default heartbeat interval, in milliseconds.
+/// The default heartbeat interval grows with the coordinator's load, up to this many milliseconds.
 const MAX_INTERVAL_MS: u32 = 5_000;
-/// The default heartbeat interval grows by this many milliseconds for each member in the coordinator's groups.
+/// To limit the coordinator's load, the default heartbeat interval is this many milliseconds times the number of
+/// members in all its groups. The result is kept between `HEARTBEAT_INTERVAL_MS` and `MAX_INTERVAL_MS`.
 const INTERVAL_MS_PER_MEMBER: usize = 4;
 
 /// A ConsumerGroupHeartbeat request. A field that is `None` has not changed since the member's last heartbeat.
@@ -83,8 +84,8 @@ pub(crate) struct Timing {
 }
 
 /// Lengthens heartbeat intervals while the coordinator responds slowly. librdkafka waits only one heartbeat interval
-/// for a response, and then reconnects after longer and longer pauses. With short intervals, an overload would end the
-/// sessions of such clients.
+/// for a response, and then reconnects with a growing backoff. If the interval stayed short, such clients would keep
+/// timing out until their sessions expired.
 #[derive(Debug, Default)]
 pub(crate) struct SlowResponses {
     last: Option<Millis>,
@@ -93,7 +94,7 @@ pub(crate) struct SlowResponses {
 impl SlowResponses {
     /// A response that takes this long is slow.
     const THRESHOLD_MS: Millis = HEARTBEAT_INTERVAL_MS as Millis / 2;
-    /// How long heartbeat intervals stay long after a slow response.
+    /// After a slow response, the coordinator hands out a longer heartbeat interval for this many milliseconds.
     const BACKOFF_MS: Millis = 30_000;
 
     /// The heartbeat interval to send in a response that is ready at `now`, for a heartbeat that arrived at `arrived`.
@@ -162,8 +163,9 @@ impl ConsumerGroup {
         let has_changed = self.reconcile(id, request.epoch, request.owned.as_ref(), view, now);
         let interval = self.interval(timing, now);
         let member = self.members.get_mut(id).expect("the member was checked or admitted");
-        // librdkafka stops waiting for a response after one heartbeat interval, and its next heartbeat does not show
-        // that it missed the response. So repeat the assignment in each response until the member reports owning it.
+        // A member may miss the response with its new assignment, because librdkafka waits only one heartbeat interval
+        // for it. The coordinator can't tell that from the next heartbeat. So repeat the assignment in each response
+        // until the member reports owning it.
         let is_assigned = |owned: &BTreeSet<PartitionId>| member.assigned.keys().eq(owned);
         if request.owned.as_ref().is_some_and(is_assigned) {
             member.repeat_assignment_until = 0;
@@ -197,16 +199,17 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// The next heartbeat interval. Partitions move only with heartbeats, so the interval is short after a change, and
-    /// then grows.
+    /// The heartbeat interval to send to a member. A rebalance advances only when members send heartbeats, so the
+    /// interval is short after the group has changed, and then grows back to normal.
     fn interval(&self, timing: Timing, now: Millis) -> u32 {
         let quiet = self.changed_at.and_then(|at| u32::try_from((now - at) / 4).ok());
         let shortest = MIN_INTERVAL_MS.max(self.members.len() as u32 / 2);
         quiet.unwrap_or(u32::MAX).max(shortest).min(timing.heartbeat_interval)
     }
 
-    /// The existing member that the joining member replaces: one with the same member id, or one with the same instance
-    /// id that has left or uses the classic protocol.
+    /// Finds the existing member that a joining member replaces: the one with the same member id, or else the one with
+    /// the same instance id. A member that matches only by instance id must have left or use the classic protocol;
+    /// otherwise the join fails. It also fails if the two ids belong to different members.
     fn replaced_by(&self, join: &ConsumerHeartbeat) -> Result<Option<&ConsumerMember>, GroupError> {
         let holder = join.instance.as_ref().and_then(|instance| self.instances.get(instance));
         let same_id = self.members.get(&join.member_id);

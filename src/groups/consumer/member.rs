@@ -29,8 +29,8 @@ pub(super) struct ConsumerMember {
     /// The member epoch: the epoch of the target assignment that the member has reached.
     /// [`STATIC_LEAVE_EPOCH`](super::STATIC_LEAVE_EPOCH) while a static member is away.
     pub(super) epoch: i32,
-    /// The member epoch in the request whose response gave the member its current `epoch`. It is still accepted,
-    /// because the member sends it again if that response was lost.
+    /// The epoch that the member sent in the request that moved it to its current `epoch`. If the response was lost,
+    /// the member sends this old epoch again, so it is still accepted.
     pub(super) previous_epoch: i32,
     /// The member's target assignment: the partitions that it will have once it is reconciled.
     pub(super) target: BTreeSet<PartitionId>,
@@ -41,7 +41,8 @@ pub(super) struct ConsumerMember {
     /// Until this time, each response repeats the member's assignment. 0 once the member has reported that assignment.
     pub(super) repeat_assignment_until: Millis,
     pub(super) session_deadline: Millis,
-    /// The member is removed unless it has given up `revoking` by this time. A classic member must also have rejoined.
+    /// The time by which the member must have released the partitions that it is revoking. A classic member must also
+    /// have rejoined by then. A member that misses this deadline is removed.
     pub(super) rebalance_deadline: Millis,
 }
 
@@ -73,8 +74,9 @@ impl ConsumerMember {
         !self.protocols.is_empty()
     }
 
-    /// Whether the member holds exactly the partitions of its target assignment. A classic member can be reconciled in
-    /// an epoch before `assignment_epoch`, because it rejoins only if its partitions change.
+    /// Whether the member holds exactly the partitions of its target assignment. A KIP-848 member must also have
+    /// reached `assignment_epoch`. A classic member need not, because it rejoins, and so gets a new epoch, only if its
+    /// partitions change.
     pub(super) fn is_reconciled(&self, assignment_epoch: i32) -> bool {
         // A member that has reached the assignment epoch has no assigned partition outside its target assignment, so
         // comparing the sizes is enough.
@@ -86,17 +88,17 @@ impl ConsumerMember {
         has_target && self.revoking.is_empty()
     }
 
-    /// Whether the member has released all partitions that it must revoke, judging by `owned`, the partitions that its
-    /// request reports.
+    /// Whether the member has released all partitions that it must revoke. `owned` has the partitions that its request
+    /// reports.
     ///
-    /// The report counts only if it also lists all assigned partitions. While librdkafka is applying a new assignment,
-    /// it still reports the previous one. Such an outdated report can omit a partition that the application is just
-    /// about to start consuming.
+    /// A report that lacks any currently assigned partition is outdated, and is ignored. librdkafka sends such reports
+    /// while it applies a new assignment. They can omit a partition that the application is about to start consuming,
+    /// which would wrongly look like a release.
     pub(super) fn has_released(&self, owned: Option<&BTreeSet<PartitionId>>, view: &TopicView) -> bool {
         let is_acknowledged = |owned: &BTreeSet<PartitionId>| {
             let is_dropped = |id: &PartitionId| view.state.topic_by_id(id.topic).is_none();
-            // A joining member need not report its assigned partitions. In epoch 0, it has inherited them from the
-            // member that it replaces, and does not know them yet.
+            // A joining member need not report its assigned partitions. For example, a member in epoch 0 has inherited
+            // them from the member that it replaces, and does not know them yet.
             let is_joining = self.is_classic() || self.epoch == 0;
             let is_current = is_joining || self.assigned.keys().all(|id| owned.contains(id) || is_dropped(id));
             is_current && !self.revoking.keys().any(|id| owned.contains(id))

@@ -15,12 +15,12 @@ use proto::MemberRow;
 use std::collections::BTreeSet;
 use storage::ids::PartitionId;
 
-/// The assignors that come with Kafka's clients. librdkafka adds user data to their assignments, but does not need that
-/// data.
+/// The assignors that come with Kafka's clients. A classic group that uses one of them can be converted to KIP-848 even
+/// if its assignments have user data. The conversion loses that data, but librdkafka, which adds it, does not need it.
 const STANDARD_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
 
-/// Maximum size of a classic group that can be converted. It is limited because the group is decoded while all groups
-/// are locked. By default, Kafka stores at most 1 MiB of a group.
+/// Maximum size of a classic group that can be converted to KIP-848. It is limited because the group is decoded while
+/// all groups are locked. For comparison, Apache Kafka by default stores at most 1 MiB per group.
 const MAX_CONVERTED_BYTES: usize = 4 << 20;
 
 impl ConsumerGroup {

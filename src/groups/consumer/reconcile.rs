@@ -12,8 +12,9 @@ use std::sync::Arc;
 use storage::ids::PartitionId;
 use storage::planted::{self, Bug};
 
-/// Sets the default pause between two computations of the target assignment, in milliseconds: (members + partitions)
-/// divided by this number. So a small group never waits, and many members that join together cause few computations.
+/// The default pause between two computations of the target assignment is (members + partitions) divided by this
+/// number, in milliseconds. A small group thus never waits. In a large group, members that join during the pause share
+/// one computation.
 const SIZE_PER_MILLISECOND: usize = 100;
 
 impl ConsumerGroup {
@@ -31,9 +32,11 @@ impl ConsumerGroup {
     /// passed since the last computation.
     ///
     /// # Errors
-    /// The topics or their partitions need more memory than the group may have. The member `requester` is then removed.
-    /// Exception: if `requester` has target partitions and another member has none, that other member is the likely
-    /// cause, so the call succeeds without computing anything.
+    /// The topics or their partitions need more memory than the group may have. `requester`, the member whose request
+    /// is being handled, is then removed.
+    ///
+    /// There is one exception. If `requester` already has target partitions and another member has none, that other
+    /// member has probably caused the excess. The call then succeeds without computing anything.
     pub(super) fn update_targets(
         &mut self,
         requester: &str,

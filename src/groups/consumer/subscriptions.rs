@@ -10,8 +10,8 @@ use std::sync::Arc;
 /// patterns, are resolved by a background job.
 const MAX_NAMES_IN_STEP: usize = 1_000;
 
-/// Maximum number of distinct subscriptions with a pattern in one group. The memory limits alone are not enough,
-/// because the topics that a pattern matches are counted only after they have been looked up.
+/// Maximum number of distinct subscriptions with a pattern in one group. This bounds the work of matching patterns
+/// against topics. The memory limits can't bound it, because they are checked only after the matching.
 const MAX_PATTERNS: usize = 100;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -23,8 +23,8 @@ pub(crate) struct Subscriptions {
     ids: HashMap<Arc<Subscription>, SubscriptionId>,
     last_id: u64,
     bytes: usize,
-    /// The [`TopicView::version`] of the catalog with which all subscriptions are resolved to topics, or will be by a
-    /// background job.
+    /// The catalog version ([`TopicView::version`]) for which the topics of all subscriptions were last looked up. A
+    /// background job may still be doing that lookup.
     version: Option<u64>,
     /// A background job for resolving subscriptions to topics, which the coordinator has yet to take and run.
     job: Option<ResolveJob>,

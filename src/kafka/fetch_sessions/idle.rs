@@ -84,7 +84,8 @@ impl IdlePartitions {
         self.by_route.iter().map(|(route, ids)| (*route, ids.len()))
     }
 
-    /// The id of a partition that the client names, if its topic has idle partitions.
+    /// Converts a topic and partition index, as the client gives them, to a `PartitionId`. `None` if the topic has no
+    /// idle partitions. The partition itself need not be idle.
     pub(super) fn find(&self, key: &TopicKey, partition: i32) -> Option<PartitionId> {
         Some(PartitionId {
             topic: *self.topic_ids.get(key)?,
@@ -221,8 +222,9 @@ impl IdlePartitions {
         changed
     }
 
-    /// The leader `node` watches this session's idle partitions for changes. Takes the additions to and removals from
-    /// that set that are still unsent, to send them with the next fetch to `node`.
+    /// Takes the partitions that the leader `node` must start or stop watching for this session, and that it has not
+    /// been told about yet. They are sent with the next fetch to `node`. A remote leader watches idle partitions in
+    /// order to report when they change.
     pub fn take_remote_changes(&mut self, node: NodeId) -> Option<RemoteSession> {
         self.remote.get_mut(&node).map(RemoteSession::take_changes)
     }

@@ -90,8 +90,8 @@ impl RequestedPartitions {
         self.topics.iter().map(TopicKey::bytes).sum::<usize>() + self.partitions.len() * PARTITION_BYTES
     }
 
-    /// True if certainly no partition is repeated. This quick check also returns false if the partitions are not in
-    /// order, but clients usually send them in order.
+    /// A quick check for repeated partitions. True means that none is repeated. False means that one is repeated, or
+    /// just that the partitions are not in order. Clients usually send them in order.
     fn has_no_duplicates(&self) -> bool {
         let mut seen = HashSet::with_capacity(self.topics.len());
         self.topics.iter().all(|topic| seen.insert(topic))

@@ -101,8 +101,8 @@ pub(crate) async fn describe_configs(
     Ok(DescribeConfigsResponse::default().with_results(results.collect()))
 }
 
-/// Approximate memory of a resource's part of the response. A value that a client has set appears there up to four
-/// times.
+/// Approximate memory, in bytes, of one resource's part of the response. Each value that a client has set is counted
+/// four times, because the response may hold that many copies of it.
 fn response_bytes(access: &Access<'_>, resource: &DescribeConfigsResource, key_bytes: usize) -> usize {
     let topic = access.names.topic(access.state(), &resource.resource_name).ok();
     let values = topic.iter().flat_map(|topic| topic.kafka_configs.values());
@@ -264,8 +264,8 @@ pub(crate) async fn alter_configs(call: &KafkaCall, request: AlterConfigsRequest
     AlterConfigsResponse::default().with_responses(responses.collect())
 }
 
-/// Alters each resource, and returns its type and name with its error code and message. If the request repeats a
-/// resource, one change could undo the other, so both are refused.
+/// Alters each resource, and returns its type and name with its error code and message. A resource that the request
+/// names more than once is refused each time, because one change could undo another.
 async fn alter_all(
     call: &KafkaCall,
     resources: Vec<AlterConfigsResource>,
@@ -347,8 +347,9 @@ fn alter_command(
     for config in &resource.configs {
         change(call, &mut after, config)?;
     }
-    // Resetting `retention.ms` must not shorten the retention, which would delete records. So a reset yields the
-    // default retention of new topics only if the topic already has exactly that retention.
+    // Resetting `retention.ms` must not shorten the retention, which would delete records. So a reset normally means
+    // "keep forever", and not the default retention of new topics. The exception is a topic that already has exactly
+    // that default: it keeps its retention.
     if state.retain_ms_for(&topic.namespace_name, &after) == before.retain_ms {
         after.retain_ms = before.retain_ms;
     }

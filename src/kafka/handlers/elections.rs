@@ -65,7 +65,7 @@ pub(crate) async fn elect_leaders(
             .with_partition_id(index)
             .with_error_code(code)
             .with_error_message(message);
-        // As in Kafka, the response for all partitions leaves out those that need no election.
+        // As in Kafka, if the request is for all partitions, the response leaves out those that need no election.
         (!is_for_all || code != ResponseError::ElectionNotNeeded.code()).then_some(result)
     };
     let results = topics.into_iter().map(|(name, partitions)| {

@@ -123,15 +123,16 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
             return write(&head, &[], Vec::new()).map(|pieces| KafkaResponse::Pieces(pieces, BytePermit::default()));
         }
     };
-    // Without a fetch session, clients rotate the order of their partitions so that none starves. A quota defeats that,
-    // because it leaves some fetches empty. So for a client with a quota and no session, rotate the partitions here.
+    // Without a fetch session, clients rotate the order of their partitions with each fetch, so that none starves. A
+    // quota leaves some fetches empty, so the same partitions may lose their turn again and again. For a client with a
+    // quota and no session, this member therefore rotates the partitions itself.
     let must_rotate = session.is_none() && allowed_bytes != Some(usize::MAX);
     let first_index = call.peer.next_fetch_index.load(Relaxed).min(wants.partitions.len());
     if must_rotate {
         wants.sort(first_index);
     }
-    // Never wait for more bytes than fit into the response. Kafka differs: it still waits if the per-partition limits
-    // are too small.
+    // Lower `min_bytes` to what the response can hold, given its total and per-partition limits. Kafka ignores the
+    // per-partition limits here, and so can wait for more bytes than it may return.
     let fits: usize = wants.partitions.iter().map(|wanted| wanted.from.max_bytes).sum();
     bounds.min_bytes = bounds.min_bytes.min(bounds.max_bytes).min(fits + idle.max_bytes());
     let mut fetcher = Fetcher::new(call, wants, idle, &request.rack_id);

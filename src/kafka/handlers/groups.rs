@@ -88,7 +88,8 @@ fn find_group(call: &KafkaCall, access: &Access<'_>, action: Action, name: &str)
             log.log_limited(|more| tracing::warn!(more, "a group has no coordinator: {why}"));
             Err(GroupError::CoordinatorNotAvailable)
         }
-        // Only a caller who may use the groups of all group scopes learns that a group scope does not exist.
+        // Reveal that a group scope does not exist only to a caller who may use the groups of every scope. Other
+        // callers get an authorization error.
         Err(GroupNameError::UnknownGroupScope) if access.may(Action::Declare, AccessTarget::Store) => {
             Err(GroupError::InvalidGroupId)
         }

@@ -201,8 +201,9 @@ pub(crate) async fn offset_for_leader_epoch(
     OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
 }
 
-/// The largest epoch up to the requested epoch, and its end offset. The current epoch ends at the log end. A future
-/// epoch gives (-1, -1). An epoch older than all known epochs ends at the log start.
+/// Returns the newest leader epoch that is not above the requested one, and the offset at which that epoch ends. The
+/// current epoch ends at the log end. A future epoch gives (-1, -1). An epoch older than all known epochs ends at the
+/// log start.
 fn epoch_end(requested: &OffsetForLeaderPartition, result: &OffsetQueryResult) -> (i32, i64) {
     let offsets = &result.offsets;
     let epoch = requested.leader_epoch;

@@ -84,9 +84,11 @@ pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> Resu
     Ok(response)
 }
 
-/// Takes a read barrier if the response would say or imply that a topic does not exist, which admin clients take as
-/// final. Returns true if the barrier failed, so that a missing topic may in fact exist. A request for all topics then
-/// fails instead, because its response can't mark omitted topics with an error.
+/// Takes a read barrier if the response would say or imply that a topic does not exist, because admin clients take that
+/// as final. Returns true if the barrier failed: a missing topic may then in fact exist.
+///
+/// A request for all topics always needs the barrier, and returns an error if it fails. Its response has no way to say
+/// that the list may be incomplete.
 async fn confirm_absences(call: &KafkaCall, request: &MetadataRequest) -> Result<bool, RequestError> {
     let Some(named) = request
         .topics
@@ -120,7 +122,7 @@ fn response_bytes(access: &Access<'_>, requested: Option<&[MetadataRequestTopic]
     }
 }
 
-/// Removes repeated topics from a request. An id takes precedence over a name.
+/// Removes repeated topics from a request. An entry with both a topic id and a name is identified by its id.
 fn distinct(requested: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic> {
     let key = |topic: &MetadataRequestTopic| (topic.name.clone().filter(|_| topic.topic_id.is_nil()), topic.topic_id);
     requested.into_iter().unique_by(key).collect()

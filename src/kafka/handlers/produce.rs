@@ -100,8 +100,8 @@ pub(crate) async fn submit(
     Ok(completion.boxed())
 }
 
-/// How long the response may have to wait after a timeout, until remote leaders are certain to refuse the forwarded
-/// batches (the fence). Zero if this member leads all partitions.
+/// The time that remote leaders may need, after a timeout, until they are certain to refuse the forwarded batches (the
+/// fence). The response must wait for that. Zero if this member leads all partitions.
 fn fence_time(call: &KafkaCall, batches: &[ReceivedBatch]) -> Duration {
     let ranges = &call.broker().ranges;
     let mut targets = batches.iter().map(|batch| &batch.target);
@@ -112,9 +112,11 @@ fn fence_time(call: &KafkaCall, batches: &[ReceivedBatch]) -> Duration {
     }
 }
 
-/// How long to wait for the result of a produce. After `timeout_ms` without a response, Java's producer retries at
-/// another member. By then the leader must be certain to refuse the batch that this member forwarded. Ensuring that
-/// takes up to `fence`, so `fence` is subtracted from the timeout, but never more than half of the timeout.
+/// How long to wait for the result of a produce: `timeout_ms` minus `fence`, but at least half of `timeout_ms` and at
+/// least `MIN_WAIT`.
+///
+/// After `timeout_ms` without a response, Java's producer retries at another member. By then the leader must be certain
+/// to refuse the batch that this member forwarded. Ensuring that takes up to `fence`.
 fn result_wait(timeout_ms: i32, fence: Duration) -> Duration {
     let timeout = Duration::from_millis(timeout_ms.max(0) as u64);
     (timeout - fence.min(timeout / 2)).max(MIN_WAIT)

@@ -34,7 +34,7 @@ pub(crate) async fn describe_quorum(call: &KafkaCall, request: DescribeQuorumReq
         _ => Err(ResponseError::UnknownTopicOrPartition),
     };
     let partition = described.unwrap_or_else(|error| PartitionData::default().with_error_code(error.code()));
-    // Members have no controller listeners that a client could use.
+    // List each voter by its id only, without addresses: members have no controller listeners that a client could use.
     let voters = partition.current_voters.iter().filter(|_| call.version >= 2);
     let nodes = voters
         .map(|voter| Node::default().with_node_id(voter.replica_id))

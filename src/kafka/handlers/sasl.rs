@@ -67,14 +67,15 @@ pub(crate) async fn token(call: &KafkaCall, token: Bytes) -> Result<KafkaRespons
     Ok(KafkaResponse::Whole(BytesMut::zeroed(4)))
 }
 
-/// Checks a token. Returns the lifetime of the authentication in milliseconds, or the message of the refusal. A refusal
-/// may also report a transient error, after which the client should retry.
+/// Checks the name and password in a SASL PLAIN token. Returns the lifetime of the authentication in milliseconds, or
+/// the message of the refusal. The message may describe a transient problem, such as an overload.
 ///
-/// Clients take a refusal as final. So if this member may not know the password yet, the connection closes instead.
+/// Clients do not retry after a refusal. So if this member's catalog may be too old to have the password, returns the
+/// outer error instead, which closes the connection.
 async fn check(call: &KafkaCall, token: Bytes) -> Result<Result<i64, String>, RequestError> {
     let authentication = &call.peer.authentication;
     // A failed authentication gets a delayed response, to slow down password guessing. The delay is skipped if the
-    // password could not be checked: such a request has waited already, or too many authentications are waiting.
+    // password could not be checked, as under overload: the response then tells a guesser nothing.
     let mut guessed = true;
     let outcome = match plain::parse(&token) {
         Err(why) => Err(why.to_owned()),

@@ -86,9 +86,9 @@ fn group_id(id: Option<&GroupId>) -> Result<&str, ResponseError> {
         .ok_or(ResponseError::InvalidRequest)
 }
 
-/// The value for the leader id and the leader epoch in a partition's response: -1 (unknown) after
-/// NOT_LEADER_OR_FOLLOWER, otherwise 0. Clients read these fields only after that error. They need not be told the
-/// leader, because any member forwards their requests to it.
+/// The value for the leader id and the leader epoch in a partition's response: -1 (unknown) with
+/// NOT_LEADER_OR_FOLLOWER, otherwise 0. Clients read these fields only after that error. The real leader is never
+/// named, because any member forwards share requests to it.
 fn no_leader(error: i16) -> i32 {
     if error == ResponseError::NotLeaderOrFollower.code() {
         -1

@@ -10,14 +10,15 @@ use bytes::BufMut;
 pub struct Filling<'t> {
     /// The value of each string and each blob.
     pub text: &'t str,
-    /// One string that gets another value than `text`: its index among the strings outside of lists, and its value
-    /// (`None` for null).
+    /// Overrides `text` for a single string field. Has the field's index, counting only strings outside of lists, and
+    /// its value (`None` for null).
     pub exception: Option<(usize, Option<&'t str>)>,
     /// The value of each boolean and each one-byte code.
     pub code: u8,
     /// The value of each larger number outside of lists. Numbers in lists are 0.
     pub number: i64,
-    /// Maximum number of entries in the list that is filled. The list gets fewer if the guard would refuse the request.
+    /// `largest_frames` fills one list of each request with copies of an entry. This is the maximum number of copies.
+    /// The list gets fewer if `guard.rs` would refuse the request.
     pub repeats: usize,
 }
 

@@ -36,7 +36,7 @@ pub fn check(config: &Config, dir: &Path) -> anyhow::Result<Vec<String>> {
     })
 }
 
-/// Whether a start would find the data directory damaged.
+/// Whether the data directory has damage that would prevent a node from starting from it.
 pub(crate) async fn is_damaged(data_dir: &DataDir, settings: &StoreSettings) -> bool {
     match open_view(data_dir, settings).await {
         Ok(storage) => {
@@ -49,7 +49,8 @@ pub(crate) async fn is_damaged(data_dir: &DataDir, settings: &StoreSettings) -> 
 
 async fn open_view(data_dir: &DataDir, settings: &StoreSettings) -> anyhow::Result<Storage> {
     let opened = open_files(Arc::new(Overlay::new(data_dir.files.clone())), &data_dir.dir, settings).await;
-    // The copy-on-write overlay never writes to the disk, so a disk error is a failed read, which counts as damage.
+    // The files are opened through a copy-on-write overlay, which never writes to the disk. So any disk error comes
+    // from a read, and counts as damage.
     opened.map_err(|error| {
         if is_disk_error(&error) {
             error.context(Damaged)
@@ -93,7 +94,7 @@ fn partition_faults(log: &PartitionLog, catalog: &CatalogState) -> Vec<String> {
     let id = log.id();
     let (mut from, end) = log.bounds();
     let mut faults = Vec::new();
-    // The files of a dropped topic are about to be deleted.
+    // Skip a partition whose topic was dropped, because its files are about to be deleted.
     let Some(topic) = catalog.topic_by_id(id.topic) else {
         return faults;
     };

@@ -18,8 +18,11 @@ use storage::ids::PartitionId;
 /// each change.
 ///
 /// # Errors
-/// The node could not start from its data directory, the partition is not stored in it, or a segment with these offsets
-/// has damaged batches outside of these offsets. Nothing is changed then.
+/// Nothing is changed in these cases:
+///
+/// * The data directory is too damaged for a node to start from it.
+/// * The partition is not stored in the data directory.
+/// * One of the segments to rewrite also has damaged batches outside of the named offsets.
 pub fn give_up(config: &Config, what: &GiveUp) -> anyhow::Result<Vec<String>> {
     let data_dir = DataDir::claim_existing(&what.path)?;
     runtime()?.block_on(async {
@@ -42,7 +45,8 @@ pub fn give_up(config: &Config, what: &GiveUp) -> anyhow::Result<Vec<String>> {
 /// Returns the lines of the report.
 async fn give_up_in(storage: &Storage, what: &GiveUp) -> anyhow::Result<Vec<String>> {
     let catalog = stored_catalog(storage)?;
-    // Also search the dropped topics that are kept for the backup, because damage prevents the backup from saving them.
+    // Also look among the dropped topics that stay on disk until the backup has saved them. The backup can't save such
+    // a topic until its damaged batches are removed.
     let kept = catalog.kept_topics().map(|kept| &kept.topic);
     let topic = catalog
         .topics()

@@ -47,9 +47,9 @@ pub fn recover(what: &UnsafeRecover) -> anyhow::Result<String> {
     let data_dir = DataDir::claim_existing(&what.path)?;
     runtime()?.block_on(async {
         if what.accept_files {
-            // `--accept-files` resets the anchor files, which reveal a truncated log or checkpoint, before the
-            // recovery's checks can run. So do a dry run on a copy-on-write overlay first: a failed check must change
-            // nothing.
+            // The anchor files record how far the write-ahead log and the checkpoint were written. `--accept-files`
+            // resets them before the recovery's checks can run, but a failed check must change nothing. So do a dry run
+            // on a copy-on-write overlay first.
             recover_in(
                 Arc::new(Overlay::new(data_dir.files.clone())),
                 what,
@@ -107,7 +107,8 @@ struct Recovery<'a> {
     meta: &'a MetaStore,
     /// The catalog as this node knows it.
     catalog: CatalogMachine,
-    /// The encoded Raft log id and membership that the catalog's last checkpoint covers. `None` without a checkpoint.
+    /// The Raft log id and the membership as of the catalog's last checkpoint, in encoded form. `None` without a
+    /// checkpoint.
     marker: Option<Vec<u8>>,
 }
 
@@ -129,8 +130,8 @@ impl Recovery<'_> {
         Ok(lost)
     }
 
-    /// Raises the term of each range, because the lost end of the write-ahead log may have contained votes. Terms are
-    /// leader epochs, so no term may be used twice.
+    /// Raises the Raft term of each range, after the end of the write-ahead log was lost. The lost part may have
+    /// recorded a newer term. Kafka clients see terms as leader epochs, so no term may be used twice.
     ///
     /// # Errors
     /// A range has another voter. This node may have lost writes, so it must not rejoin that voter.
@@ -232,8 +233,9 @@ impl Recovery<'_> {
         Ok(report)
     }
 
-    /// Fails if the `lost` members have all replicas of a range that is not among `recovered`. The store refuses the
-    /// data directories of lost members for ever, so that range's data could never be brought back.
+    /// Fails if a range has all its replicas on the `lost` members, and is not in `recovered`. Once these members are
+    /// declared lost, the store refuses their data directories forever. That range's data could then never be brought
+    /// back.
     fn check_other_replicas(&self, lost: &BTreeSet<NodeId>, recovered: &BTreeSet<RangeId>) -> anyhow::Result<()> {
         let state = self.catalog.state();
         let at_risk: Vec<String> = state
@@ -341,13 +343,13 @@ async fn force_data_ranges(
     Ok(())
 }
 
-/// Whether a range is being split off from one of `parents`.
+/// Whether the range `row` is a child that is being split off from one of `parents`.
 fn follows_parent(state: &CatalogState, row: &RangeRow, parents: &BTreeSet<RangeId>) -> bool {
     row.ancestors.last().is_some_and(|parent| parents.contains(parent)) && state.awaits_split(row)
 }
 
-/// The ranges whose only voter this node must become, because their majority is among the `lost` nodes. If such a range
-/// has other surviving voters, the error names the range and these voters.
+/// Returns the ranges that can't reach a quorum without the `lost` nodes. This node must become their only voter. If
+/// such a range has other surviving voters, the error names the range and these voters.
 fn alone(
     node: NodeId,
     ranges: &[SurvivingReplica],

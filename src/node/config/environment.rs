@@ -1,7 +1,8 @@
-//! Combines the command line with the environment. If they conflict, the command line wins.
+//! Combines the command line with the environment variables. If they conflict, the command line wins.
 //!
-//! The variables of a service or container apply to every process in it. If a user types PATH, --at or a script there,
-//! those arguments must override the variables that were meant for the node.
+//! The variables that configure a node in a service or container apply to every process there. A user may run the shell
+//! in that container, with a data directory, `--at` or a script. Those arguments must override the variables that were
+//! meant for the node.
 
 use super::{Config, help};
 use clap::error::ErrorKind;

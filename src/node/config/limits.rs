@@ -23,7 +23,7 @@ pub struct Limits {
           value_parser = RangedU64ValueParser::<usize>::new().range(1..=1_000_000))]
     pub max_connections_per_address: usize,
 
-    /// Maximum number of connections to the HTTP port. Half of them may wait in READ .. WAIT.
+    /// Maximum number of connections to the HTTP port. At most half of them may be blocked in a READ .. WAIT statement.
     #[arg(long, value_name = "COUNT", env = "TESSARIDB_MAX_HTTP_CONNECTIONS", default_value_t = 1_200,
           hide_short_help = true, value_parser = RangedU64ValueParser::<usize>::new().range(1..=100_000))]
     pub max_http_connections: usize,
@@ -46,7 +46,8 @@ pub struct Limits {
           value_parser = clap::value_parser!(u64).range(1..=600))]
     pub authentication_seconds: u64,
 
-    /// Largest request on the Kafka and RESP ports, in bytes. Before authentication, the limits are 524288 and 16384.
+    /// Largest request on the Kafka and RESP ports, in bytes. Before authentication, the limit is 524288 for Kafka and
+    /// 16384 for RESP.
     #[arg(long, value_name = "BYTES", env = "TESSARIDB_MAX_REQUEST_BYTES",
           default_value_t = connections::DEFAULT_MAX_REQUEST_BYTES, hide_short_help = true,
           value_parser = clap::value_parser!(u32).range(1_048_576..=1_073_741_824))]
@@ -89,9 +90,9 @@ pub struct Limits {
           value_parser = clap::value_parser!(u32).range(..=1_073_741_824))]
     pub send_buffer_bytes: u32,
 
-    /// How long a member may be silent before the other members continue without it, and it closes its client
-    /// connections. Choose at least ten round trips between members. The timeouts of health checks and clients must be
-    /// a quarter longer.
+    /// Failover timeout in milliseconds. If a member is silent for this long, the others continue without it, and it
+    /// closes its client connections. Choose at least ten round trips between members. The timeouts of health checks
+    /// and clients must be at least 1.25 times this value.
     #[arg(long, value_name = "MS", env = "TESSARIDB_LEASE_MS",
           default_value_t = HostConfig::default().lease.as_millis() as u64,
           value_parser = clap::value_parser!(u64).range(300..=20_000))]

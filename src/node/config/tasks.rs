@@ -85,8 +85,8 @@ pub struct UnsafeRecover {
     #[arg(long, value_name = "MEMBER", value_delimiter = ',')]
     pub lost: Vec<String>,
 
-    /// Accept the write-ahead log and the checkpoint as they are, although the log's end or an anchor is lost. Only for
-    /// the last replica: the writes at the lost end are given up.
+    /// Accept the write-ahead log and the checkpoint as they are, even if the log is truncated or an .anchor file is
+    /// lost. Use only on the last replica: the writes in the log's missing end are given up.
     #[arg(long)]
     pub accept_files: bool,
 
@@ -94,7 +94,8 @@ pub struct UnsafeRecover {
     #[arg(long, alias = "give-up-only-copies")]
     pub give_up_only_replicas: bool,
 
-    /// Join the new incarnation of the store that this command has started on another member.
+    /// Join the store that unsafe-recover has already recovered on another member. The value is the id of its new
+    /// incarnation.
     #[arg(long, value_name = "ID")]
     pub incarnation: Option<uuid::Uuid>,
 }
@@ -131,8 +132,8 @@ pub struct Status {
 /// Form a cluster: make running nodes the members of one store.
 ///
 /// The other nodes join the store of the node at --at. The command waits until their replicas are complete. Without
-/// --user, it authenticates as TESSARIDB_INITIAL_USER, if that is set. It can run again: if all members have joined
-/// before, it changes nothing and succeeds, also without a user or while a member is down.
+/// --user, it authenticates as TESSARIDB_INITIAL_USER, if that is set. It is safe to repeat: if all members have
+/// already joined, it changes nothing and succeeds, even without a user or while a member is down.
 #[derive(Clone, Debug, Args)]
 pub struct Form {
     /// All members, including the one at --at. Each has a name, and the address at which the others reach its

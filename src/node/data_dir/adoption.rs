@@ -30,9 +30,12 @@ fn line(step: &str, store: Uuid) -> String {
     with_checksum(format!("{MAGIC} {step} {}", store.simple()))
 }
 
-/// The id of the store that this data directory belongs to; `None` for a single-node store. If a crash interrupted the
-/// emptying of the directory for joining that store, this completes it. A damaged `cluster` file counts as missing: the
-/// catalog also has the store's id, and [`record_store`] writes the file again.
+/// Reads the id of the store that this data directory belongs to; `None` for a single-node store.
+///
+/// A node empties its data directory when it joins a store. If a crash interrupted that, this function completes it.
+///
+/// A damaged `cluster` file counts as missing. That is safe because the catalog also has the store's id, and
+/// [`record_store`] writes the file again.
 pub(crate) fn adopted(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<Option<Uuid>> {
     match read(files, dir) {
         Ok(Some((JOINING, store))) => adopt(files, dir, store).map(|()| Some(store)),
@@ -91,8 +94,9 @@ pub(crate) fn adopt(files: &dyn FileSystem, dir: &Path, store: Uuid) -> anyhow::
     Ok(record(files, dir, store)?)
 }
 
-/// Deletes the records of a damaged data directory. Needs no free space, and frees the space that [`adopt`] needs.
-/// Until `adopt` runs, the data directory still counts as damaged, and keeps its ids.
+/// Deletes the records of a damaged data directory, to free disk space for [`adopt`], which then prepares the directory
+/// for rejoining the store. The deletion itself needs no free space. Until `adopt` runs, the data directory still
+/// counts as damaged, and keeps its node id and store id.
 pub(crate) fn delete_records(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
     fs::remove_if_exists(files, &dir.join("wal.anchor"))?;
     files.sync_dir(dir)?;
@@ -123,8 +127,8 @@ fn empty(files: &dyn FileSystem, directory: &Path) -> io::Result<()> {
     files.sync_dir(directory)
 }
 
-/// Writes the `cluster` file of a node that created its store, once the store has other members. Run it in its own
-/// task.
+/// Waits until the store that this node created has other members, and then records the store's id in the `cluster`
+/// file. Run it in its own task.
 pub(crate) async fn record_store(files: Arc<dyn FileSystem>, dir: PathBuf, catalog: Catalog, node: NodeId) {
     let has_others = |view: &CatalogState| view.members().any(|member| member.node != Some(node));
     let store = catalog

@@ -1,8 +1,8 @@
-//! Disk space that the node keeps for the checkpoint after a deletion.
+//! The ballast: an unnamed file that reserves disk space, so that deleting records can free space even on a full disk.
 //!
 //! The write-ahead log frees the space of deleted records only after the next checkpoint, which itself needs a little
-//! space. Clients can't use up that space, but another program can. So the node holds an unnamed file, the ballast, and
-//! closes it when records are deleted on a disk that has no space left. If the node closed the file earlier, the other
+//! space. Clients can't fill the disk that far, but another program can. When records are deleted on a disk that has no
+//! space left, the node releases the ballast for the checkpoint. It does not release it earlier, because the other
 //! program would take that space, too.
 
 use partition_log::Logs;
@@ -24,8 +24,9 @@ const AMPLE_BYTES: u64 = 4 * BALLAST_BYTES;
 /// The pause between two checks of the free space.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Reserves space on the disk of `dir` with a ballast file. Releases the file when records are deleted on a full disk,
-/// because freeing their space needs a checkpoint. Runs until the future is dropped.
+/// Reserves space on the disk of `dir` with a preallocated file, the ballast. Releases the file when records are
+/// deleted on a full disk. This makes room for a checkpoint, without which the records' space can't be freed. Runs
+/// until the future is dropped.
 pub async fn keep(dir: PathBuf, wal: Arc<Wal>, logs: Arc<Logs>) {
     let mut ballast = None;
     // The count of record deletions when the disk last had ample free space. The ballast file is released only once the

@@ -21,8 +21,9 @@ use tokio::time::sleep;
 
 /// Interval between rounds of requests to the other members.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a node without `--cluster-members` waits for calls from members of a store. Members retry a broken
-/// connection within 300 ms, and abandon an attempt after 2 s.
+/// How long a new node without `--cluster-members` waits before it creates a store, in case the members of an existing
+/// store call it. This is enough for one of their attempts: they retry a broken connection within 300 ms, and abandon
+/// an attempt after 2 s.
 const CLAIM_WAIT: Duration = Duration::from_millis(2500);
 
 /// Decides whether a node with an empty data directory creates a store or joins an existing one. Returns once the

@@ -29,9 +29,9 @@ pub(crate) struct NodeFile {
 }
 
 impl NodeFile {
-    /// The `node` file of an empty data directory. Every build writes the lowest store version here, so that an older
-    /// build can still open the directory. The node may join a store whose version an operator holds, and then be
-    /// rolled back.
+    /// The `node` file of an empty data directory. It always has the lowest store version, so that an older build can
+    /// still open the directory. That matters if the node joins a store whose version an operator holds, and is then
+    /// rolled back to an older build.
     pub fn new(ids: [NodeId; 2]) -> Self {
         Self {
             ids,

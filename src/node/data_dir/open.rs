@@ -78,11 +78,10 @@ impl Storage {
     }
 }
 
-/// Awaits `step`, a part of the node's start that waits for the other members, unless the node stops writing to its
-/// disk first.
+/// Awaits `step`, a part of the node's start that waits for the other members.
 ///
 /// # Errors
-/// `step` failed. Or the node has stopped writing because a sync failed, so that the step would wait for ever.
+/// `step` failed. Or a sync failed meanwhile: the node then stops writing to its disk, and `step` could never finish.
 pub async fn while_writing<T>(host: &RangeHost, step: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     tokio::select! {
         biased;
@@ -94,7 +93,8 @@ pub async fn while_writing<T>(host: &RangeHost, step: impl Future<Output = anyho
 /// Fails if one of the data directory's subdirectories has been replaced by a file.
 fn check_directories(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
     for subdirectory in ["wal", "wal/extents", "topics"].map(|name| dir.join(name)) {
-        // Opening a path inside the subdirectory detects a file without listing anything, and follows symbolic links.
+        // Try to open a nonexistent path inside the subdirectory. That fails with `NotADirectory` if the subdirectory
+        // is really a file. This test needs no directory listing, and follows symbolic links.
         let below = files.open(&subdirectory.join("absent"));
         if below.is_err_and(|error| error.kind() == io::ErrorKind::NotADirectory) {
             return Err(damage(format!("{} is not a directory", subdirectory.display())));
@@ -103,8 +103,9 @@ fn check_directories(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Fails if entries between the checkpoint and the start of the write-ahead log are missing. Recovery truncates the
-/// partition logs to the checkpoint, and could not replay the truncated records.
+/// Fails if the checkpoint is too old for the write-ahead log, so that the entries directly after the checkpoint are
+/// gone. Recovery would truncate the partition logs to the checkpoint, and then be unable to restore their records by
+/// replay.
 fn check_is_current(host: &RangeHost, meta: &Arc<MetaStore>, dir: &Path) -> anyhow::Result<()> {
     for range in host.ranges_in_log() {
         let marker = match range {
@@ -134,7 +135,8 @@ pub(crate) fn is_disk_error(error: &anyhow::Error) -> bool {
     io_causes(error).any(|cause| matches!(cause.raw_os_error(), Some(libc::EIO | libc::EBADMSG)))
 }
 
-/// Whether a start has failed with a disk error or a full disk, so that it is unknown whether the files are intact.
+/// Whether a node's start failed because of a disk error or a full disk. Such an error leaves it unknown whether the
+/// files are intact.
 pub(crate) fn may_hide_damage(error: &anyhow::Error) -> bool {
     is_disk_error(error) || io_causes(error).any(storage::fs::is_full)
 }

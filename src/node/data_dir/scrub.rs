@@ -1,8 +1,10 @@
-//! The scrubber for the files that are read only at a start: the write-ahead log, the checkpoint, and the small files
-//! beside them. Without this scrubber, damage in these files could stay unnoticed until several members are affected.
+//! The scrubber for the files that are read only when the node starts: the write-ahead log, the checkpoint, and small
+//! files such as `node` and `cluster`. Without this scrubber, damage in these files could stay unnoticed until several
+//! members are affected.
 //!
-//! The small files and the checkpoint are rewritten from memory, and the write-ahead log stops using a damaged segment.
-//! Only if that fails does a member restart, and recover through `rejoin`.
+//! To repair damage, the node rewrites the small files and the checkpoint from memory, and stops using a damaged
+//! segment of the write-ahead log. If that fails, the member restarts and rejoins its store as a new node (see
+//! `rejoin`).
 
 use crate::data_dir::adoption::CLUSTER;
 use crate::data_dir::node_file::NodeFile;
@@ -28,7 +30,7 @@ const SMALL_FILE_BYTES: u64 = 4096;
 /// How long to wait for the ranges to purge their Raft entries from a damaged segment of the write-ahead log.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The known damage that would prevent the node from starting from its current files, if any.
+/// Receives a description of any known damage that would prevent the node from restarting from its current files.
 pub type DataDirDamage = watch::Receiver<Option<String>>;
 
 pub(crate) struct DataDirScrubber {

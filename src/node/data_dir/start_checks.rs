@@ -71,8 +71,8 @@ pub(crate) async fn run(
 /// Sends `Hello` to all members, to learn whether this data directory may still take part in the store. A member that
 /// does not respond is ignored, and delays the start by at most three seconds.
 ///
-/// If the node needs other voters for a majority (`needs_others`), it repeats the calls until another node responds or
-/// calls. Otherwise a start without a network would skip the check.
+/// `needs_others` is true if this node is not a majority by itself. It then repeats the calls until another node
+/// responds or calls. Without these retries, a node that starts while the network is down would skip the check.
 async fn ask_members(peering: &Peering, needs_others: bool, reason: &NotReadyReason) -> io::Result<Greetings> {
     let Peering {
         port, peers, identity, ..

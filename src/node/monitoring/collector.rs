@@ -91,7 +91,8 @@ impl Node {
     }
 }
 
-/// Maximum number of series of one metric by topic or group. Each series takes memory in Prometheus.
+/// Maximum number of series in a per-topic or per-group metric. The limit exists because each series takes memory in
+/// Prometheus.
 pub(crate) fn max_series(by_partition: bool) -> usize {
     if by_partition { 10_000 } else { 1_000 }
 }

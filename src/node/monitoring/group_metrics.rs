@@ -64,7 +64,8 @@ impl LagMonitor {
         }
     }
 
-    /// The last measurement; empty if the metrics are read for the first time after a pause.
+    /// Returns the last measurement of the groups' lag. Measuring pauses while the metrics are not read, so the first
+    /// call after a pause returns empty metrics.
     pub fn latest(&self) -> GroupMetrics {
         let latest = self.latest.lock().clone();
         self.read.send_replace(Some(Instant::now()));

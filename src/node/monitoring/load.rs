@@ -20,7 +20,7 @@ use storage::tasks;
 use tls::Expiry;
 use tokio::time::Instant;
 
-/// The recent average of the append duration covers at least this period.
+/// The minimum period over which the recent average duration of appends is computed.
 const AVERAGING_TIME: Duration = Duration::from_secs(10);
 
 /// Measures this node's traffic, disk, memory and health. In a store with several members, it is queried once or twice
@@ -99,8 +99,8 @@ impl LoadMeter {
             recent: Mutex::new(RecentAppends::new(started)),
         });
         let weak = Arc::downgrade(&meter);
-        // Sample regularly, so that the average covers the last seconds even if a single node is queried only once a
-        // day.
+        // Take samples on a timer, not only when the load is queried. A single-node store may be queried only once a
+        // day, and the average must still cover just the last seconds.
         tasks::spawn("load-meter", async move {
             while let Some(meter) = weak.upgrade() {
                 meter.append_times();
@@ -181,7 +181,7 @@ impl LoadMeter {
 
 /// The resident memory of this process in bytes. `None` if `/proc/self/status` is not available.
 fn resident_bytes() -> Option<u64> {
-    // Preallocate the buffer: the file reports no size, so an empty buffer would grow over seven reads.
+    // Preallocate the buffer. The file does not report its size, so a buffer that starts empty would need seven reads.
     let mut status = String::with_capacity(4096);
     File::open("/proc/self/status").ok()?.read_to_string(&mut status).ok()?;
     let size = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;

@@ -37,8 +37,8 @@ pub fn read(catalog: &CatalogState, logs: &Logs, by_partition: bool) -> TopicMet
     metrics
 }
 
-/// Adds one series to each metric, with the sum over `partitions`. A topic without traffic gets its series, too, or
-/// Prometheus would miss the topic's first records.
+/// Adds one series to each metric, with the sum over `partitions`. A topic without traffic also gets its series, at
+/// zero. If a series first appeared with a higher value, rates in Prometheus would miss the topic's first records.
 fn add(metrics: &TopicMetrics, names: Names, logs: &Logs, topic: &Topic, partitions: Range<u32>) {
     let ids = partitions.map(|index| PartitionId { topic: topic.id, index });
     let traffic = logs.traffic(ids.clone());

@@ -1,4 +1,5 @@
-//! Carries out the splits of the ranges that this node leads, and decides when a range may start beside its ancestors.
+//! Carries out the splits of the ranges that this node leads. Also decides when a replica may start on a node that has
+//! replicas of the ranges that it was split from.
 //!
 //! ```text
 //!   catalog   BeginSplit     the controller: names the child and its partitions. Both ranges keep their voters
@@ -26,8 +27,10 @@ const SPLIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause before a failed attempt to split a range, or to raise its Raft term, is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Runs the splits of the ranges that this node leads. Also raises a range's Raft term above its `min_term` in the
-/// catalog, so that Kafka clients never see the leader epoch fall. Returns when the catalog stops.
+/// Runs the splits of the ranges that this node leads. Returns when the catalog stops.
+///
+/// Also raises each range's Raft term above the `min_term` that the catalog has for the range. Kafka clients see the
+/// term as the leader epoch, which must never decrease.
 pub(super) async fn run(host: &RangeHost, broker: &Broker) {
     let mut catalog = broker.catalog().changed();
     let mut routes = broker.routes().changed();
@@ -91,15 +94,16 @@ pub(super) fn may_start(
     if has_log || broker.hosting.stored_ranges()?.contains(&row.id) {
         return Ok(true);
     }
-    // If this node already has a range that was split off from this one, the new replica must not claim that child's
-    // partitions. So wait while the split is still running, or while the local catalog is too old to know all local
-    // ranges.
+    // This node may already have a child that was split off from this range. The new replica must not claim that
+    // child's partitions. So wait if the node has the child of a split that is still running. Also wait if it has a
+    // range that is newer than the local catalog, because that range may be such a child.
     let is_unknown = |id: &RangeId| view.predates(*id) || row.split.as_ref().is_some_and(|split| split.child == *id);
     if local_ranges(host, broker)?.iter().any(is_unknown) {
         return Ok(false);
     }
-    // A local replica of a range that this one was split from may still own the partitions, until it applies the split.
-    // Check the oldest ancestor first, because applying its split may create the replica of the next ancestor.
+    // This range got its partitions through splits of its ancestors. A local replica of an ancestor still owns them
+    // until it has applied its split, so wait for that. Check the oldest ancestor first, because applying its split may
+    // create the local replica of the next one.
     let children = row.ancestors.iter().skip(1).chain([&row.id]);
     for (parent, child) in row.ancestors.iter().zip(children) {
         if local_ranges(host, broker)?.contains(parent) && !broker.hosting.has_applied_split(*parent, *child) {

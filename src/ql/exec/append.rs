@@ -23,11 +23,11 @@ use storage::ids::PartitionId;
 /// A message with more bytes of text than this is encoded on a blocking thread, so that it does not delay other tasks.
 const MAX_INLINE_BYTES: usize = 256 << 10;
 
-/// The messages of a statement may fill a batch up to this many bytes, even if the topic's size limit is lower. Such a
-/// low limit is applied to each message only, because a batch also needs space for its header.
+/// The lowest size limit, in bytes, for a batch that a statement builds. If the topic's size limit is lower, it applies
+/// only to each message, because a batch also needs space for its header.
 const MIN_BATCH_LIMIT: usize = 64 << 10;
-/// The messages of a statement fill a batch up to at most this many bytes, even if the topic's size limit is higher.
-/// Consumers based on librdkafka can't get past a batch of 100 MB.
+/// The highest size limit, in bytes, for a batch that a statement builds, even if the topic allows more. Consumers
+/// based on librdkafka get stuck at a batch of 100 MB.
 const MAX_BATCH_LIMIT: usize = 16 << 20;
 /// Maximum bytes that a record needs besides its key, its value and the value of its `tessari.types` header: the length
 /// and number fields, and that header's name.
@@ -107,9 +107,9 @@ impl MessageWriter {
         topic.max_bytes.unwrap_or(self.max_message_bytes) as usize
     }
 
-    /// Encodes a message like CREATE does, for the given partition or for the one that its value determines. The caller
-    /// has checked the permission to append. `byte_names` lists the fields whose original names are not text, and were
-    /// converted to hex by [`byte_name`].
+    /// Encodes a message as CREATE does. If `partition` is `None`, the message's value determines the partition. The
+    /// caller must have checked the permission to append. `byte_names` lists the fields whose original names are not
+    /// text, and were converted to hex by [`byte_name`].
     ///
     /// [`byte_name`]: crate::json::byte_name
     ///
@@ -143,8 +143,8 @@ impl MessageWriter {
         }
     }
 
-    /// Appends batches, and retries the batches that were refused for lack of a leader. Batches of one partition are
-    /// refused together, so they keep their order.
+    /// Appends batches, and retries those that were refused for lack of a leader. Retries can't reorder a partition's
+    /// batches, because either all of them are refused or none.
     async fn append_with_retry(&self, batches: &[AppendBatch]) -> Vec<Result<Appended, AppendError>> {
         let mut retry = LeaderRetry::new(&self.broker);
         let mut results = self.broker.appender.append(batches.to_vec()).await.await;

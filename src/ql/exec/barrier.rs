@@ -17,13 +17,13 @@ use std::sync::Arc;
 /// How current this member's catalog must be for a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Consistency {
-    /// The statement runs on the local view of the catalog, because it describes this member, or a partition's leader
-    /// decides its result.
+    /// The statement needs no read barrier, and uses the local catalog as it is. This is for statements that describe
+    /// this member, or whose result comes from a partition's leader.
     Local,
     /// The statement runs behind a read barrier.
     Confirmed,
-    /// The statement tries a read barrier, but also runs if the barrier fails, because operators need it without a
-    /// majority. The result is then marked as unconfirmed.
+    /// The statement tries a read barrier, but also runs if the barrier fails. Operators need such statements to
+    /// diagnose a store that has lost its majority. The result is then marked as unconfirmed.
     Diagnostic,
 }
 
@@ -53,7 +53,8 @@ fn consistency(statement: &Statement, permissions: &StatementPermissions<'_>) ->
 }
 
 /// Whether the local catalog, which may be outdated, has the topic, partition and message group of a read, and permits
-/// the read. False if `group` is not a known message group, because it may have been declared as one just now.
+/// the read. False if `group` is given but is not a known message group: the local catalog may just not have received
+/// its declaration yet.
 fn may_read(
     permissions: &StatementPermissions<'_>,
     topic: &TopicName,
@@ -118,8 +119,9 @@ fn mark_unconfirmed(value: &mut Value) {
     }
 }
 
-/// If an append was refused as invalid, checks with a read barrier whether the definition in `topic` was outdated. If
-/// so, replaces the error with `Retry`. Any other result is returned unchanged.
+/// An append may be refused as invalid only because `topic` is an outdated definition. After such a refusal, this
+/// checks the definition with a read barrier, and returns `Retry` if it was outdated. Any other result is returned
+/// unchanged.
 pub(super) async fn confirm_refusal(
     broker: &Broker,
     topic: &Arc<Topic>,

@@ -45,8 +45,10 @@ pub(super) fn retention(topic: &Topic) -> (Option<u64>, Option<u64>) {
 }
 
 /// Converts a clause of ALTER TOPIC to changes for the catalog. In TessariQL, COMPACT and RETAIN are independent, but
-/// the cleanup policy combines both. Turning on COMPACT also removes a retention time that equals `default_ms`: the
-/// user probably never chose it, and it would delete even the newest record of a key.
+/// the cleanup policy combines both.
+///
+/// Turning on COMPACT also removes the retention time if it equals the default, `default_ms`. The user probably never
+/// chose that time, and retention would delete even the newest record of a key.
 pub(super) fn topic_changes(topic: &Topic, change: TopicChange, default_ms: Option<u64>) -> Vec<TopicChange> {
     let (mut ms, mut bytes) = retention(topic);
     let mut compacts = topic.cleanup.policy.compacts();
@@ -60,8 +62,9 @@ pub(super) fn topic_changes(topic: &Topic, change: TopicChange, default_ms: Opti
     if is_usual && compacts && ms == default_ms {
         ms = None;
     }
-    // A Kafka client may have set retention limits that have no effect under the old policy, and that INFO does not
-    // show. Overwrite both limits, so that the new policy does not activate them.
+    // A Kafka client may have set retention limits on a topic whose policy is only `compact`. They have no effect
+    // there, and INFO does not show them. Overwrite both the time and the size limit, so that the new policy does not
+    // activate such hidden values.
     let policy = CleanupPolicy::new(compacts, ms.or(bytes).is_some());
     vec![
         TopicChange::RetainMs(ms),

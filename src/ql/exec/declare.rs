@@ -47,7 +47,8 @@ impl DeclarationGroup {
 
     /// Adds a declaration after validating it.
     pub(super) fn add(&mut self, mut command: CatalogCommand, audit_line: String) -> Result<(), ErrorKind> {
-        // A new topic gets its final id only at COMMIT, so no command can refer to it before.
+        // A topic that was declared since BEGIN gets its final id only at COMMIT. Until then, it can't be altered or
+        // dropped, because these commands refer to the id.
         if let CatalogCommand::AlterTopic { topic, .. } | CatalogCommand::DropTopic { topic } = &command
             && self.before.topic_by_id(*topic).is_none()
         {
@@ -161,8 +162,8 @@ impl StatementPermissions<'_> {
         })
     }
 
-    /// Refuses a new topic's name if no Kafka client could reach the topic. Such a name is probably a full name that
-    /// was put in one pair of backticks.
+    /// Refuses a name for a new topic if Kafka clients could not use it: without plain names, it must not contain a dot
+    /// or be too long. A dot usually means that the user put a whole full name in one pair of backticks.
     pub(super) fn check_reachable(&self, name: &str) -> Result<(), ErrorKind> {
         if self.names.plain_database().is_none() && !is_part(name) {
             return Err(ErrorKind::InvalidValue(format!(
@@ -291,7 +292,7 @@ impl StatementPermissions<'_> {
         Ok(CatalogCommand::Member(command))
     }
 
-    /// Hashes a password. Hashing is expensive, so this first checks that the member is writable.
+    /// Hashes a password. Fails first if this member is not writable, so that the expensive hashing is not wasted.
     async fn hash(&self, broker: &Broker, auth: &Auth, password: &SecretText) -> Result<PasswordHash, ErrorKind> {
         check_writable(broker)?;
         Ok(auth

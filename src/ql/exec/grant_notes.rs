@@ -5,8 +5,8 @@ use crate::value::Value;
 use cluster::catalog::identifier::Identifier;
 use cluster::catalog::{CatalogCommand, CatalogState, Grant, Operation, ResourceKind, Role, Scope, User};
 
-/// A note for the user if a GRANT or a REVOKE does less than it seems to, for example because the role already allows
-/// the operation. `state` is the catalog before the command.
+/// A note for the user if a GRANT or a REVOKE does less or more than it seems to. For example, the role may already
+/// allow the operation, or the grant may close a group to viewers. `state` is the catalog before the command.
 pub(super) fn note(command: &CatalogCommand, state: &CatalogState) -> Option<String> {
     let sentences = match command {
         CatalogCommand::Grant { user, grants } => [already_allowed(state.user(&user.name)?, grants), closing(grants)],
@@ -34,8 +34,8 @@ fn kept_by_role(user: &User, revoked: &[Grant]) -> Option<String> {
     allowed_by_role(user, "still", revoked.iter())
 }
 
-/// A sentence that lists the operations in `grants` that the user's role allows anyway. All `grants` have the same
-/// resource.
+/// Builds a sentence for the user that lists those operations in `grants` which the user's role already allows. All
+/// `grants` must have the same resource.
 fn allowed_by_role<'g>(user: &User, adverb: &str, grants: impl Iterator<Item = &'g Grant>) -> Option<String> {
     let allowed: Vec<&Grant> = grants.filter(|grant| role_allows(user, grant)).collect();
     let condition = match (user.role, allowed.first()?.resource.kind) {
@@ -67,7 +67,8 @@ fn closing(grants: &[Grant]) -> Option<String> {
     ))
 }
 
-/// A sentence that names the first remaining grant that still allows some of the revoked operations.
+/// After a REVOKE, another grant of the user may still allow some of the `revoked` operations. Builds a sentence that
+/// names the first such grant.
 fn kept_by_grant(user: &User, revoked: &[Grant]) -> Option<String> {
     let is_revoked = |own: &Grant| {
         revoked

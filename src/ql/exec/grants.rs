@@ -21,8 +21,8 @@ impl StatementPermissions<'_> {
             .collect())
     }
 
-    /// The resource that a GRANT or a REVOKE names. A topic's database must exist, unless the user already has a grant
-    /// on that topic name.
+    /// Resolves the resource that a GRANT or a REVOKE names. A topic's database must exist. The exception is a topic
+    /// name on which the user already has a grant, so that the grant can be revoked after the database is gone.
     pub(super) fn resource(&self, statement: &ast::Grant) -> Result<Resource, ErrorKind> {
         let full_name = |topic: &TopicName| {
             let is_granted = |user: &User| user.grants.iter().any(|grant| grant.resource.name == topic.plain());
@@ -35,7 +35,7 @@ impl StatementPermissions<'_> {
             self.may(Action::Administer, AccessTarget::Database(database), &topic.plain())?;
             Ok::<_, ErrorKind>(format!("{}.{}.{}", namespace.name, database.name, topic.name))
         };
-        // A prefix with a dot is the start of a full name, as in an ACL, unless the node uses plain names.
+        // Without plain names, a prefix that contains a dot is matched against full topic names, as in a Kafka ACL.
         let is_full = |prefix: &TopicName| prefix.database.is_none() && !self.names.is_short(&prefix.name);
         Ok(match &statement.on {
             GrantTarget::Topic(topic) => Resource::named(ResourceKind::Topic, full_name(topic)?),

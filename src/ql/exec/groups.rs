@@ -25,9 +25,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage::ids::{NamespaceId, TopicId};
 
-/// The minimum bytes of a group in the response of INFO FOR GROUPS, without its topics.
+/// A lower bound for the bytes that one group takes in the response of INFO FOR GROUPS, not counting its topics.
 const MIN_GROUP_BYTES: usize = 64;
-/// To limit memory, the lag is measured for a few groups at a time. Groups are collected until they have this many
+/// To limit memory, the lag is measured for a few groups at a time. One such set of groups has about this many
 /// partitions in total.
 const MEASURED_PARTITIONS: usize = 20_000;
 /// Approximate bytes of memory for one partition while its lag is measured.
@@ -43,7 +43,7 @@ pub(super) struct GroupRow {
     /// The group's rebalance protocol: `classic` or `consumer` (KIP-848).
     pub(super) group_type: String,
     pub(super) members: u32,
-    /// Whether `tessaridb connect` made one of the group's commits.
+    /// Whether one of the group's offsets was committed by the connector, `tessaridb connect`.
     pub(super) is_connector: bool,
     /// The names of the group's topics, as the caller's Kafka clients name them.
     pub(super) topics: Vec<String>,
@@ -258,8 +258,8 @@ impl GroupDirectory {
         Err(ErrorKind::NoSuchGroup(name.to_owned()))
     }
 
-    /// Refuses to change the committed offsets of a group with members, as Kafka does. The members would continue from
-    /// their own fetch positions, and then commit these.
+    /// Fails if the group has members, because its committed offsets must not be changed then. Kafka has the same rule.
+    /// The members would continue from their own fetch positions, and overwrite the change with their next commit.
     pub(super) async fn check_movable(&self, reader: &str, group_scope: Scope) -> Result<(), ErrorKind> {
         let Some(group) = group_of_reader(reader) else {
             return Ok(());
@@ -284,7 +284,8 @@ impl GroupDirectory {
         .await
     }
 
-    /// Fills in the lag and the oldest unread append time of each backlog, with one query to each leader.
+    /// Fills in the lag of each entry in `backlogs`, and the append time of its oldest unread message. Sends one query
+    /// to each partition leader.
     async fn measure(&self, backlogs: Vec<&mut Backlog<'_>>) {
         let query = |part: &&mut Backlog<'_>| {
             let next = part.position.unwrap_or(Offset(0));
@@ -324,7 +325,8 @@ async fn next_page(
     Ok(page)
 }
 
-/// The topics in which the group committed or to which it subscribes, as far as the caller may see them.
+/// The topics in which the group has committed offsets, or to which it subscribes. Topics that the caller may not see
+/// are left out.
 fn topics_of<'s>(group: &GroupSummary, permissions: &StatementPermissions<'s>) -> Vec<&'s Arc<Topic>> {
     let state = permissions.state;
     let committed = group
@@ -411,11 +413,11 @@ fn is_visible(group: &GroupSummary, permissions: &StatementPermissions<'_>) -> b
     is_listed(group, permissions) && may_see(group, permissions)
 }
 
-/// Whether the caller may describe all existing topics that the group's members subscribe to. Otherwise the group is
-/// hidden, as in the Kafka protocol.
+/// Whether the caller may describe all existing topics that the group's members subscribe to. If not, the group is
+/// hidden from the caller, as in the Kafka protocol.
 ///
-/// A subscribed name that this node can't parse may still name a topic on a node with other flags. For such a name, the
-/// caller must be allowed to see everything in the group scope.
+/// This node may be unable to parse a subscribed name that is valid on a node with other naming flags. The topic is
+/// then unknown, so the caller must be allowed to see everything in the group scope.
 fn may_see(group: &GroupSummary, permissions: &StatementPermissions<'_>) -> bool {
     let group_scope = AccessTarget::of_scope(permissions.state, group_scope_of(group)).unwrap_or(AccessTarget::Store);
     let names = member_names(group, permissions);

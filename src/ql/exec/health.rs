@@ -235,8 +235,8 @@ fn member_problems(ObservedMember { member, observed, load }: &ObservedMember, n
             let advice = "Start it. If it is running, check its address, and the certificates between members.";
             report(WARNING, what, advice);
         }
-        // Without a majority there are no leaders, and only leaders know how far a member is behind. So the member is
-        // not reported; the missing majority is reported separately.
+        // Without a majority there are no leaders, and only leaders know how far a member is behind. So do not report
+        // this member as catching up. The missing majority is reported separately.
         Some(MemberState::CatchingUp(_)) if no_majority => {}
         Some(MemberState::CatchingUp(bytes)) => {
             let what = match *bytes {
@@ -254,8 +254,8 @@ fn member_problems(ObservedMember { member, observed, load }: &ObservedMember, n
     problems
 }
 
-/// Reports the members whose Kafka flags differ from the flags of most members. Clients would get different responses
-/// from different members.
+/// Reports the members whose Kafka flags differ from those of most members. Such a difference makes a client's results
+/// depend on the member that it connects to.
 fn flag_problems(members: &[ObservedMember]) -> Vec<Problem> {
     let flags: Vec<(&str, &str)> = members
         .iter()
@@ -277,8 +277,8 @@ fn flag_problems(members: &[ObservedMember]) -> Vec<Problem> {
     flags.iter().filter(|(_, own)| *own != usual).map(problem).collect()
 }
 
-/// Reports the members whose state of a range differs from that of the other replicas, and the members that respond at
-/// an address other than the one in the catalog.
+/// Reports two problems: a member whose state of a range differs from that of the other replicas, and a member that
+/// responds at an address other than the one in the catalog.
 fn observed_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
     let diverged = members.diverged.iter().map(|(node, range)| {
         let name = state.member_name(*node);

@@ -42,8 +42,8 @@ impl ImpliedDatabase {
 
     /// Returns `command`, preceded by the declaration of the default database if the command needs that database.
     ///
-    /// This needs no further permission check. A user who may act inside a missing database has that permission from a
-    /// wider scope, and so may declare the database.
+    /// Declaring the database needs no further permission check. It does not exist yet, so the user's permission for
+    /// `command` must come from the namespace or the store. That permission also allows declaring the database.
     pub(super) fn complete(mut self, command: CatalogCommand) -> CatalogCommand {
         if self.actual.apply(command.clone()).is_ok() || self.state.apply(command.clone()).is_err() {
             return command;

@@ -31,8 +31,8 @@ pub(super) fn duration(ms: Option<u64>) -> Value {
 /// Estimates how many catalog objects the response to `info` will show, so that memory can be reserved for them. Groups
 /// and readers are not counted: their memory is reserved when they are fetched.
 fn declared_objects(info: &Info, permissions: &StatementPermissions<'_>) -> usize {
-    // A list of topics shows only the number of each topic's partitions. So this many partitions count as one object in
-    // the memory estimate.
+    // For the memory estimate, this many partitions count as one object. Partitions are cheap, because a list of topics
+    // shows only their number.
     const PARTITIONS_PER_OBJECT: usize = 4;
     let state = permissions.state;
     let topics = || {

@@ -32,7 +32,8 @@ impl MemberDirectory {
         let overview = self.membership.as_ref().map(|members| members.overview(view));
         let mut overview = overview.into_iter().flatten();
         let observe = |member: &Arc<Member>| {
-            // `overview` and `view.members()` are both in the order of the catalog.
+            // `overview` and `view.members()` list the members in the same order, so the next entry belongs to this
+            // member.
             let observed = overview.next();
             let load = if member.node == Some(self.node) {
                 // Measure this node's load directly. Its last report may be old, because a lone member sends no

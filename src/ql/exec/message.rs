@@ -10,7 +10,7 @@ use record::{BatchHeader, RecordView};
 /// Memory overhead of a message, and of each of its headers, in a response: maps, names, numbers.
 const OVERHEAD_BYTES: usize = 256;
 
-/// Size of a record in the response, known before anything is copied.
+/// Estimates the bytes that a record will take in the response, without copying the record.
 pub(super) fn size(record: &RecordView<'_>) -> usize {
     let len = |part: Option<&[u8]>| part.map_or(0, <[u8]>::len);
     let headers = record
@@ -19,7 +19,7 @@ pub(super) fn size(record: &RecordView<'_>) -> usize {
     OVERHEAD_BYTES + len(record.key) + len(record.value) + headers.sum::<usize>()
 }
 
-/// Approximate memory of a record's value and of its text in the response, known before it is decoded.
+/// Estimates the memory for a record's decoded value plus its text in the response, without decoding the record.
 pub fn memory(record: &RecordView<'_>, header: &BatchHeader) -> usize {
     let mut bytes = OBJECT_BYTES + 4 * size(record);
     let mut in_string = false;

@@ -94,7 +94,7 @@ const HOW_TO_CONTINUE: &str = "; AFTER with the positions of `next` continues it
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, derive_more::Display)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Note {
-    /// Retention removed messages before the reader read them. Reported once.
+    /// Retention removed messages before the reader read them. Only one read reports each such loss.
     #[display("lapsed: retention removed {passed_over} messages of partition {partition} before {consumer} read them")]
     Lapsed {
         consumer: String,

@@ -1,8 +1,9 @@
 //! Finds the objects that a statement names, and checks the caller's permissions on them. Statements find objects only
 //! through this module, so they can't skip the check.
 //!
-//! The error for an object that the caller may not see does not reveal if it exists: `NotGranted` for users without
-//! a role, `OutsideScope` outside the user's scope. Only callers that would see the object get `Unknown`.
+//! If the caller may not see an object, the error does not reveal whether the object exists. A user with the role
+//! `none` gets `NotGranted`, and an object outside the user's scope gives `OutsideScope`. A missing object gives
+//! `Unknown` only if the caller would be allowed to see it.
 
 use super::super::ast::TopicName;
 use super::super::error::ErrorKind;
@@ -68,7 +69,7 @@ impl<'v> StatementPermissions<'v> {
         }
     }
 
-    /// True if the user sees everything in `on`, so that a missing object may be reported as such.
+    /// Whether the user may see every object in `on`. Only such a user may be told that an object there does not exist.
     pub(super) fn sees_all(&self, on: AccessTarget<'_>) -> bool {
         self.access.covers(on) && self.access.role() > Role::None
     }
@@ -198,7 +199,8 @@ impl<'v> StatementPermissions<'v> {
         Ok((namespace, self.database(namespace, name)?))
     }
 
-    /// Whether the topic is in the selected namespace and database. A level that is not selected matches every topic.
+    /// Whether the topic is in the namespace and database that the script has selected with USE. If no namespace or no
+    /// database is selected, any matches.
     pub(super) fn is_selected(&self, topic: &Topic) -> bool {
         let is = |selected: &Option<String>, name: &String| selected.as_ref().is_none_or(|selected| selected == name);
         is(&self.session.namespace, &topic.namespace_name) && is(&self.session.database, &topic.database_name)

@@ -135,7 +135,8 @@ async fn define(
     check_group_name(group)?;
     let mut rules = rules(definition, topic, permissions)?;
     rules.max_unfinished.get_or_insert(1);
-    // A topic that was declared since BEGIN has no final id yet: another topic may take that id before COMMIT.
+    // Refuse a topic that was declared since BEGIN. The group must refer to the topic's id, which is not final until
+    // COMMIT.
     if broker.catalog().view().topic_by_uuid(topic.uuid).is_none() {
         return Err(ErrorKind::InvalidGroup(
             "declare the group after the COMMIT of its topic",
@@ -167,9 +168,9 @@ async fn define(
     Ok(define)
 }
 
-/// Whether a Redis worker has recreated a dropped message group with XGROUP CREATE. Workers run that command when their
-/// group is missing, and usually start the group at the end of the topic. DEFINE GROUP must replace such a group, or
-/// the older unprocessed messages would be skipped.
+/// Whether this message group was dropped, and a Redis worker has since recreated it with XGROUP CREATE. Workers run
+/// that command when their group is missing, and usually start the group at the end of the topic. Such a group would
+/// skip the older unprocessed messages, so DEFINE GROUP must replace it.
 fn is_recreated_by_worker(state: &CatalogState, topic: &Topic, group: &str) -> bool {
     let mut queues = state.message_queues(topic.id, group).peekable();
     // DEFINE GROUP and ALTER GROUP always set a rule, so only a group from XGROUP CREATE has the default rules.

@@ -1,8 +1,9 @@
 //! Quotas: how they apply to scripts, and INFO FOR QUOTAS.
 //!
-//! Before a script runs, it waits out the throttle of its user's earlier reads. Before it responds, it waits out the
-//! throttle of its own writes. So a script holds neither read results nor unwritten messages while it waits. Scripts
-//! that neither write nor read messages never wait.
+//! A user who exceeds a quota is throttled by a delay. The delay for a script's writes comes after the script has run,
+//! before its response. The delay for its reads comes before the user's next script that reads. This way, a waiting
+//! script holds neither unwritten messages nor read results in memory. Scripts that neither write nor read messages
+//! never wait.
 
 use super::super::ast::{LocatedStatement, Statement};
 use super::super::error::ErrorKind;

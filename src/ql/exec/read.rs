@@ -45,8 +45,9 @@ struct TopicRead<'r> {
 }
 
 impl Read {
-    /// Whether this READ needs the permission to move a reader. It does if it sets a named reader's position
-    /// explicitly, or if it reads as a Kafka group, whose own consumers would then miss the messages.
+    /// Whether this READ needs the permission to change a reader's position. That is so in two cases. The READ gives a
+    /// named reader an explicit start, as with AFTER or LAST. Or it reads under the name of a Kafka group, so that the
+    /// group's own consumers miss these messages.
     pub(super) fn moves_reader(&self) -> bool {
         let sets_position = self.start.is_some() || self.last.is_some();
         self.consumer
@@ -209,7 +210,7 @@ impl MessageReader {
 }
 
 impl TopicRead<'_> {
-    /// The scan of the partitions from these offsets on.
+    /// Creates the scan for this READ. `start` has the first offset to read in each partition.
     fn scan(&self, start: Vec<Offset>) -> Scan {
         let limit = self.read.max_messages().unwrap_or(DEFAULT_LIMIT);
         let filter = self.read.filter.as_ref();

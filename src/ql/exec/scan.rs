@@ -67,7 +67,8 @@ pub(super) struct Scan {
     /// The lowest sort key among the messages that were dropped because the response was full. Messages that sort after
     /// it are refused too, so that the result has no holes.
     cut: Option<Rank>,
-    /// The deadline of a scan with a filter. A scan that has not read anything yet may exceed it.
+    /// The deadline of a scan with a filter. The scan continues past the deadline until it has read something, so that
+    /// it always makes progress.
     until: Option<Instant>,
     /// Whether a scan with a filter reached its limit of time or bytes before it had checked all messages.
     pub(super) is_unfinished: bool,
@@ -90,8 +91,9 @@ pub(super) struct PartitionScan {
     floor: Offset,
     /// The lowest offset of a message that was found, but dropped because the response was full.
     dropped: Option<Offset>,
-    /// No unread message of this partition has an append time that sorts before this value. Like the time in a `Rank`,
-    /// the value is bit-inverted if the scan returns the newest messages first.
+    /// A bound on the append times of this partition's unread messages: none of them sorts before it. The scan uses it
+    /// to skip partitions that can't contribute to the response. As in `Rank`, it is bit-inverted if the scan returns
+    /// the newest messages first.
     edge: i64,
     is_done: bool,
 }
@@ -143,7 +145,7 @@ impl Scan {
         (messages, ResultBudget { left, ..self.budget })
     }
 
-    /// The offset at which the next read of this partition continues.
+    /// The offset at which a later READ should continue in this partition, after it has received this scan's messages.
     pub(super) fn next(&self, part: &PartitionScan) -> Offset {
         if self.newest {
             part.end
@@ -169,7 +171,8 @@ impl Scan {
         has_capacity && self.cut.is_none_or(|cut| rank < cut)
     }
 
-    /// Initialises each partition's progress from its offsets, and from the append time of its first or last message.
+    /// Sets where the scan begins and ends in each partition. For each partition, `edges` has its first and last
+    /// offsets, and the append time of the message at which the scan begins.
     fn begin(&mut self, edges: Vec<Result<OffsetQueryResult, AccessError>>) -> Result<(), ErrorKind> {
         for (index, edge) in edges.into_iter().enumerate() {
             let OffsetQueryResult { offsets, found } = edge?;
@@ -189,7 +192,7 @@ impl Scan {
         Ok(())
     }
 
-    /// Whether the partition's next message may belong to the response.
+    /// Whether the partition's next unread message may sort early enough to be included in the response.
     fn may_rank(&self, part: &PartitionScan) -> bool {
         let next = if self.newest { part.at - 1 } else { part.at };
         let rank = [part.edge, self.ranked(part.partition.into()), self.ranked(next.0)];
@@ -209,7 +212,8 @@ impl Scan {
         wanted
     }
 
-    /// Adds the messages of `run`, which was read from the partition at `index` in `partitions`.
+    /// Adds the messages of the batches in `run` to the result. They were read from the partition at `index` in
+    /// `partitions`.
     fn take(&mut self, index: usize, mut run: BatchRun) -> Result<(), ErrorKind> {
         let newest = self.newest;
         let part = &mut self.partitions[index];
@@ -274,8 +278,8 @@ impl Scan {
             if !self.may_rank(&self.partitions[index]) {
                 return Ok(false);
             }
-            // The scan wants the newest messages, so skip all but the batch's last `limit` records before `wanted.end`.
-            // Use the record count for this, because offsets may have gaps.
+            // The scan wants only the newest `limit` records before `wanted.end`, so skip the batch's older records.
+            // Compute their number from the record count, because offsets may have gaps.
             let beyond = (header.base_offset + header.offset_count() - wanted.end).max(0);
             let surplus = (i64::from(header.record_count) - beyond).saturating_sub_unsigned(self.limit as u64);
             for _ in 0..surplus {
@@ -291,8 +295,8 @@ impl Scan {
                 if self.newest {
                     continue;
                 }
-                // Move the cursor to the refused record, past any gap in the offsets. `may_rank` then computes the same
-                // sort key, and the partition is not read again.
+                // This record sorts too late for the response. Move the cursor exactly to it, past any gap in the
+                // offsets. `may_rank` then refuses the same sort key, so the scan does not read this partition again.
                 self.partitions[index].at = record.offset;
                 return Ok(false);
             }

@@ -182,13 +182,13 @@ pub(super) async fn info_topic(
     ]))
 }
 
-/// Keeps only as many readers as fit into a response, so that clients can't break INFO FOR TOPIC by creating many
-/// readers. Each reader is shown in each partition. Returns how many readers were removed, and the memory of the
-/// remaining readers.
+/// Removes the readers that don't fit into the response, so that clients can't break INFO FOR TOPIC by creating many
+/// readers. A reader's size is multiplied by `partitions`, because the response lists it under each partition. Returns
+/// how many readers were removed, and the bytes of memory for the remaining ones.
 fn limit_readers(readers: &mut Readers, partitions: usize) -> (usize, usize) {
     const MAX_BYTES: usize = 96 << 20;
-    // Each byte of a reader's name counts as this many bytes. Names appear in the response's text, whose size limit is
-    // far lower than the limit on memory.
+    // Each byte of a reader's name counts as this many bytes of memory. Names are also printed in the response, and the
+    // limit on its text is far lower than the limit on memory. The weight keeps long names within both limits.
     const NAME_WEIGHT: usize = 16;
     let all = readers.len();
     let mut bytes = 0;

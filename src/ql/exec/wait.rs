@@ -1,10 +1,8 @@
 //! READ with WAIT: if a read finds no message, it is repeated once new messages arrive.
 //!
-//! ```text
-//!   subscribe -> read -> any message or note? -> respond
-//!      ^                   no: wait for an append here, a notice of another leader, a new leader, or the end of the time
-//!      +--- AFTER [next] ----+
-//! ```
+//! Each attempt first subscribes to changes, and then reads. If the result has a message or a note, the READ responds.
+//! Otherwise it waits for an append on this member, for a notice of an append on another member, for a leader change,
+//! or for its timeout. The next attempt continues where the last one ended.
 //!
 //! The wait ends when the client disconnects. Otherwise the reader's committed offset would advance past messages that
 //! no client received, and clients that reconnect again and again would leave many waits behind.
@@ -106,7 +104,9 @@ impl ScriptRun<'_> {
             }
             read.limit = read.max_messages();
             read.last = None;
-            // A named reader continues at its committed offset, which the first read has already set from AFTER.
+            // Set where the next attempt begins. An anonymous READ continues where this attempt ended. A named reader
+            // needs no start: this attempt has already stored its position, including any AFTER clause, as committed
+            // offsets.
             read.start = read.consumer.is_none().then_some(ReadStart::AfterEach(next));
         }
     }

@@ -4,7 +4,8 @@ use super::super::error::{Error, ErrorKind, Span};
 use super::super::value::Value;
 use super::{MAX_SCRIPT, MAX_VALUES};
 
-/// An object with fields counts as this many values: its map allocates space for eleven entries, some 700 bytes.
+/// A non-empty object counts as this many values towards a script's limit on values. Even with one field, its
+/// `BTreeMap` allocates space for eleven entries, about 700 bytes.
 pub(super) const VALUES_PER_OBJECT: usize = 16;
 
 /// The size of a script or a value, counted against the limits on values and on copied bytes.

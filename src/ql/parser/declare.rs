@@ -7,8 +7,8 @@ use cluster::catalog::{Acknowledge, MAX_REPLICAS, ObjectKind};
 
 impl Parser<'_> {
     pub(super) fn use_(&mut self) -> Result<Statement, Error> {
-        // Peek first, so that a lexer error is returned at once. Otherwise it would be mistaken for a missing keyword,
-        // and the parser would try the short form `USE shop.orders`.
+        // Peek first, so that a lexer error is returned at once. The code below treats any error as a missing keyword,
+        // and then tries the short form `USE shop.orders`.
         self.peek()?;
         let namespace = match self.one_of(&["NAMESPACE", "DATABASE"]) {
             Ok("NAMESPACE") => Some(self.name(ObjectKind::Namespace)?),

@@ -43,7 +43,8 @@ struct Writer<'a> {
     nodes: &'a [SchemaNode],
     out: &'a mut Vec<u8>,
     notation: Notation,
-    /// Limits the size and depth of the output, because defaults may refer to each other without end.
+    /// Limits the size and depth of the output. A missing field is filled with its default value, and in a recursive
+    /// schema that could go on forever.
     budget: json::Budget,
 }
 

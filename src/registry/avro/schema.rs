@@ -26,8 +26,8 @@ pub(super) enum SchemaNode {
     Enum(Vec<String>),
     Array(SchemaNodeId),
     Map(SchemaNodeId),
-    /// The union's branches, each with the name that wraps its values in JSON. The null branch has no name, and neither
-    /// does a branch that is the only one besides null.
+    /// The union's branches. In JSON, a value is wrapped in an object whose key is the branch's name. The name is
+    /// `None` if the value is not wrapped: for the null branch, and for a branch that is the only non-null one.
     Union(Vec<(Option<String>, SchemaNodeId)>),
     Record(Vec<Field>),
     Decimal {
@@ -237,8 +237,9 @@ fn full_name(name: &str, namespace: &str) -> String {
     }
 }
 
-/// The node for a primitive type's logical type, or else for its Kafka Connect type. If that type is unknown or does
-/// not fit, the value is read as the plain primitive type.
+/// The node for a primitive type that the schema `object` annotates with an Avro logical type or a Kafka Connect type,
+/// such as a date or a decimal. If the annotation is unknown or does not apply to this primitive type, values are read
+/// as the plain primitive type.
 fn logical_type(primitive: &str, object: &Map<String, Value>) -> Option<SchemaNode> {
     let attribute = |name| object.get(name).and_then(Value::as_str).unwrap_or_default();
     let logical = attribute("logicalType");

@@ -13,7 +13,8 @@ pub(super) fn without_unset(validator: &Validator, mut value: Value) -> Value {
     if without_any == value || validator.is_valid(&without_any) {
         return without_any;
     }
-    // Remove only the nulls that the schema refuses: a required, nullable member must stay.
+    // Removing all nulls left the value invalid, perhaps because a required member may be null. So remove only the
+    // nulls that the schema refuses.
     let errors = validator.iter_errors(&value);
     let pointers: Vec<String> = errors.filter_map(|error| refused_nulls(&error)).flatten().collect();
     for (parent, name) in pointers.iter().filter_map(|pointer| pointer.rsplit_once('/')) {

@@ -22,9 +22,10 @@ pub(super) fn outline(schema: &Value) -> Value {
             ("$ref", Value::String(target)) if target.starts_with('#') || target.starts_with(REFERENCES) => {
                 value.clone()
             }
-            // Older drafts ignore the keywords beside a reference.
+            // Drop the other keywords of a schema with a `$ref`. Older drafts of JSON Schema ignore them, so keeping
+            // them could refuse valid records.
             _ if schema.get("$ref").is_some() => continue,
-            // Keep the id: it is the base URI of the references within its schema.
+            // Keep `$id`, because it is the base URI against which the `$ref`s inside this schema are resolved.
             ("$id" | "id", Value::String(address)) if !address.trim_end_matches('#').contains(['#', ' ']) => {
                 value.clone()
             }

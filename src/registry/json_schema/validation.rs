@@ -88,7 +88,8 @@ impl Validation {
 
 fn compile(schema: &Value, documents: HashMap<String, Value>) -> Result<Validator, String> {
     let mut options = jsonschema::options()
-        // Resolves a relative reference, such as `$ref: "customer.json"`, in a schema without a base URI.
+        // Set a default base URI. The validator needs one to resolve a relative reference, such as `$ref:
+        // "customer.json"`.
         .with_base_uri("registry:///")
         .with_retriever(References(documents))
         // The standard treats formats and content types as annotations, and Confluent's clients do not validate them.

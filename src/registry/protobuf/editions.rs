@@ -9,8 +9,9 @@ use prost::Message;
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
 use prost_reflect::prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto, UninterpretedOption};
 
-/// Rewrites `file` as proto2, applying its features. `encoded` is the serialized descriptor, or empty for a text file.
-/// It is decoded again here because `prost-types` drops the features.
+/// Rewrites `file`, which uses Protobuf editions, as an equivalent proto2 file. `encoded` is the file's serialized
+/// descriptor, or empty if it was parsed from text. The edition features are read from `encoded`, because `prost-types`
+/// drops them when it decodes `file`.
 pub(super) fn lower(file: &mut FileDescriptorProto, encoded: &[u8]) -> Result<(), prost::DecodeError> {
     let encoded = EncodedFile::decode(encoded)?;
     let own = encoded.options.and_then(|options| options.features).unwrap_or_default();
@@ -37,7 +38,8 @@ fn lower_messages(messages: &mut [DescriptorProto], encoded: &[EncodedMessage], 
     }
 }
 
-/// Applies the features to `fields`. `maps` names the entry types of map fields, which are never delimited.
+/// Rewrites `fields` as proto2 fields, according to their edition features. `maps` names the generated entry types of
+/// map fields. A map field never becomes a proto2 group, even if the features ask for delimited encoding.
 fn lower_fields(fields: &mut [FieldDescriptorProto], encoded: &[EncodedField], defaults: Features, maps: &[&str]) {
     for (index, field) in fields.iter_mut().enumerate() {
         let own = encoded.get(index).and_then(|field| field.options?.features);
@@ -51,8 +53,8 @@ fn lower_fields(fields: &mut [FieldDescriptorProto], encoded: &[EncodedField], d
             .next()
             .is_some_and(|name| maps.contains(&name));
         let is_delimited = own.message_encoding.or(defaults.message_encoding) == Some(DELIMITED);
-        // A field with delimited encoding is a group in proto2. If its type turns out to be an enum, the descriptor
-        // pool later corrects the field's type.
+        // A message field with delimited encoding is a group in proto2. The type name is not resolved yet, and may name
+        // an enum instead. In that case, the descriptor pool corrects the field's type later.
         if is_delimited && field.type_name.is_some() && !is_map {
             field.set_type(Type::Group);
         }

@@ -1,8 +1,9 @@
 //! Links parsed files into a descriptor pool.
 //!
-//! `prost-reflect` enforces the rules of `protoc`, which registries and Java's client do not. This module therefore
-//! builds new descriptors that hold only what decoding needs. There is one file for each syntax, with all messages at
-//! its top level under their full names. A name that would clash gets a `#` and a number, which never appear in JSON.
+//! `prost-reflect` enforces the rules of `protoc`, but registries accept schemas that break them. This module therefore
+//! builds new, valid descriptors that hold only what decoding needs. It generates one proto2 file and one proto3 file,
+//! and puts all messages at their top level under their full names. If a name would clash with another, it gets a
+//! suffix of `#` and a number. The suffix never appears in JSON.
 
 use super::known;
 use super::symbols::{Definition, Symbol, SymbolId, Symbols, full_name};
@@ -15,7 +16,8 @@ use prost_reflect::prost_types::{
 };
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-/// The enum that JSON writes as `null`. It is recognised by its full name, which matters for no other enum.
+/// The enum whose value is written as `null` in JSON. It is recognised by this full name, so it must keep the name in
+/// the descriptor pool. Other enums may be renamed.
 const NULL_VALUE: &str = "google.protobuf.NullValue";
 
 /// A pool with the types of `root`, of its references, and of the built-in files that they import or use.
@@ -38,8 +40,8 @@ pub(super) fn pool(root: &FileDescriptorProto, references: &[FileDescriptorProto
         return Err(format!("type {name} is not defined by the schema or its references"));
     }
 
-    // Also link the visible types that the root file does not use, because an `Any` or an extension may contain them.
-    // Unlike the root file's types, they may refer to undefined types.
+    // Also link the imported types that the root file does not use, because an `Any` or an extension may contain them.
+    // If one of these refers to an undefined type, that is not an error.
     let used: HashSet<_> = symbols.visible[known::FILES.len()..].iter().flatten().collect();
     linker
         .pending
@@ -64,8 +66,8 @@ pub(super) fn pool(root: &FileDescriptorProto, references: &[FileDescriptorProto
     for (id, message) in linker.messages {
         output[output_of(symbols.types[id].file)].message_type.push(message);
     }
-    // Enums go into the proto2 file, where the first value need not be 0. Each enum is wrapped in its own message, so
-    // that the names of its values cannot clash.
+    // Put all enums into the generated proto2 file, because proto3 requires an enum's first value to be 0. Wrap each
+    // enum in a message of its own, so that the value names of different enums cannot clash.
     let [proto2, _] = &mut output;
     for (id, declared) in linker.enums {
         match pool_name(&symbols, id).split_once('.') {
@@ -247,7 +249,8 @@ fn are_key_and_value(fields: &[FieldDescriptorProto]) -> bool {
     key.type_name.is_none() && !matches!(key.r#type(), Type::Float | Type::Double | Type::Bytes)
 }
 
-/// The names of fields in JSON. Fields that would share a name keep their declared names.
+/// The JSON name of each field. If several fields would get the same JSON name, each uses its name from the `.proto`
+/// file instead.
 fn json_names(fields: &[FieldDescriptorProto]) -> Vec<String> {
     let canonical = |field: &FieldDescriptorProto| field.json_name.clone().unwrap_or_else(|| camel_case(field.name()));
     let mut names: Vec<String> = fields.iter().map(canonical).collect();

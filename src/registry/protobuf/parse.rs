@@ -89,8 +89,8 @@ fn message(name: &str, body: &[Statement<'_>]) -> Result<DescriptorProto, String
     for statement in body {
         add_member(&mut message, statement)?;
     }
-    // Move generated map entries last: a record identifies its type by an index among the messages that the text
-    // declares.
+    // Move the entry types that are generated for map fields to the end. A record names its message type by index, and
+    // these indexes count only the types that the `.proto` text declares.
     message
         .nested_type
         .sort_by_key(|nested| nested.name().ends_with(MAP_ENTRY));
@@ -127,7 +127,8 @@ fn add_member(parent: &mut DescriptorProto, statement: &Statement<'_>) -> Result
             parent.nested_type.extend(members.nested_type);
         }
         ["option", "map_entry", "=", "true"] => parent.options.get_or_insert_default().map_entry = Some(true),
-        // Skip these statements. If a dot follows, the word is not a keyword but the package of a field's type.
+        // Skip `option`, `reserved` and `extensions` statements, which decoding does not need. If a dot follows the
+        // word, this is a field whose type is in a package of that name.
         ["option" | "reserved" | "extensions", next, ..] if *next != "." => {}
         _ => add_field(parent, statement)?,
     }

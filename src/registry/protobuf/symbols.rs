@@ -27,7 +27,7 @@ pub(super) struct Symbols<'a> {
     pub extensions: Vec<Symbol<&'a FieldDescriptorProto>>,
     /// For each file, the indexes of the files that it can see: itself, its imports, and their public imports.
     pub visible: Vec<HashSet<usize>>,
-    /// The types with each full name, in the order of their files.
+    /// Maps a full name to all types that are declared with that name, in the order of their files.
     by_name: HashMap<String, Vec<SymbolId>>,
 }
 
@@ -105,8 +105,8 @@ impl<'a> Symbols<'a> {
         self.by_name.get(full_name)?.last().copied()
     }
 
-    /// Resolves a type name that occurs in the declaration `user`. Prefers types from the same file or its imports, and
-    /// among those the innermost scope. Falls back to the types of any other file.
+    /// Resolves the type name `name`, as it is written in the message or extension `user`. Prefers types from the same
+    /// file or its imports, and among those the innermost scope. Falls back to the types of any other file.
     pub fn resolve<T>(&self, name: &str, user: &Symbol<T>) -> Option<SymbolId> {
         let (scope, name) = match name.strip_prefix('.') {
             Some(absolute) => ("", absolute),

@@ -131,8 +131,8 @@ async fn create(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespErr
     if StreamGroup::find(call, Action::Read, key, group.as_bytes())?.is_some() {
         return Err(ErrorKind::GroupExists(group.to_owned()).into());
     }
-    // If a reader has the same name, the new group replaces it, and the reader's clients could skip messages. The
-    // caller then needs the permission to move the group's offsets.
+    // The topic may already have a named reader with the group's name. The new group would replace it, and the reader's
+    // clients could miss messages. So this case needs the permission to move the group's offsets.
     if has_reader(call, &stream, group).await? {
         find_stream(call, Action::Move, key, group)?;
     }

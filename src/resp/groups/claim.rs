@@ -1,7 +1,7 @@
 //! XCLAIM and XAUTOCLAIM: move pending entries to another consumer.
 //!
-//! The entries are read before they are claimed, so that only entries that fit into the reply are claimed. The queue's
-//! window then checks each entry again.
+//! The entries are read before they are claimed, so that only entries that fit into the reply are claimed. An entry's
+//! state may change in between, so the queue checks again at the claim whether it can still be claimed.
 
 use super::{READ_BYTES, StreamGroup, consumer, encode, number};
 use crate::call::RespCall;
@@ -65,13 +65,14 @@ impl StreamGroup<'_> {
         Ok(passed.map(|id| (*id, entries.remove(id))).collect())
     }
 
-    /// Claims entries for `worker`, and acknowledges those that were deleted from the stream. If the claim is not a
-    /// delivery (JUSTID), the result has only ids.
+    /// Claims entries for `worker`. Pending entries that were deleted from the stream are acknowledged instead. With
+    /// the option JUSTID, the result has only the ids of the claimed entries, without their fields.
     async fn claim(&self, worker: &Worker, mut claim: Claim) -> Result<Claimed, RespError> {
         let mut loaded = self.load(&claim.ids, 0).await?;
         let left_out = claim.ids.iter().copied().find(|id| !loaded.contains_key(id));
-        // Find the entries that were deleted from the stream. Leave out ids with time 0, which means that the append
-        // time was lost: a lookup never finds such an id, although its entry may still exist.
+        // Find the entries that were deleted from the stream: those that the lookup by id did not find. Ignore ids
+        // whose time part is 0, which means that the append time was lost. The lookup always fails for such an id, even
+        // if the entry still exists.
         let deleted = loaded
             .iter()
             .filter(|(id, entry)| entry.is_none() && id.ms > 0)
@@ -168,7 +169,8 @@ pub(crate) async fn xautoclaim(call: &RespCall<'_>, command: &Command) -> Result
     if count == 0 {
         return Err(RespError::invalid("COUNT must be > 0"));
     }
-    // List one entry more than is scanned. Its id becomes the cursor for the next call.
+    // Scan at most `attempts` pending entries. The request below lists one more, whose id becomes the cursor for the
+    // client's next call.
     let attempts = count.saturating_mul(ATTEMPTS).min(MAX_RECORDS - 1);
     let listed = group
         .inspect(Inspection {

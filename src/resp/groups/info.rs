@@ -89,8 +89,8 @@ fn estimate_lag(
     let length = offsets.high_watermark - offsets.log_start;
     match summary.cursor.entries_read {
         _ if length == 0 || last_id < oldest_id => Some(length),
-        // The group may have read beyond this high watermark since it was fetched. `max` keeps the lag from becoming
-        // negative.
+        // The high watermark in `offsets` may be older than the group's state, so the group may have read beyond it.
+        // `max` keeps the lag from becoming negative.
         Some(count) => Some(offsets.high_watermark.0.max(summary.next) - count),
         None if last_id == newest_id => Some(0),
         None => (last_id == oldest_id).then_some(length - 1),

@@ -20,8 +20,8 @@ struct GroupRead<'r> {
     protocol: RespVersion,
     /// The size of the reply so far.
     bytes: usize,
-    /// True if the reply contains entries whose delivery has failed repeatedly. No further new entries are added,
-    /// because those entries may crash the consumer.
+    /// True if the reply contains entries whose delivery has failed repeatedly. These entries may crash the consumer.
+    /// No further new entries are then added to the reply, so that they don't fail with them.
     is_isolated: bool,
 }
 
@@ -78,12 +78,13 @@ fn limits_deliveries(group: &StreamGroup<'_>) -> bool {
 }
 
 impl<'r> GroupRead<'r> {
-    /// Reads the streams. An error is returned only if no entries were read before it, because the consumer must
-    /// receive every entry that it has acquired.
+    /// Reads the streams. If a stream fails after entries were read from another, returns those entries and no error:
+    /// they are now pending for the consumer, so it must receive them.
     async fn run(mut self, groups: &[StreamGroup<'_>]) -> Result<Vec<(&'r [u8], EncodedEntries)>, RespError> {
         let mut found = BTreeMap::new();
-        // If a group limits deliveries, an entry whose delivery has failed repeatedly is added only to a reply that is
-        // still empty. Start at a random stream, so that such entries of every stream get their turn.
+        // In a group with a delivery limit, an entry that has failed repeatedly is added only to an empty reply. In a
+        // fixed order, a busy first stream would keep such entries of later streams waiting forever. So start at a
+        // random stream.
         let first = if groups.iter().any(limits_deliveries) {
             rand::random_range(0..groups.len())
         } else {

@@ -18,7 +18,8 @@ const TRAFFIC_SLACK: u64 = 1_000_000;
 /// and then from B to C. Transfers are cheap, so a member may pass on one leadership in order to take another.
 const MAX_CHAIN_LENGTH: usize = 4;
 
-/// A member in the placement model. Only members that are bound to a node are included.
+/// A member in the model that the planner uses to try out placements. Members that have no node yet are not in the
+/// model.
 #[derive(Clone, Copy)]
 struct Site<'s> {
     node: NodeId,
@@ -64,7 +65,8 @@ pub(super) struct Layout<'s> {
 }
 
 impl Placed<'_> {
-    /// The load of the range and of its largest partition, in the unit of `measure`: bytes, partitions or traffic.
+    /// The load of the whole range, and the load of its largest partition. `measure` selects the unit: bytes,
+    /// partitions or traffic.
     pub fn weight(&self, measure: Measure) -> (u64, u64) {
         match measure {
             Measure::Bytes => (self.usage.bytes, self.usage.largest_bytes),
@@ -147,9 +149,13 @@ impl<'s> Layout<'s> {
         replicas / self.state.data_members().count().max(1)
     }
 
-    /// Builds the input of the balancing search. For each range, `members` gives the members that carry it, and
-    /// `weights` its load in each dimension. The members that `counts` selects should divide their total load evenly;
-    /// the others may carry any load. `shares` can adjust these targets for each member.
+    /// Builds the input of the search that balances load over the members. Load has `D` dimensions, such as bytes and
+    /// partitions.
+    ///
+    /// - `members` returns the members that carry a range's load.
+    /// - `weights` returns a range's load in each dimension.
+    /// - `counts` selects the members that should have equal loads. The others may have any load.
+    /// - `shares` can adjust a member's target loads.
     fn spread<const D: usize>(
         &self,
         members: impl Fn(&Placed) -> Vec<usize>,
@@ -193,8 +199,8 @@ impl<'s> Layout<'s> {
     }
 
     /// How the leaderships are distributed over the members. A member's load is measured in five ways, in order of
-    /// priority: ranges led compared with its `LEADS` setting, partitions, namespaces whose groups it coordinates,
-    /// traffic, and ranges.
+    /// priority: the number of ranges that it leads, if it has a `LEADS` setting; the partitions that it leads; the
+    /// namespaces whose groups it coordinates; its traffic; and the number of ranges that it leads.
     fn leaders(&self) -> Spread<5> {
         self.spread(
             |range| Vec::from_iter(range.leader),
@@ -296,8 +302,8 @@ impl<'s> Layout<'s> {
         self.reassign_replicas(replicas);
     }
 
-    /// Plans reassignments that balance the replicas, starting from the placement `before`. No reassignment
-    /// concentrates a range's replicas further in one rack, or begins while a voter of the range is silent.
+    /// Plans reassignments that balance the replicas, starting from the placement `before`. A move must not make a
+    /// range's replicas less evenly spread over racks. A range with a silent voter is not moved.
     fn reassign_replicas(&mut self, before: Spread<3>) {
         let targets = |now: &Spread<3>, range: usize, from: usize| {
             let voters = &now.members[range];

@@ -22,7 +22,8 @@ pub(super) enum Share {
     Any,
     /// The minimum and the maximum load.
     Between(u64, u64),
-    /// A load of `total / members`. A difference of up to `slack` is always tolerated.
+    /// An even share: `total / members`, within a tolerance in percent. A difference of up to `slack` is accepted even
+    /// if it exceeds that tolerance.
     Even {
         total: u64,
         members: u64,
@@ -47,7 +48,8 @@ impl Share {
     }
 }
 
-/// The move of a range from one member to another. All three fields are indexes.
+/// The move of a range from one member to another. The fields are indexes into the planner's lists of ranges and
+/// members.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Shift {
     pub range: usize,
@@ -97,8 +99,8 @@ impl<const D: usize> Spread<D> {
             .collect();
     }
 
-    /// Requires an exactly even load in one dimension, apart from rounding and the share's `slack`, instead of
-    /// tolerating a deviation of some percent.
+    /// Removes the percentage tolerance for one dimension of load, so that all members must have an equal load in it.
+    /// Only rounding and the fixed allowance `slack` remain.
     pub fn tighten(&mut self, dimension: usize) {
         for shares in &mut self.shares {
             let (least, most) = shares[dimension].bounds(0);
@@ -161,8 +163,8 @@ impl<const D: usize> Spread<D> {
         shifts
     }
 
-    /// Moves ranges between members as long as that reduces the imbalance. It also tries sequences of up to
-    /// `longest_chain` moves, in which the member that has just received a range passes on another one.
+    /// If the members are unbalanced, moves ranges between them to reduce the imbalance. It also tries sequences of up
+    /// to `longest_chain` moves, in which the member that has just received a range passes on another one.
     pub fn balance(&mut self, targets: Targets<'_, D>, longest_chain: usize) {
         if self.cost() == [0; D] {
             return;

@@ -11,8 +11,8 @@ use openraft::raft::AppendEntriesRequest;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// The longest time for which a request that only announces a commit is held back, so that a later request can replace
-/// it. The time counts from the previous such request, so a quiet range has no delay.
+/// A request that only announces a commit is held back, so that a later request can replace it. It is held until this
+/// long after the previous such announcement. In a quiet range that time has already passed, so there is no delay.
 const MAX_DELAY: Duration = Duration::from_millis(10);
 
 type Request = AppendEntriesRequest<Types>;

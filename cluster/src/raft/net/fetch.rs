@@ -37,8 +37,8 @@ pub(in crate::raft) struct Fetcher {
     /// The last entry that the snapshot covers. It is sent with each fetch, so that the serving member can apply its
     /// log up to there.
     committed: Option<LogId>,
-    /// The vote of the leader that sent the snapshot, or a later vote. Its term tells the serving member by which term
-    /// the snapshot's entries were committed.
+    /// The vote of the leader that sent the snapshot, or a later vote. It is sent with each fetch, and tells the
+    /// serving member that the snapshot's entries were committed in the vote's term or earlier.
     leader: Option<Vote>,
     /// Whether the records are fetched for a reassignment, so that the reassignment rate limits them.
     is_reassignment: bool,
@@ -77,8 +77,9 @@ impl Fetcher {
     /// Creates a fetcher for the records of one snapshot. It first tries the members in the snapshot's membership. Use
     /// it on a thread that may block.
     ///
-    /// The rate limit for reassignments applies only to a learner's first snapshot (`is_first`). Later snapshots bring
-    /// what was written meanwhile. If they were limited, too, a replica of a busy range would never catch up.
+    /// The rate limit for reassignments applies only to a learner's first snapshot (`is_first`). Later snapshots only
+    /// add the records that were written during the first transfer. If they were limited too, a replica of a busy range
+    /// would never catch up.
     pub fn of(&self, snapshot: &SnapshotMeta, saved_vote: Option<wal::Vote>, is_first: bool) -> Box<dyn BulkFetcher> {
         let mut fetcher = self.clone();
         let me = self.peers.as_ref().map(Peers::node);

@@ -95,8 +95,9 @@ fn requests(
             if request.prev_log_id.is_none() && !request.entries.is_empty() && host.needs_snapshot(RangeId(range)) {
                 return Err(predates_split());
             }
-            // Only entries that are not applied yet are checked against the free disk space. A new leader resends old
-            // entries while it searches for the end of this follower's log, and those take no new space.
+            // Only entries that are not applied yet are checked against the free disk space. Applied entries take no
+            // new space, but may arrive again: a new leader resends old entries while it searches for the end of this
+            // follower's log.
             let applied = running(&host, range)?.state().next.load(Relaxed);
             let new = request.entries.iter().filter(|entry| entry.log_id.index >= applied);
             if !host.admit_as_follower(RangeId(range), new.filter_map(command)) {
@@ -108,7 +109,7 @@ fn requests(
             ready(match request {
                 Ok(request) => Some(request),
                 Err(status) => {
-                    // The sender sees the end of the session and logs the error.
+                    // Debug level is enough: the leader sees that the session has ended, and logs the error there.
                     tracing::debug!(range, %status, "a replication session ends");
                     None
                 }
@@ -203,8 +204,8 @@ impl RaftRpc for Service {
     ) -> Result<Response<proto::SnapshotResponse>, Status> {
         let from = request.extensions().get::<CallingNode>().map(|CallingNode(node)| *node);
         let request = request.into_inner();
-        // A full disk refuses the snapshot: without space for the records the installation could not finish, and a
-        // member does not vote during an installation.
+        // Refuse the snapshot if the disk is full. Without space for the records, the installation could not finish.
+        // This member would then be unable to vote, because it does not vote during an installation.
         if self.host.bulk(RangeId(request.range)).is_some() && self.host.space().full {
             return Err(disk_is_full());
         }

@@ -44,9 +44,9 @@ struct Session<S> {
     responses: Streaming<AppendResponse>,
     /// The size in bytes of each request in flight, oldest first.
     in_flight: VecDeque<usize>,
-    /// The limit on requests in flight. It is 1 until the first response arrives. Until then openraft may still be
-    /// backing off from an earlier failure, so asking it for a second request could delay that request and all later
-    /// ones by up to a second.
+    /// The limit on requests in flight. It is 1 until the first response arrives, because until then openraft may still
+    /// be in a backoff from a failed session. Taking a second request from openraft during the backoff could stall the
+    /// session for up to a second.
     max_in_flight: usize,
     /// The start of the response timeout: when the last response arrived, or when a request was sent while none was in
     /// flight, whichever is later.

@@ -233,7 +233,8 @@ impl File for MemoryFile {
         Ok(self.content.lock().allocated())
     }
 
-    /// The hole is durable at once, which is the worst case for data that is still needed after a crash.
+    /// The simulated hole is durable at once, without a sync. That is the worst case: it exposes code that frees data
+    /// which is still needed after a crash.
     fn punch_hole(&self, offset: u64, len: u64) -> io::Result<()> {
         self.alive(&self.fs.state.lock())?;
         let content = &mut *self.content.lock();

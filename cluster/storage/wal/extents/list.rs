@@ -1,7 +1,8 @@
-//! The file that lists a segment's extents. docs/internals/formats.md shows its layout.
+//! The file that lists a WAL segment's extents. docs/internals/formats.md shows its layout.
 //!
-//! The sweeper frees every byte that a list leaves out. A list is therefore trusted only if it matches a [`ListSum`]
-//! that is stored outside of the list.
+//! Once Raft has released a segment, all of its bytes that are not in a listed extent are freed. A missing row would
+//! thus lose data. So a list is trusted only if it matches a row count and checksum ([`ListSum`]) that are stored
+//! elsewhere.
 
 use super::ExtentError;
 use crate::fs::{self, File, FileSystem};
@@ -12,8 +13,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The bytes per row. This divides the size of a disk sector, so an interrupted write leaves each row either old or
-/// new.
+/// The size of a row in an extent list file, in bytes. It divides the size of a disk sector, so no row spans two
+/// sectors, and an interrupted write leaves each row either old or new.
 const ROW_LEN: usize = 32;
 
 /// The first row of an extent list file: the magic bytes, padded with zeros.

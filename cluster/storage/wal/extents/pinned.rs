@@ -1,5 +1,6 @@
-//! Finds the extents that pin files which should be deleted: files that are mostly holes, and the oldest files if there
-//! are too many. The partitions of these extents can then copy the batches into their own segments.
+//! Finds the extents that keep unwanted WAL files from being deleted. A file is unwanted if it is mostly holes, or if
+//! the node has too many files and it is among the oldest. The partitions of these extents can then copy the batches
+//! into their own segments, which lets the files go.
 
 use super::Extents;
 use crate::ids::PartitionId;
@@ -9,17 +10,19 @@ use std::collections::BTreeMap;
 /// batches out. With segments of 16 MiB, this many files hold 512 GiB.
 const MAX_FILES: usize = 32_768;
 
-/// Limits the extent lists that one call of `Extents::pinned` reads: this many for files that are mostly holes, and
-/// this many again for files beyond `MAX_FILES`.
+/// One call of `Extents::pinned` examines at most this many WAL files that are mostly holes, and at most this many of
+/// the oldest files beyond `MAX_FILES`. This limits its disk reads, because it reads each file's list of extents.
 const LISTS_PER_CALL: usize = 256;
 
-/// The extents of one partition in files that should be deleted.
+/// Summarises one partition's extents in WAL files that should be deleted, because they are mostly holes or too
+/// numerous. The partition can free the files by copying these batches into its own segments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pinned {
     /// The highest offset that the partition has in the WAL files that should be deleted.
     pub last_offset: i64,
-    /// The partition's share of the total length of the WAL files that should be deleted, in proportion to its extents
-    /// in them. `u64::MAX` if a file must go at any cost, because the node has too many files.
+    /// Roughly how many bytes of WAL files the partition keeps from being deleted. Each file's length is divided among
+    /// its partitions in proportion to the size of their extents in it. `u64::MAX` if one of the files must be deleted
+    /// at any cost, because the node has too many files.
     pub bytes: u64,
 }
 

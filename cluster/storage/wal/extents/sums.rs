@@ -22,8 +22,8 @@ const MAX_LEN: u64 = 64 << 20;
 /// so the whole segment is kept.
 pub(super) type Sums = BTreeMap<u64, Option<ListSum>>;
 
-/// Interprets the stored sum of an extent list: a count of zero rows marks the list as damaged, and gives `None`. That
-/// is unambiguous, because the sum of an empty list is never stored.
+/// Decodes the stored row count and checksum of an extent list. Returns `None` for a count of zero, which marks the
+/// list as damaged. Zero is free for that purpose, because nothing is stored for an empty list.
 fn known(sum: ListSum) -> Option<ListSum> {
     (sum.rows > 0).then_some(sum)
 }
@@ -62,8 +62,8 @@ pub(super) fn read(fs: &dyn FileSystem, dir: &Path) -> Result<Sums, ExtentError>
     Ok(rows.chunks_exact(ROW_LEN).map(decode).collect())
 }
 
-/// The name of a segment's file in the extents directory. It encodes the sequence number, and the sum of the segment's
-/// extent list.
+/// The name of a segment's file in the extents directory. It encodes the sequence number, and the row count and
+/// checksum of the segment's extent list.
 pub(super) fn data_name(seq: u64, sum: Option<ListSum>) -> String {
     let ListSum { rows, checksums } = sum.unwrap_or_default();
     format!("{seq:012}-{rows}-{checksums:08x}.data")

@@ -1,8 +1,9 @@
-//! The sweeper frees the space in released segments that no partition needs: small batches, which were copied, and
-//! extents that were deleted or compacted. It copies nothing, so it works on a full disk.
+//! The sweeper frees unneeded space in the WAL segments that Raft has released. Two kinds of bytes are unneeded: small
+//! batches, which the partitions have copied, and extents that were deleted or compacted. The sweeper copies nothing,
+//! so it works on a full disk.
 //!
-//! A sweep depends only on a segment's list and on the partitions' first needed offsets. It can be repeated at any
-//! time. After a start, every file is swept once in the background.
+//! A sweep of a segment depends only on the segment's list of extents, and on the first offset that each partition
+//! still needs. It can be repeated at any time. After the node starts, every file is swept once in the background.
 
 use super::list::Claim;
 use super::{ExtentError, ExtentState, Extents};
@@ -18,17 +19,18 @@ use std::time::{Duration, Instant};
 /// The minimum pause between two rounds of freeing unneeded extents.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Limits wasted space: holes are punched into a file once its unneeded bytes on disk exceed its needed bytes divided
-/// by this number.
+/// Holes are punched into a WAL file once it wastes more than one byte of disk space for every this many bytes that are
+/// still needed.
 const WASTE_DIVISOR: u64 = 16;
 
-/// A file is sparse if it is more than this many times as long as its needed pages.
+/// A WAL file counts as sparse if its length is more than this many times the size of its pages that are still needed.
+/// The extents of sparse files should be copied out, so that the files can be deleted.
 const SPARSE_RATIO: u64 = 4;
 
 struct Sweeper<'a> {
     extents: &'a Extents,
     first_needed: &'a dyn Fn(PartitionId) -> i64,
-    /// For each partition, the first and the last file with needed extents.
+    /// For each partition, the sequence numbers of the first and the last WAL file in which it still needs extents.
     spans: BTreeMap<PartitionId, RangeInclusive<u64>>,
     /// The files that the next round must check for space to free, even if no partition has given up extents in them.
     unswept: BTreeSet<u64>,
@@ -63,7 +65,8 @@ impl Extents {
 }
 
 impl ExtentState {
-    /// The sequence numbers of the files that have left the log's directory, from `from` on.
+    /// The sequence numbers, starting at `from`, of the segments that have moved from the WAL directory to the extents
+    /// directory.
     pub(super) fn moved(&self, from: u64) -> impl Iterator<Item = u64> {
         let files = self.files.range(from..);
         files.filter(|(_, file)| file.wal_name.is_none()).map(|(seq, _)| *seq)
@@ -93,16 +96,17 @@ impl Sweeper<'_> {
         (!state.stopped).then(|| std::mem::take(&mut state.trimmed))
     }
 
-    /// Frees unneeded space in the files in `unswept`, and in the files of the `trimmed` partitions, which have given
-    /// up extents. A partition's files are visited oldest first, up to the first one that it still needs.
+    /// Frees unneeded space in two sets of files: those queued in `self.unswept`, and those of the `trimmed`
+    /// partitions, which no longer need some of their extents. A partition's files are visited oldest first, up to the
+    /// first one that it still needs.
     fn round(&mut self, trimmed: BTreeSet<PartitionId>) -> io::Result<()> {
         let mut due: BTreeMap<_, _> = trimmed.iter().filter_map(|id| self.spans.remove_entry(id)).collect();
         self.move_released()?;
         self.write_rebuilt_lists();
         let mut from = 0;
         loop {
-            // Released segments are moved during a long round, too, because a restart must read every segment that is
-            // still in the log's directory.
+            // Keep moving the segments that Raft has released out of the WAL directory, even in the middle of a long
+            // round. A restart must read every segment in that directory, so a backlog would slow it down.
             self.move_released()?;
             let starts = due.values().filter(|span| *span.end() >= from).map(|span| span.start());
             let wanted = starts.chain(self.unswept.range(from..).next()).min();
@@ -120,8 +124,9 @@ impl Sweeper<'_> {
         }
     }
 
-    /// Moves released segments out of the log's directory. The move must be durable before holes are punched, because
-    /// recovery would mistake a segment without a header for an unused segment.
+    /// Moves the segments that Raft has released from the WAL directory to the extents directory. The move must be
+    /// durable before holes are punched. A hole may erase the segment's header, and recovery would treat such a file in
+    /// the WAL directory as unused.
     fn move_released(&mut self) -> io::Result<()> {
         let extents = self.extents;
         let movable = extents.state.lock().movable();
@@ -202,7 +207,8 @@ impl Sweeper<'_> {
     fn delete(&self, seq: u64) -> io::Result<()> {
         let extents = self.extents;
         fs::remove_if_exists(&*extents.fs, &extents.moved_path(seq))?;
-        // The last handle is closed outside of the lock, because that frees the file's blocks.
+        // Drop the file handle only after releasing the lock. Closing the last handle of a deleted file frees its
+        // blocks, which can be slow.
         let _handle = {
             let mut state = extents.state.lock();
             let handle = state.files.remove(&seq).and_then(|file| file.handle());
@@ -233,8 +239,8 @@ impl Sweeper<'_> {
             state.open.retain(|(open, _)| *open != seq);
             state.files.get(&seq).is_some_and(|file| file.handle().is_some())
         };
-        // A socket still refers to the cached pages that `sendfile` gave it, and punching a hole could zero them before
-        // they are sent.
+        // Postpone the holes while the file is being read, or while its pages can't be evicted from the page cache. A
+        // socket may still refer to pages that `sendfile` gave it, and a hole could zero them before they are sent.
         if has_readers || was_served && !file.evict() {
             self.unswept.insert(seq);
             return Ok(());

@@ -1,8 +1,9 @@
-//! Keeps a minimum interval between small writes, because each write costs a page and several requests to the device.
+//! Keeps a minimum interval between small WAL writes, so that each write gathers more appends. This saves work, because
+//! even the smallest write costs a whole page and several requests to the device.
 //!
-//! Waiting helps only if appends arrive independently of the responses. Producers that wait for their responses send
-//! their next records right after a write, and then send nothing. So gathering continues only while jobs arrive in the
-//! second half of the waits.
+//! The delay is useless if all producers wait for a response before they send more: their records arrive right after a
+//! write, and nothing arrives later. To detect this, the writer checks whether any jobs arrive in the second half of
+//! each delay. If they repeatedly don't, it stops delaying writes.
 
 use std::time::{Duration, Instant};
 
@@ -15,8 +16,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Gather {
-    /// How many more waits may gather no further jobs before the writer stops delaying small writes. 0 while writes are
-    /// not delayed.
+    /// The writer delays small writes to gather more jobs. This is the number of delays that may still prove useless
+    /// before it stops doing so. 0 while writes are not delayed.
     credit: u32,
     paused_until: Option<Instant>,
     last_begun: Option<Instant>,
@@ -52,7 +53,8 @@ impl Gather {
         }
     }
 
-    /// Notes the outcome of a wait. `late_jobs` is the number of jobs that arrived in the second half of the wait.
+    /// Records whether delaying a write has gathered more jobs. `late_jobs` is the number of jobs that arrived in the
+    /// second half of the delay. After too many delays without such jobs, writes are not delayed for a while.
     pub fn note_wait(&mut self, late_jobs: usize, now: Instant) {
         self.credit = if late_jobs > 0 {
             MAX_USELESS_WAITS.min(self.credit + 2)

@@ -1,7 +1,8 @@
-//! Limits the large commands of this node's leaders that are on their way to the disks.
+//! Limits the bytes of large commands that this node's leaders have proposed, but not yet committed.
 //!
-//! A range's entries are written in order, so a small entry can't overtake large ones in a queue. Large commands
-//! therefore wait before they become entries. That costs throughput, because each sync covers fewer bytes.
+//! The limit keeps the latency of small commands low. A range's entries are written in order, so a small entry can't
+//! overtake large ones that are already in the Raft log. Large commands therefore wait before they are proposed. That
+//! costs throughput, because each sync covers fewer bytes.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -11,7 +12,8 @@ use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// After waiting this long, a command proceeds without a permit, because the disk may hang.
+/// After waiting this long, a large command is proposed without a permit. Otherwise a hung disk could keep it waiting
+/// indefinitely.
 const MAX_WAIT: Duration = Duration::from_millis(500);
 
 /// Identifies a permit: its expiry time, so that permits sort by expiry, and a unique number that breaks ties.

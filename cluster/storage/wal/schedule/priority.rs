@@ -1,7 +1,7 @@
-//! Lets small appends overtake the large ones of other groups in the queue.
+//! Lets small appends overtake the large appends of other Raft groups in the WAL's write queue.
 //!
-//! Each group's jobs keep their order. Jobs that are not appends of records, such as votes and splits, are never
-//! reordered, because such a job of one range may depend on a job of another range.
+//! Each group's jobs keep their order. Only appends of records are reordered. Other jobs, such as votes and splits,
+//! keep their place, because they may depend on a job of another group.
 
 use crate::wal::Body;
 use crate::wal::queue::{Job, LogOperation};

@@ -47,7 +47,8 @@ impl Writer {
                 let entries = records.map(|record| StoredEntry::new(record, &self.shared.segments));
                 entries.collect::<Result<_, _>>()?
             };
-            // A failed read marks the segment as damaged, so the group will purge these entries.
+            // Skip this group if its entries can't be read. The failed read marks the segment as damaged, and groups
+            // purge their entries in a damaged segment, so no copy is needed.
             let Ok(bodies) = read_bodies(&self.shared.segments, id, &entries) else {
                 continue;
             };

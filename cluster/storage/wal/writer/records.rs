@@ -10,8 +10,9 @@ use crate::wal::segment::Blocks;
 use std::io;
 use std::time::{Duration, Instant};
 
-/// If a segment fills up faster than this, the next one is not zero-filled ahead. The throughput of such a log is
-/// limited by bandwidth, not by the file system's journal, and zero-filling would write every byte twice.
+/// If a segment fills up faster than this, the next one is not filled with zeros in advance. Zero-filling makes syncs
+/// cheaper, but writes every byte twice. That does not pay in a log this busy, which is limited by the disk's
+/// bandwidth.
 const FAST_SEGMENT: Duration = Duration::from_secs(1);
 
 /// A large payload is written in several calls, each of which ends at a multiple of this many bytes in the file. Linux

@@ -52,8 +52,9 @@ impl ReportedAccess {
         resource: *const R,
     ) -> Self {
         let mut count = 0;
-        // SAFETY: as the caller promises. The code of a null error is NO_ERROR. Operations are read as numbers, because
-        // librdkafka may know more of them than its bindings.
+        // SAFETY: the caller promises that `error` and `resource` are valid. librdkafka accepts a null error, and
+        // returns NO_ERROR for it. Operations are read as integers, because librdkafka may return values that the Rust
+        // enum lacks.
         unsafe {
             let code = rd_kafka_error_code(error).into();
             if code != RDKafkaErrorCode::NoError {

@@ -25,8 +25,8 @@ pub(super) struct PendingEvents {
 struct Sent {
     id: String,
     reply: Reply,
-    /// When the event's timeout began. A response to an earlier event restarts the timeout, since a command may read
-    /// one line at a time.
+    /// When the event's timeout began. The timeout restarts whenever the command responds to an event that was sent
+    /// before this one. A command may process one event at a time, and waiting in line must not count.
     since: Instant,
 }
 
@@ -52,9 +52,11 @@ impl PendingEvents {
         }
     }
 
-    /// Fails the oldest event if it has timed out. Returns whether the process hangs, which means that it has sent no
-    /// response during that timeout. If it hangs with several events in flight, none is failed, because any of them may
-    /// be the cause.
+    /// Checks whether the oldest event has timed out. Returns true if the process hangs: it has responded to no event
+    /// at all during that timeout.
+    ///
+    /// The timed-out event is failed, with one exception. If the process hangs with several events in flight, any of
+    /// them may be the cause, so none is failed.
     pub fn expire(&mut self, timeout: Duration, now: Instant) -> bool {
         if self.since().is_none_or(|since| now < since + timeout) {
             return false;

@@ -68,8 +68,9 @@ pub(super) fn alter(
     Ok(CatalogCommand::Batch(commands))
 }
 
-/// Refuses a short group id that could mean groups in several scopes that the caller may configure. Settings can exist
-/// before their group does, so settings for the wrong group would go unnoticed. Such a caller must use the full name.
+/// Refuses a short group id if it is ambiguous: the caller may configure groups of that id in several scopes. The
+/// caller must then use the full name. A group need not exist to have settings, so settings for the wrong group would
+/// go unnoticed.
 fn check_unambiguous(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress) -> Result<(), AdminError> {
     if is_full_name(&address.name) || access.scope().database().is_some() {
         return Ok(());
@@ -115,10 +116,12 @@ fn declared_group_scope(
     }
 }
 
-/// Checks the permissions for a request that makes dead letters contain copies of records, or that sends such dead
-/// letters to another topic. The caller must be allowed to copy the records itself: to write to the dead-letter topic,
-/// and to read all topics of that topic's database. All topics count, because the group may subscribe to any of them
-/// later. Records of other databases are never copied.
+/// Checks the caller's permissions if `changes` choose a dead-letter topic or turn on copying, and the group will then
+/// copy records into its dead letters.
+///
+/// The caller must be allowed to copy those records itself. It needs write access to the dead-letter topic, and read
+/// access to all topics in the same database, because the group may subscribe to any of them later. Records of other
+/// databases are never copied.
 fn check_dead_letter_copies(
     access: &Access<'_>,
     address: &GroupAddress,

@@ -105,9 +105,11 @@ impl<'c> Fetcher<'c> {
         Some(ReadRoute { range, epoch, source })
     }
 
-    /// Whether the local follower replica must catch up before it serves the fetch, because the client's offset is
-    /// beyond its end. A follower learns of commits later than its leader. If the leader served such a fetch instead, a
-    /// consumer at the end of the log would stay ahead, and never return to the follower.
+    /// Whether the client's offset is beyond the end of the local follower replica, so that the fetch must wait for
+    /// this replica to catch up. That is common, because a follower learns of commits later than its leader.
+    ///
+    /// The fetch is not sent to the leader instead. A consumer at the end of the log would then stay ahead of the
+    /// follower, and never read from it again.
     fn must_catch_up(&self, range: RangeId, id: PartitionId, from: &FetchFrom) -> bool {
         !self.caught_up.contains(&range) && self.call.broker().local.is_replica_behind(id, from)
     }
@@ -123,7 +125,8 @@ impl<'c> Fetcher<'c> {
     }
 
     /// Reads all partitions for the first time in this fetch. If the result would redirect the client to a replica in
-    /// its rack, pauses and reads again, in case that replica has just failed.
+    /// its rack, pauses and reads again. That replica may have just failed, and the pause gives this member time to
+    /// notice.
     pub async fn read_first(&mut self, bounds: &FetchLimits, rack: &str) -> FetchPass {
         self.plan();
         let pass = self.read(bounds).await;
@@ -183,8 +186,8 @@ impl<'c> Fetcher<'c> {
             max_bytes: SCARCE_MEMORY_LIMIT.min(bounds.max_bytes),
             ..*bounds
         };
-        // This second read may need the disk, too. If a partition's next batch does not fit the smaller limit, the read
-        // goes on to partitions that the first read never reached.
+        // This second read may need the disk, too. It skips a partition whose next batch does not fit the smaller
+        // limit, and so may reach partitions that the first read did not.
         let pass = self.read(&scarce).await;
         let permit = memory.try_take(pass.in_memory()).unwrap_or_default();
         (pass, permit)

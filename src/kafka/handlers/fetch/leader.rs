@@ -19,8 +19,8 @@ pub(super) struct RemoteLeader {
     pub node: NodeId,
     /// The indexes of this leader's partitions in the list of all partitions that the fetch reads.
     pub indexes: Vec<usize>,
-    /// The partitions to read at this leader, with their fetch parameters. If the leader reports changes in idle
-    /// partitions of the fetch session, these are appended.
+    /// The partitions to read at this leader, with their fetch parameters. An idle partition of the fetch session is
+    /// appended when the leader reports a change in it.
     pub parts: Vec<(PartitionId, FetchFrom)>,
     /// How many entries at the end of `parts` were idle partitions of the fetch session, until the leader reported
     /// changes in them.
@@ -148,9 +148,9 @@ impl RemoteLeader {
             Ok(Some(RemoteFetchPart::More(bytes))) => self.bytes_at_leader = bytes,
             Ok(Some(RemoteFetchPart::Begins(bytes))) => match memory.try_take(bytes) {
                 Some(taken) => self.taken = taken,
-                // There is no memory for the results that the leader announces. Keep its previous results, and close
-                // the stream. The leader sends new results only when it has enough bytes, so count it as having all
-                // that was requested. The fetch then stops waiting, and requests the records again.
+                // There is no memory for the new results that the leader announces, so keep its previous results and
+                // close the stream. An announcement means that the leader has enough bytes for a response. Record it as
+                // having all requested bytes, so that the fetch stops waiting and requests the records again.
                 None => {
                     let woken = self.stream.as_ref().map(RemoteFetch::woken).unwrap_or_default();
                     let most = self.parts.iter().chain(woken).map(|(_, from)| from.max_bytes).sum();

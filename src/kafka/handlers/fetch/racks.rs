@@ -47,9 +47,9 @@ impl ClientRack {
         )
     }
 
-    /// Like [`Self::new`], after a pause that ends by `deadline`. The follower that served the client may have just
-    /// died, and the pause lets this member learn that. librdkafka would wait for seconds if it were redirected to the
-    /// dead follower.
+    /// Like [`Self::new`], after a pause that ends by `deadline`. The follower in the client's rack may have just died,
+    /// and the pause gives this member time to notice. If librdkafka were redirected to a dead follower, it would stall
+    /// for seconds.
     pub async fn after_pause(call: &KafkaCall, rack: &str, deadline: Instant) -> Self {
         sleep_until(deadline.min(Instant::now() + CONFIRM_AFTER)).await;
         Self::new(call, rack)

@@ -56,8 +56,8 @@ impl Fetcher<'_> {
             let has_new_offsets =
                 response.high_watermark != wanted.sent_high_watermark || response.log_start != wanted.sent_log_start;
             let is_at_end = !has_content && response.high_watermark == wanted.from.offset.0;
-            // After an error, -1 is saved here. So once the partition recovers, its offsets differ from the saved ones,
-            // and the client gets them.
+            // If the partition has an error, this saves -1. Once the partition recovers, its high watermark counts as
+            // changed, so the next response includes it.
             wanted.sent_high_watermark = response.high_watermark;
             wanted.sent_log_start = response.log_start;
             if has_content || has_new_offsets || !changed_only {

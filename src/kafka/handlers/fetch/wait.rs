@@ -40,7 +40,7 @@ pub(super) async fn read(fetcher: &mut Fetcher<'_>, mut bounds: FetchLimits) -> 
     }
 }
 
-/// One round of a fetch: a request to each remote leader, and the read of the local partitions.
+/// One attempt to collect a fetch's records: a request to each remote leader, and the read of the local partitions.
 struct Round {
     leaders: Vec<RemoteLeader>,
     local: FetchPass,
@@ -51,8 +51,8 @@ struct Round {
     idle_changes: Option<watch::Receiver<()>>,
     /// The ranges that this fetch reads from this member's follower replicas.
     followed: BTreeSet<RangeId>,
-    /// While it is held, the leaders of the ranges that this fetch reads as a follower report each commit to this
-    /// member at once.
+    /// A guard that asks leaders to report each commit to this member at once. It covers the ranges that this fetch
+    /// reads from follower replicas.
     _commits: Option<FollowerWatch>,
     /// Whether the fetch must choose replicas and send its requests to the leaders again, because the current requests
     /// don't cover one of its partitions.
@@ -63,8 +63,8 @@ struct Round {
 
 enum WaitEnd {
     Respond,
-    /// Read again without waiting: the leaders have enough bytes together, or their records were released during the
-    /// wait.
+    /// Read all partitions again, without waiting. Either the leaders together now have enough bytes, or the records
+    /// received from them were dropped during the wait to free memory.
     ReadAgain,
     /// Choose the serving replicas again, and send new requests. A replica has failed, or an idle partition has changed
     /// and needs a replica that the fetch is not reading from. Each replica or partition causes this at most once in a
@@ -92,8 +92,8 @@ impl Round {
         let followed = fetcher.followed_ranges();
         let commits = (may_wait && !followed.is_empty()).then(|| call.broker().follower_reads.watch(&followed));
         let behind = &followed - &fetcher.caught_up;
-        // If a local follower replica is behind, the local partitions are read later, once it has caught up. Read them
-        // now as well only if there are remote leaders, whose byte limits depend on the local result.
+        // If a local follower replica is behind, postpone reading the local partitions until it has caught up. With
+        // remote leaders, read them now anyway: the leaders' byte limits depend on how much the local read returns.
         let local = if behind.is_empty() || !leaders.is_empty() {
             fetcher.read(&bounds).await
         } else {
@@ -179,8 +179,9 @@ impl Round {
                     fetcher.routes.push(Some(route));
                     self.local.responses.push(Default::default());
                 }
-                // Each partition that the leader returns needs an index in the fetch. One is missing if this member has
-                // meanwhile made that idle partition active itself. In that case, send new requests.
+                // Each partition that the leader returns needs an index in the fetch's list of partitions. It has none
+                // if it was idle and this member made it active before the leader reported it. In that case, send new
+                // requests to the leaders.
                 self.must_reroute |= leader.parts.len() != leader.indexes.len();
             }
         }
@@ -272,7 +273,7 @@ impl Round {
     }
 
     /// Merges the local results and those of the remote leaders, in the order of the fetch's partitions. Leaves out
-    /// records that would exceed `max_bytes`.
+    /// records that would exceed `max_bytes`, except those of the first partition that has any.
     async fn merge(self, fetcher: &mut Fetcher<'_>, bounds: &FetchLimits) -> (FetchPass, BytePermit) {
         // Permissions that were revoked during the wait also apply to the results that were already received.
         fetcher.look_up();

@@ -153,7 +153,7 @@ fn assignment(state: &CatalogState, partitions: &[PartitionId]) -> Assignment {
     Assignment::default().with_topic_partitions(topics.collect())
 }
 
-/// Groups ordered partitions by the topic id that clients know.
+/// Groups `partitions`, which must be sorted, by their topic's UUID.
 pub(super) fn by_topic_id(state: &CatalogState, partitions: &[PartitionId]) -> impl Iterator<Item = (Uuid, Vec<i32>)> {
     partitions.chunk_by(|a, b| a.topic == b.topic).filter_map(|ids| {
         Some((
@@ -194,7 +194,7 @@ pub(super) async fn visible_group(
     if id.is_empty() {
         return Err(refused(GroupError::InvalidGroupId));
     }
-    // After this error, tools fall back to DescribeGroups.
+    // Kafka's tools react to GROUP_ID_NOT_FOUND by trying DescribeGroups, the request for classic groups.
     let not_found = || {
         AdminError::new(
             ResponseError::GroupIdNotFound,

@@ -58,7 +58,8 @@ pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest
     let address = address(call, &access, Action::Read, &request.group_id);
     let longest = call.shared.groups.config().max_offset_metadata;
     let mut commits = Vec::new();
-    // The error of each partition; `None`: the coordinator decides.
+    // The error of each partition. `None` if it has passed the checks here, so that its result comes from the
+    // coordinator.
     let mut verdicts: Vec<Option<ResponseError>> = Vec::new();
     for topic in &request.topics {
         let has_short_name = access.names.is_short(&topic.name);
@@ -80,7 +81,8 @@ pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest
             });
         }
     }
-    // As in Kafka, membership is checked only if there is a valid partition, and before the metadata length.
+    // As in Kafka, check the sender's group membership only if at least one partition is valid. A partition whose
+    // metadata is too long counts as valid here, because a membership error takes precedence over that error.
     let is_valid = |v: &Option<ResponseError>| matches!(v, None | Some(ResponseError::OffsetMetadataTooLarge));
     let refused = match &address {
         Err(error) => {
@@ -166,10 +168,14 @@ pub(crate) async fn offset_fetch(call: &KafkaCall, request: OffsetFetchRequest) 
     }
 }
 
-/// Reads the committed offsets of one group. While the coordinator changes, the client gets
-/// COORDINATOR_LOAD_IN_PROGRESS, so it asks this member again, which forwards the request. After NOT_COORDINATOR,
-/// librdkafka would look for the coordinator but not repeat the request, and so never read the partitions. If this
-/// member has lost its majority, the next request fails at the read barrier, and the client tries another member.
+/// Reads the committed offsets of one group.
+///
+/// While the coordinator changes, returns COORDINATOR_LOAD_IN_PROGRESS instead of NOT_COORDINATOR. After
+/// NOT_COORDINATOR, librdkafka would not repeat the request, and so never start to consume. With the substitute, the
+/// client asks this member again, which forwards the request.
+///
+/// That can't trap a client at a member that has lost its majority: its next request fails at the read barrier, and it
+/// tries another member.
 async fn fetch(
     call: &KafkaCall,
     group: &str,

@@ -1,6 +1,8 @@
 //! Decides which valid batches are submitted. It refuses unknown producers, and redirects clients that must connect to
-//! the leader. It lets a producer continue its sequence numbers if it wrote to a dropped topic of the same name, or to
-//! a store that this one has replaced at the same address.
+//! the leader.
+//!
+//! A producer's first batch in a partition normally needs sequence number 0. This module makes an exception for a
+//! producer that may have written to a dropped topic of the same name, or to a previous store at the same address.
 
 use super::results::{BatchError, name_leaders, refuse};
 use super::{ReceivedBatch, Target};
@@ -16,9 +18,10 @@ use record::BatchHeader;
 pub(super) struct SubmittedBatch {
     pub target: Target,
     pub sequenced: Option<Sequenced>,
-    /// Whether a sequence gap before this batch gets a retriable error. Set if the producer's preceding batches may
-    /// still be in flight to other members, and it continues its sequence from a dropped topic of this name or from a
-    /// replaced store.
+    /// Whether a sequence gap before this batch gets a retriable error. Set if both of these hold:
+    ///
+    /// - The producer continues its sequence numbers from a dropped topic of this name, or from a replaced store.
+    /// - Its preceding batches may still be in flight to other members.
     pub is_gap_retriable: bool,
 }
 
@@ -89,9 +92,9 @@ fn must_redirect(call: &KafkaCall, acks: i16, target: &Target, batch: &AppendBat
     })
 }
 
-/// Lets the batch start at a sequence other than 0 (sets `resumes`), if it may be its producer's first batch in this
-/// partition. This applies only if the producer wrote to a dropped topic of this name, or to a store that this one has
-/// replaced.
+/// Handles a producer that may have written to a dropped topic of this name, or to a store that this one has replaced.
+/// Such a producer continues its old sequence numbers. If `batch` may be its first in this partition, sets `resumes`,
+/// which lets the batch start at any sequence number.
 fn resume_earlier_producer(
     call: &KafkaCall,
     state: &CatalogState,

@@ -34,8 +34,8 @@ impl BatchError {
         }
     }
 
-    /// True if Kafka detects this error while it appends to the partition. The response then includes the partition's
-    /// log start offset.
+    /// True for the errors that Apache Kafka detects only while it appends to the partition. Kafka's response to them
+    /// includes the partition's log start offset, so ours does too.
     fn is_of_partition(&self) -> bool {
         let no_batch = matches!(
             self.invalid,
@@ -135,8 +135,8 @@ pub(super) fn fill(
                     moved.push(batch.target);
                 }
             }
-            // The batch may still be stored. Only the producer may repeat it; an idempotent producer uses the same
-            // sequence.
+            // The append timed out, but the batch may still be stored. This member does not retry it. That is left to
+            // the producer, whose retry has the same sequence number if it is idempotent.
             None => {
                 sequenced.into_iter().for_each(|batch| refused_batches.refused(batch));
                 refuse(call, response, target, ResponseError::RequestTimedOut.into());
@@ -159,8 +159,9 @@ fn has_moved(call: &KafkaCall, target: &Target) -> bool {
 fn error_code(call: &KafkaCall, batch: &SubmittedBatch, error: &AppendError) -> ResponseError {
     if let (AppendError::OutOfOrderSequence { expected, .. }, Some(sequenced)) = (error, batch.sequenced) {
         let known = &call.peer.refused_batches;
-        // Java's producer knows which of its batches are in flight, and retries by itself. If it has given up a batch,
-        // only OUT_OF_ORDER_SEQUENCE_NUMBER makes it continue with a new epoch.
+        // Java's producer does not need a substitute error for a sequence gap: it knows which of its batches are in
+        // flight, and retries by itself. It needs the real OUT_OF_ORDER_SEQUENCE_NUMBER after it has given up a batch,
+        // because only that error makes it continue with a new epoch.
         let is_java = call.peer.library.get() == Some(&ClientLibrary::Java);
         let may_close = || known.may_gap_close(sequenced, *expected, call.broker().forward().has_peers());
         // `is_gap_retriable` was decided when the batch arrived. Honour that decision: a gap is retriable only for a

@@ -11,12 +11,12 @@ use record::{BatchHeader, BatchLimits, Compression, RecordBatchError, RecordFaul
 
 /// Maximum decompressed size of a batch, as a protection against decompression bombs.
 const MAX_DECOMPRESSED: u64 = BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES;
-/// Batches that decompress to at most this size are validated in parallel. A batch that turns out larger is validated
-/// again with the full limit, but only for one request at a time, because a decoder may need as much memory as its
-/// output.
+/// Batches that decompress to at most this many bytes are validated in parallel. A larger batch is validated again with
+/// the limit `MAX_DECOMPRESSED`. Only one request at a time may do that, because decompression may need as much memory
+/// as its output.
 const USUAL_DECOMPRESSED: u64 = 8 << 20;
-/// Maximum decompressed size for a validation on the async worker, where a small but highly compressed batch would
-/// delay other connections.
+/// Maximum decompressed size of a batch that is validated directly on the async worker thread. Without this limit, a
+/// small but highly compressed batch could delay other connections.
 const INLINE_DECOMPRESSED: u64 = 1 << 20;
 /// Requests with more uncompressed bytes than this are validated on a blocking thread.
 const INLINE_BYTES: usize = 256 << 10;
@@ -120,8 +120,8 @@ fn check(item: &ReceivedBatch, version: i16, walk: bool, now_ms: i64, cap: u64) 
             let why = "producers can't use the timestamp type LogAppendTime";
             return Err(BatchError::new(ResponseError::InvalidTimestamp, why));
         }
-        // As in Kafka, the topic's timestamp type (CreateTime) overrides the batch's. The records' own timestamps then
-        // count, so validate again.
+        // The batch says LogAppendTime, but the topic uses CreateTime. As in Kafka, the topic's type wins. The records'
+        // own timestamps then count, so validate the batch again.
         (bytes, header) = create_time(&bytes, max_timestamp)?;
         max_timestamp = record::validate(&bytes, &limits)?.max_timestamp;
     }

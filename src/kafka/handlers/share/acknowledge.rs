@@ -62,8 +62,8 @@ impl RequestedAcknowledgements<'_> {
     }
 }
 
-/// Converts the acknowledgements of one partition. `renewal` is the result for the type RENEW (4): an error unless
-/// renewals are allowed.
+/// Converts the acknowledgements of one partition from Kafka's type codes. `renewal` is what the code RENEW (4)
+/// converts to: a renewal of the lock if the request allows that, and otherwise an error.
 fn parse(
     batches: &[AcknowledgedBatch<'_>],
     renewal: Result<Acknowledgement, ResponseError>,
@@ -77,7 +77,8 @@ fn parse(
         4 => renewal,
         _ => Err(invalid),
     };
-    // Refuse more acknowledgements than the window of a share group can have records.
+    // Limit the number of acknowledgements for one partition, so that a request can't cause unbounded work. The limit
+    // is twice the number of records that one fetch can acquire.
     if batches.iter().map(|(_, _, types)| types.len()).sum::<usize>() > 2 * MAX_RECORDS {
         return Err(invalid);
     }

@@ -19,13 +19,13 @@ use std::time::Duration;
 use storage::ids::{NodeId, SYSTEM_RANGE};
 use storage::meta::{Change, MetaError, MetaStore};
 
-/// Names both the table and the row in the metadata store that list the nodes which `unsafe-recover` has declared lost.
-/// Each node id takes 16 bytes.
+/// The name of a table in the metadata store, and the key of its row. The row lists the nodes that `unsafe-recover` has
+/// declared lost, as ids of 16 bytes each.
 const LOST: &str = "lost";
 /// The pause between attempts while the catalog has no leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Records the lost nodes that the next start must continue without, replacing any earlier list.
+/// Stores the ids of the lost nodes, replacing any earlier list. At its next start, the node continues without them.
 pub(super) fn set(meta: &MetaStore, lost: &BTreeSet<NodeId>) -> Result<(), MetaError> {
     let ids: Vec<u8> = lost.iter().flat_map(|node| node.0.to_be_bytes()).collect();
     meta.write(vec![Change::put(LOST, LOST, ids)])

@@ -1,7 +1,8 @@
 //! Refuses to restore a topic while a consumer group that reads it has members.
 //!
-//! A member would keep its fetch position from the dropped topic, commit that position, and so skip new records. One
-//! check at the start is enough: a consumer that joins later reads the restored committed offsets.
+//! A running consumer would keep its fetch position from the dropped topic. It would commit that position in the
+//! restored topic, and so could skip records. One check at the start of the restore is enough: a consumer that joins
+//! later reads the restored committed offsets.
 
 use crate::error::ErrorKind;
 use crate::exec::Engine;
@@ -40,15 +41,15 @@ pub(super) async fn check_stopped(
 }
 
 fn is_affected(group: &GroupSummary, plan: &RestorePlan, permissions: &StatementPermissions<'_>) -> bool {
-    // The members of a share group have no fetch positions of their own.
+    // Share groups are not affected, because their members have no fetch positions that could be outdated.
     if group.members == 0 || group.group_type == GroupType::Share.name() {
         return false;
     }
     let group_scope = group_scope_of(group);
     let names = member_names(group, permissions);
-    // Count only subscriptions to topics within the group's scope. Otherwise a tenant could block another tenant's
-    // restore by subscribing to that topic's name. For groups in the default database, all subscriptions count, because
-    // these groups belong to users of the whole store.
+    // Count only subscriptions to topics within the group's scope. Otherwise a tenant could block the restore of
+    // another tenant's topic by subscribing to its name. The exception is the group scope that users of the whole store
+    // get by default: its groups may read any topic, so all their subscriptions count.
     let reads_everywhere = group_scope == permissions.names.group_scope_for(permissions.state, Scope::Store);
     let own_prefix = permissions
         .state

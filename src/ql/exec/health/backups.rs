@@ -15,8 +15,8 @@ pub(super) async fn status(engine: &Engine, catalog: &CatalogState) -> Option<St
     engine.backup.as_ref()?.status().await.ok()
 }
 
-/// Reports a restored store that has no backup. A restored store does not continue the backup that it came from, which
-/// is easy to forget.
+/// Reports a store that was restored from a backup, and now has no backup running. A restore does not turn the backup
+/// on again, and operators easily forget to do so.
 pub(super) fn missing(catalog: &CatalogState) -> Option<Problem> {
     let is_restored = catalog
         .restores()

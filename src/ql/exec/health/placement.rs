@@ -14,8 +14,8 @@ pub(super) fn placement_problems(state: &CatalogState, members: &MemberStatus) -
     problems
 }
 
-/// Reports racks whose failure would cost a majority, and members without a rack. Reports nothing for a store within
-/// one rack, which is not meant to survive that rack's failure.
+/// Reports each rack whose failure would leave a range without a quorum, and members without a rack. Reports nothing if
+/// all members are in one rack, because such a store is not meant to survive that rack's failure.
 fn rack_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
     let holders = || state.members().filter(|member| member.holds_data());
     let racks: BTreeSet<Option<&str>> = holders().map(|member| member.rack()).collect();

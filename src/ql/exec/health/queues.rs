@@ -1,4 +1,4 @@
-//! Queues that stop because their dead letters are not written.
+//! Reports queues that are stalled because their dead letters can't be written.
 
 use super::{GROUPS_TIMEOUT, MAX_GROUPS, Problem, WARNING};
 use crate::exec::permissions::StatementPermissions;

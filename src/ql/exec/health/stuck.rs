@@ -4,8 +4,8 @@ use super::{Problem, WARNING};
 use cluster::routes::{MemberStatus, Operation};
 use std::time::Duration;
 
-/// Maximum number of stuck operations in the response. Reassignments are listed last, because one cause can stop them
-/// in all ranges.
+/// Maximum number of stuck operations in the response. Reassignments are listed last, so that they do not crowd out the
+/// rest: a single cause can stall the reassignments of all ranges.
 const MAX_OPERATIONS: usize = 10;
 
 const REPLICATION_ADVICE: &str = "Check PAUSE MOVES, MOVE RATE, and the disk and log of the member that receives the \

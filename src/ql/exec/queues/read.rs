@@ -19,22 +19,23 @@ use std::time::Duration;
 /// A statement acquires no further batch once it has acquired this many stored bytes.
 const MAX_BYTES: usize = 1 << 20;
 
-/// Whether the name in `FOR CONSUMER` is a message group, or a dropped one. A dropped group's worker must not be
-/// treated as a named reader: its reads would advance committed offsets, and a new group with this name begins at those
-/// offsets.
+/// Whether the name in `FOR CONSUMER` is a message group, or a dropped one. A worker that still uses a dropped group's
+/// name must not be treated as a named reader. Its reads would advance the committed offsets of that name, and a new
+/// group with the same name would then skip those messages.
 pub(in crate::exec) fn is_of_group(read: &Read, topic: &Topic, state: &CatalogState) -> bool {
     read.consumer.as_ref().is_some_and(|name| {
         state.message_queues(topic.id, name).next().is_some() || state.was_message_group(topic.id, name)
     })
 }
 
-/// The memory that a READ reserves before it acquires messages from a queue. The messages are decoded into this memory
-/// first, because more memory can't be reserved while other READs are waiting for the response pool.
+/// The memory that a READ reserves in advance, before it acquires messages from a queue. Decoding uses this memory
+/// first. An attempt to reserve more during decoding fails if other READs are waiting for the response pool.
 #[derive(Clone, Copy)]
 struct ReservedMemory {
     /// The reserved bytes that are not yet used for acquired batches or decoded messages.
     spare: usize,
-    /// Whether a message was refused because no memory was free.
+    /// Whether a message could not be decoded because it did not fit into `spare`, and the response pool had no free
+    /// memory.
     is_too_small: bool,
 }
 
@@ -122,8 +123,8 @@ impl<'r> QueueRead<'r> {
         }
     }
 
-    /// Acquires messages. An error is returned only if no message was acquired, because the caller must get every
-    /// message that it now holds.
+    /// Acquires messages. If some partitions fail but others yield messages, returns those messages and no error: they
+    /// are now locked for the caller, so the caller must receive them.
     pub async fn take(&self, budget: &mut ResultBudget) -> Result<Vec<ResultRecord>, ErrorKind> {
         let limit = self.limit();
         let max_bytes = budget.left.min(MAX_BYTES);
@@ -209,8 +210,8 @@ impl<'r> QueueRead<'r> {
         *budget = left;
         *headroom = unused;
         let mut rest = rest?;
-        // A message that is too large for any response is not released to the queue, so this attempt counts towards its
-        // delivery limit. Otherwise the message would block the group forever.
+        // The first message is too large for any response. Do not release it to the queue, so that this attempt counts
+        // towards its delivery limit. Otherwise the message would block the group forever.
         if is_first && let (Err(ErrorKind::InvalidValue(_)), [first, ..]) = (&records, &mut rest[..]) {
             first.start += 1;
         }
