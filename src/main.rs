@@ -137,7 +137,7 @@ fn set_hangup_action(action: libc::sighandler_t) -> libc::sighandler_t {
     unsafe { libc::signal(libc::SIGHUP, action) }
 }
 
-/// Disables transparent huge pages. With them, the allocator doubles the memory of an idle node.
+/// Disables transparent huge pages, which would double the memory use of an idle node.
 #[cfg(target_os = "linux")]
 #[allow(unsafe_code)]
 fn use_small_pages() {
@@ -197,8 +197,8 @@ fn log_to_stderr(config: &Config) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Writes each log event to standard error as one line. Otherwise a client could forge lines of the audit log by
-/// choosing a name with a line break.
+/// Writes each log event to standard error as a single line. If an event could span lines, a client could forge entries
+/// of the audit log by choosing a name with a line break.
 struct OneLine;
 
 impl Write for OneLine {

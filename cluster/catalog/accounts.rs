@@ -28,7 +28,8 @@ pub struct Account {
     pub is_for_readers: bool,
 }
 
-/// The namespace, store-wide user or store that an account belongs to. Each limit is first divided among these tenants.
+/// The namespace, store-wide user or store that an account belongs to. Each limit is divided among these tenants. A
+/// namespace's share is then divided among its databases and users.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Tenant {
     /// The store itself, and the clients of a store without users.
@@ -93,7 +94,7 @@ impl Account {
 /// An account, and the number of bytes that it is charged for one object.
 pub type Charge = (Account, u64);
 
-/// Tracks how many bytes of one limit each account uses. Cheap to clone.
+/// Tracks how many bytes each account uses of one shared limit, such as the catalog's capacity. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Charges {
     used: OrdMap<Holder, u64>,
@@ -101,7 +102,7 @@ pub struct Charges {
 }
 
 impl Charges {
-    /// Adds a charge, even if it exceeds the account's share.
+    /// Charges bytes to an account, even if the account then exceeds its share of the limit.
     pub fn add(&mut self, (account, bytes): Charge) {
         self.change(account, |used| used + bytes);
     }
@@ -145,9 +146,9 @@ impl Charges {
         share.checked_sub(used)
     }
 
-    /// Returns the account's share of `limit`, and its usage. The limit is divided level by level: namespace, database,
-    /// user. At each level, `part_of` gets the capacity that the others on that level leave free, and returns how much
-    /// of it may be used.
+    /// Returns the account's share of `limit`, and its usage. The limit is divided level by level: among namespaces,
+    /// then databases, then users. At each level, `part_of` is given the capacity that the others on that level leave
+    /// free, and returns how much of that may be used.
     fn share_and_usage(&self, account: Account, limit: u64, part_of: fn(u64) -> u64) -> (u64, u64) {
         let mut share = limit;
         let mut used = self.total;

@@ -39,12 +39,12 @@ pub struct WrongPasswords {
 }
 
 impl WrongPasswords {
-    /// Whether this password is counted already.
+    /// Whether the wrong password with the fingerprint `guess` was counted recently.
     pub fn includes(&self, guess: Guess) -> bool {
         self.guesses.contains(&Some(guess))
     }
 
-    /// Counts a password, unless it is counted already.
+    /// Counts the wrong password with the fingerprint `guess`, unless it was counted recently.
     pub fn add(&mut self, guess: Guess, now_ms: i64) {
         if !self.includes(guess) {
             self.count = self.count.saturating_add(1);

@@ -91,7 +91,7 @@ pub struct Restore {
     pub report: RestoreReport,
 }
 
-/// A change of the schedule or of a restore.
+/// A change to the catalog's state of the backup or of a restore.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum BackupCommand {
@@ -111,7 +111,8 @@ pub enum BackupCommand {
     /// Adds to the report of restore `id` the offsets whose records are lost, because their objects in the bucket are
     /// damaged. The restore proposes this before it skips those offsets.
     SkipDamaged { id: Uuid, report: RestoreReport },
-    /// Starts serving the topics of a restore. Adds the users, quotas and settings of `saved` that this store lacks.
+    /// Starts serving the topics of a restore. `saved` is the catalog from the backup. Its users, quotas and settings
+    /// are added if this store lacks them.
     FinishRestore {
         id: Uuid,
         saved: SavedCatalog,

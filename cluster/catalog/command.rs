@@ -120,8 +120,8 @@ pub enum UserChange {
     DiscardOldPassword,
 }
 
-/// The user who requested a command, as seen when the request was authorized. The catalog refuses the command if the
-/// user may have lost a permission since.
+/// The user who requested a command, as of the time when the request was authorized. The catalog refuses the command if
+/// the user may have lost a permission since then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Requester {
@@ -263,7 +263,7 @@ pub enum CatalogCommand {
         entity: QuotaEntity,
         changes: Vec<(QuotaKind, Option<u64>)>,
     },
-    /// Counts a wrong password for a name, whether or not such a user exists.
+    /// Counts a wrong password for a user name, whether or not that user exists.
     CountWrongPassword {
         guess: Guess,
         /// The user name. Only its first 200 bytes are kept.
@@ -284,7 +284,7 @@ pub enum CatalogCommand {
         address: IpAddr,
         now_ms: i64,
     },
-    /// Changes the schedule of the backup, or a restore.
+    /// Changes the state of the backup or of a restore.
     Backup(Box<BackupCommand>),
     /// Changes members or the placement of ranges.
     Member(MemberCommand),

@@ -30,7 +30,7 @@ pub enum GroupSetting {
     AllowsRenewal,
     /// Kafka's isolation level of a share group. It has no effect, because there are no transactions.
     IsolationLevel,
-    /// See [`QueueRules::dead_letters`].
+    /// The topic for records that were rejected or have used up their deliveries. See [`QueueRules::dead_letters`].
     DeadLetters,
     /// Whether a dead letter includes the key and value of the record that failed.
     CopiesDeadRecords,
@@ -71,7 +71,7 @@ impl GroupSettings {
         self.get(&setting).map(|value| *value == SettingValue::Flag(true))
     }
 
-    /// The rules of a share group, with Kafka's defaults.
+    /// The queue rules that these settings give a share group. Kafka's defaults apply where a setting is not set.
     pub fn share_rules(&self) -> QueueRules {
         QueueRules {
             lock_ms: Some(self.number(GroupSetting::LockDuration).unwrap_or(30_000).into()),

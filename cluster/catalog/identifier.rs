@@ -17,7 +17,7 @@ pub fn is_word(text: &str) -> bool {
     text.bytes().all(is_word_byte) && text.bytes().next().is_some_and(|first| !first.is_ascii_digit())
 }
 
-/// Whether a byte may appear in a word.
+/// Whether a byte is an ASCII letter, a digit or `_`, and so may appear in a word (see `is_word`).
 pub fn is_word_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_'
 }

@@ -16,7 +16,7 @@ pub const MAX_LISTENERS: usize = 16;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Roles {
-    /// Holds replicas of data ranges.
+    /// Whether the member holds replicas of data ranges.
     pub serving: bool,
     /// Accepts TessariQL statements that change data. Every member accepts records from Kafka producers.
     pub writable: bool,
@@ -145,7 +145,8 @@ impl Member {
         }
     }
 
-    /// Host and port for the Kafka clients of a listener. `None` if the member is hidden or has reported no address.
+    /// Host and port for the Kafka clients of a listener. `None` if the member is hidden from these clients, or has
+    /// reported no address.
     pub fn kafka_address(&self, listener: Option<&str>) -> Option<&(String, u16)> {
         match self.declared_kafka(listener) {
             KafkaAddress::Reported => match listener {
@@ -230,7 +231,8 @@ pub enum MemberChange {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "do", content = "with", rename_all = "snake_case", deny_unknown_fields)]
 pub enum MemberCommand {
-    /// Creates a member's row, or completes the unnamed row of a node that has joined already.
+    /// Adds a member to the catalog. If its node is already there as a member without a name, completes that entry
+    /// instead.
     Define {
         spec: MemberSpec,
         /// If a member with this name exists already, succeed without changing it.
@@ -244,7 +246,7 @@ pub enum MemberCommand {
     NodeRoles { node: NodeId, roles: Roles },
     /// Stores the addresses that a node reports about itself.
     ReportAddresses { node: NodeId, addresses: ReportedAddresses },
-    /// Binds a member's row to the node that was found at the member's address.
+    /// Records in the catalog that `node`, which was found at a member's address, now serves as that member.
     Bind { broker: BrokerId, node: NodeId },
     /// Detaches a member from its node, whose disk was lost. That node id is banned for ever, and the member waits for
     /// a new node to appear at the same address.
@@ -301,8 +303,8 @@ pub enum MemberCommand {
     /// Raises the store version, unless it is higher already.
     RaiseVersion {
         to: u32,
-        /// The nodes that support the new store version. The command is refused unless this list includes every member
-        /// that is not leaving.
+        /// The nodes that support the new store version. The list must include all members except those that are
+        /// leaving, or the command is refused.
         members: Vec<NodeId>,
     },
 }

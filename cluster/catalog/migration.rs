@@ -25,7 +25,7 @@ pub struct KafkaSource {
     pub offsets: Vec<Range<i64>>,
 }
 
-/// A Kafka topic to migrate, with the settings and offsets that the migrator has read from Kafka for one round of
+/// A Kafka topic to migrate, with its settings and offsets. The migrator reads these from Kafka for each round of
 /// copying.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -45,7 +45,7 @@ pub struct MigratingTopic {
     /// that tracks the migration. It also becomes the topic's uuid if the uuid from Kafka is zero or already taken in
     /// this store.
     pub spare_uuid: Uuid,
-    /// The proposer's clock, milliseconds since the epoch.
+    /// The time at which the command was proposed, on the proposing node's clock, in milliseconds since the epoch.
     pub now_ms: i64,
 }
 

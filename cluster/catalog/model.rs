@@ -68,7 +68,8 @@ pub struct Topic {
     pub max_bytes: Option<u32>,
     /// Whether records carry the broker's append time (`message.timestamp.type`).
     pub log_append_time: bool,
-    /// How far the timestamps of records may lie ahead of a member's clock, in milliseconds; `None` is the default.
+    /// How far the timestamps of records may lie ahead of a member's clock, in milliseconds. With `None`, the default
+    /// limit applies.
     pub max_ahead_ms: Option<u64>,
     /// How far the timestamps of records may lie behind a member's clock, in milliseconds; `None` means no limit.
     pub max_behind_ms: Option<u64>,
@@ -107,8 +108,8 @@ pub struct RestoreSource {
     pub topic: TopicId,
 }
 
-/// A dropped topic whose name a new topic has taken. Kafka clients address topics by name, so they may carry on with
-/// the new topic.
+/// A dropped topic whose name a new topic has taken. Kafka clients address topics by name, so a client of the dropped
+/// topic may continue on the new one without noticing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreviousTopic {
     pub topic: TopicId,
@@ -209,9 +210,9 @@ impl RangeRow {
 /// A user of the store and its permissions.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct User {
-    /// The name is unique in the whole store.
+    /// The user's name, which is unique in the whole store.
     pub name: String,
-    /// A user that is dropped and declared again gets a new id.
+    /// The user's id. A user that is dropped and declared again gets a new id.
     pub id: UserId,
     /// The part of the store in which the role applies.
     pub scope: Scope,

@@ -16,7 +16,7 @@ use storage::ids::{QueueId, TopicId};
 pub struct Queue {
     /// The catalog assigns the id when the queue is declared.
     pub id: QueueId,
-    /// The queue is dropped together with this topic.
+    /// The topic that the queue reads. Dropping this topic also drops the queue.
     pub topic: TopicId,
     /// The name of the group.
     pub group: Arc<str>,
@@ -28,7 +28,8 @@ pub struct Queue {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stream_start: Option<StreamStart>,
     /// The account that is charged for the queue's declaration and its unfinished records. In a `DefineQueue` command,
-    /// set this to the creator's account. The catalog keeps the user, but charges it in the topic's database.
+    /// set this to the creator's account. The catalog stores an account with the creator's user and the topic's
+    /// database.
     pub account: Account,
 }
 

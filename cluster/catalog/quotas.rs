@@ -1,5 +1,5 @@
-//! Byte-rate quotas for users and client ids (KIP-13, KIP-55), and quotas of rates and storage for databases and
-//! namespaces.
+//! Byte-rate quotas for users and client ids (KIP-13, KIP-55). Databases and namespaces can have both byte-rate quotas
+//! and storage quotas.
 
 use super::command::ScopeName;
 use super::error::{CatalogError, ObjectKind};

@@ -43,14 +43,14 @@ impl fmt::Display for LackingOffsets {
 pub struct RestoreReport {
     /// The missing records, sorted by topic, partition and offset.
     pub lacks: Vec<LackingOffsets>,
-    /// A sentence for each declaration or committed offset that differs from the saved store.
+    /// One sentence for each declaration or committed offset that was restored differently from how the backup has it.
     pub differences: Vec<String>,
-    /// The number of entries that were left out because the lists were full.
+    /// The number of entries that were left out of `lacks` and `differences` because those lists were full.
     pub unlisted: u64,
 }
 
 impl RestoreReport {
-    /// Creates a report whose lists stay within their limits. Entries that do not fit are logged instead.
+    /// Creates a report from the two lists. Entries beyond a list's maximum length are logged instead of listed.
     pub fn new(lacks: Vec<LackingOffsets>, differences: Vec<String>) -> Self {
         let mut report = Self {
             lacks,

@@ -140,7 +140,7 @@ pub struct CatalogProgress {
 }
 
 impl CatalogState {
-    /// The versions that this replica has reached.
+    /// The catalog version and the permissions version that this replica has reached.
     pub fn progress(&self) -> CatalogProgress {
         CatalogProgress {
             version: self.version(),
@@ -294,20 +294,22 @@ impl CatalogState {
         self.topics.ptr_eq(&other.topics)
     }
 
-    /// Like [`Self::has_topics_of`], but for databases.
+    /// Whether this state and `other` have the same databases. Like [`Self::has_topics_of`], it only compares pointers,
+    /// so it may report a change where there is none.
     pub fn has_databases_of(&self, other: &CatalogState) -> bool {
         self.databases.ptr_eq(&other.databases)
     }
 
-    /// Like [`Self::has_topics_of`], but for users and their permissions.
+    /// Whether this state and `other` have the same users and permissions. Like [`Self::has_topics_of`], it only
+    /// compares pointers, so it may report a change where there is none.
     pub fn has_users_of(&self, other: &CatalogState) -> bool {
         self.users.ptr_eq(&other.users)
     }
 
     /// Applies one command. If it is refused, the state does not change.
     pub fn apply(&mut self, command: CatalogCommand) -> Result<CatalogReply, CatalogError> {
-        // A read barrier must not raise the version. That would wake all watchers of the catalog, and make the next
-        // checkpoint write the whole catalog.
+        // A read barrier must not raise the catalog's version. A new version would wake all watchers of the catalog,
+        // and make the next checkpoint write the whole catalog.
         if let CatalogCommand::ReadBarrier = command {
             return Ok(CatalogReply::Done);
         }

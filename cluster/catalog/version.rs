@@ -42,8 +42,8 @@ impl CatalogState {
             let node = member.node?;
             match supported(node) {
                 Some(version) => to = to.min(version),
-                // Don't wait for a dropped member to report its version. If it held the last replica of a range, its
-                // row may stay in the catalog for ever.
+                // Don't wait for a dropped member to report its version. If it held the last replica of a range, it may
+                // stay in the catalog for ever.
                 None if member.phase == MemberPhase::Leaving => continue,
                 None => return None,
             }

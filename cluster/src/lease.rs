@@ -53,7 +53,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
-/// A stream of renewals is reopened after this many renewals without a response.
+/// A stream of lease renewals is reopened once this many renewals have got no response.
 const MAX_IN_FLIGHT: usize = 12;
 /// The upper limit on the interval between lease renewals. It ensures that a member gets a new lease soon after an
 /// outage, even if the lease duration is long.
@@ -133,8 +133,9 @@ impl Leases {
         self.lease_from(node).unwrap_or_else(|| self.add_member(node)).expiry()
     }
 
-    /// Reports that a member's process has ended. This node need not wait for that member to refuse abandoned changes
-    /// any more. The tickets that the member has issued become invalid, because its clients continue at other members.
+    /// Reports that the process of the member `node` has ended. That member can't execute revoked tickets any more, so
+    /// this node no longer waits for their fences. The tickets that the member has issued become invalid, because its
+    /// clients continue at other members.
     pub(crate) fn member_ended(&self, node: NodeId) {
         self.granted.end_tickets(node);
         if let Some(lease) = self.lease_from(node) {
@@ -172,8 +173,8 @@ impl Leases {
         self.by_grantor.read().get(&node).cloned()
     }
 
-    /// Renews the leases from all members and watches all expiries, until the future is dropped. `voters` returns the
-    /// voters of the catalog.
+    /// Keeps renewing this node's lease at each other member, and watches for leases that expire. Runs until the future
+    /// is dropped. `voters` returns the voters of the catalog.
     pub(crate) async fn run(self: Arc<Self>, peers: Peers, voters: impl Fn() -> Vec<NodeId>) {
         let mut addresses = peers.addresses();
         // The task for a former member ends when its `JoinSet` is dropped.
@@ -205,7 +206,8 @@ impl Leases {
         self.by_grantor.write().entry(node).or_insert_with(new).clone()
     }
 
-    /// Handles the leases and the tenure that have expired. Returns the time of the next check.
+    /// Checks whether any lease or this node's tenure has expired, and handles the expiry. Returns the time of the next
+    /// check.
     fn check_expiries(&self) -> Instant {
         self.update_tenure();
         self.publish_silent();
@@ -279,9 +281,11 @@ impl Leases {
         Err(silent())
     }
 
-    /// Handles the response to a lease renewal. The node's tenure ends if its clock had stopped, or if it had no
-    /// majority and this member is reachable again. The lease becomes usable only after that, so that requests of the
-    /// old tenure get no new tickets.
+    /// Handles a member's response to a lease renewal.
+    ///
+    /// First ends this node's tenure in two cases: the node's clock had stopped, or the node had lost its majority and
+    /// now reaches this member again. Only then does the lease become usable, so that requests of the old tenure get no
+    /// new tickets.
     fn accept(&self, lease: &AcquiredLease, sequence: u64, sent: Instant, reply: RenewResponse) {
         let was_expired = lease.check_expiry().is_none();
         if lease.shows_stopped_clock(reply) {

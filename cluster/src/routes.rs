@@ -179,15 +179,15 @@ impl Routes {
         self.change(|terms| terms.entry(range).or_default().merge(term, leader));
     }
 
-    /// Handles the end of a member's process or lease. The ranges that it led have no leader until a new leader is
-    /// reported, or until the member responds again.
+    /// Records that the process of `node` has ended, or that its lease has expired. The ranges that it led count as
+    /// having no leader until a new leader is reported, or until `node` responds again.
     pub fn member_is_down(&self, node: NodeId) {
         if node != self.inner.node {
             self.set_ended(node, true);
         }
     }
 
-    /// Handles a sign that a member is alive: it counts as the leader of its ranges again.
+    /// Records that `node` is alive. It counts again as the leader of the ranges that it was last known to lead.
     pub fn member_responds(&self, node: NodeId) {
         self.set_ended(node, false);
     }

@@ -27,8 +27,8 @@ pub(crate) struct AnchorPoint {
     /// A random id that is also stored in the write-ahead log or metadata store that this anchor guards. A mismatch
     /// reveals files of another member.
     pub owner: u64,
-    /// The sequence number of the log's newest segment, or the number of writes to the metadata store. 0 before the
-    /// first write.
+    /// For a write-ahead log, the sequence number of its newest segment. For a metadata store, the number of writes to
+    /// it. 0 before the first write.
     pub sequence: u64,
     /// The byte position at which the write-ahead log ends within its newest segment. Always 0 for the metadata store.
     pub offset: u32,
@@ -84,14 +84,14 @@ impl Anchor {
         anchored.with_extension("anchor")
     }
 
-    /// Creates or replaces the anchor of a file or directory, durably.
+    /// Durably creates or replaces the anchor file, which records how far the file or directory `anchored` was written.
     pub fn create(files: &dyn FileSystem, anchored: &Path, point: AnchorPoint) -> io::Result<Self> {
         let path = Self::path(anchored);
         fs::replace(files, &path, &point.encode())?;
         Ok(Self::new(files.open(&path)?, point))
     }
 
-    /// Opens the anchor of a file or directory. `None` if it is missing.
+    /// Opens the anchor that belongs to the file or directory `anchored`. Returns `None` if the anchor is missing.
     ///
     /// # Errors
     /// `InvalidData` if the anchor is damaged.
@@ -116,8 +116,8 @@ impl Anchor {
 
     /// Repairs the anchor's file: writes it again if it is missing, damaged or outdated.
     pub fn restore(&mut self, files: &dyn FileSystem, anchored: &Path) -> io::Result<()> {
-        // Only the content is compared, so this check misses that the file was replaced by an identical copy. That is
-        // harmless: later writes go to the old file handle, so a later call finds the copy outdated and rewrites it.
+        // This compares only the content, and so does not notice if the file was replaced by an identical copy. That is
+        // harmless. Later writes go to the old file handle, so the copy becomes outdated, and a later call rewrites it.
         if !matches!(Self::open(files, anchored), Ok(Some(stored)) if stored.point == self.point) {
             tracing::warn!(file = %Self::path(anchored).display(), "the file is damaged: rewriting it");
             *self = Self::create(files, anchored, self.point)?;

@@ -29,7 +29,7 @@ const FIRST_COMPARISON: Duration = Duration::from_secs(2);
 pub struct Clock {
     /// Whether the last comparison found this node's system clock to be wrong.
     is_wrong: AtomicBool,
-    /// Whether no other member has confirmed or corrected this node's clock since the start.
+    /// True from the node's start until another member has confirmed or corrected this node's clock.
     is_unconfirmed: AtomicBool,
     confirmed: Notify,
     /// Whether the store may have other members, whose clocks must then be taken into account.
@@ -48,7 +48,7 @@ struct ClockComparison {
 struct Times {
     now: i64,
     /// The time that decides which data has expired. It normally equals the current time, `now`. If two members' clocks
-    /// disagree and neither can be trusted, this is the earlier of the two, and `now` is the later.
+    /// disagree and neither can be trusted, `passed` is the time of the earlier clock, and `now` that of the later one.
     passed: i64,
 }
 
@@ -95,9 +95,9 @@ impl Clock {
         self.checked(|times| times.passed)
     }
 
-    /// Returns the system clock's time, unless that clock has jumped or is wrong. It is checked against an expected
-    /// time: the result of the last comparison with other members' clocks, plus the time elapsed since. If the two
-    /// disagree, returns the expected time.
+    /// Returns the system clock's time if it is close to the expected time, and otherwise the expected time. The
+    /// expected time is the result of the last comparison with other members' clocks, plus the time elapsed since. This
+    /// guards against a system clock that has jumped or is wrong.
     fn checked(&self, time: impl FnOnce(Times) -> i64) -> i64 {
         let own = own_ms();
         let Some(compared) = *self.compared.lock() else {

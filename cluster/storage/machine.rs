@@ -25,7 +25,7 @@ pub struct Payload {
     /// The command without its record batches, in the state machine's encoding. It refers to the batches by their index
     /// in `parts`.
     pub head: Bytes,
-    /// The command's record batches, in the order in which `head` refers to them.
+    /// The command's record batches, in the order in which the `head` field refers to them.
     pub parts: Arc<[Bytes]>,
     /// The location of the command's record batches in this node's write-ahead log. With it, the state machine can
     /// leave them there as extents instead of copying them. Set only for [`Machine::apply`], and only if a batch is
@@ -37,7 +37,7 @@ pub struct Payload {
 /// The location of a command's record batches in the write-ahead log. The batches follow each other without gaps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoredParts {
-    /// The sequence number of the log segment.
+    /// The sequence number of the write-ahead log segment.
     pub segment: u64,
     /// The byte position of the command's first record batch in the segment file.
     pub position: u32,
@@ -75,7 +75,7 @@ impl Payload {
 pub enum SpaceUse {
     /// The command frees space, or it must be applied before a deletion can proceed.
     Deletion,
-    /// The command keeps the store running and secure, and adds little state.
+    /// The command is needed to keep the store running or secure, and adds little state.
     Maintenance,
     /// The command overwrites state that is already stored for clients, and so needs little additional space.
     Update,
@@ -168,8 +168,8 @@ pub trait Machine: Send + 'static {
 
     /// The index of the entry with the range's last split; 0 if there is none.
     ///
-    /// The range purges its log up to this index, and a new replica refuses entries and snapshots from before it. So
-    /// the state machine of a new replica must report the index even before it has applied that entry.
+    /// The range purges its log up to this index. A new replica uses the index to refuse entries and snapshots from
+    /// before the split, so its state machine must report the index even before it has applied that entry.
     fn split_index(&self) -> LogIndex {
         LogIndex(0)
     }
@@ -252,7 +252,8 @@ pub trait BulkFetcher: Send {
     /// `Interrupted` if the range is stopping, `NotFound` if there is no other member.
     fn fetch(&mut self, chunk: Bytes) -> io::Result<Option<Bytes>>;
 
-    /// Rejects the last chunk as invalid, so that the next request goes to another member. Fails like [`Self::fetch`].
+    /// Rejects the data that the last fetch returned as invalid, so that the next request goes to another member. Fails
+    /// like [`Self::fetch`].
     fn refuse(&mut self, why: &io::Error) -> io::Result<()>;
 }
 

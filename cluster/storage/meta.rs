@@ -34,7 +34,7 @@ use tokio_util::sync::CancellationToken;
 /// Pause before a full disk is tried again.
 const FULL_WAIT: Duration = Duration::from_millis(500);
 
-/// Why the store could not be read or written.
+/// Why the node's local metadata store could not be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum MetaError {
     /// The file system or the store failed. `StorageFull` if the disk is full.
@@ -137,16 +137,18 @@ pub struct MetaStore {
     /// The small file that counts the store's writes, so that a missing or outdated database file is detected. Used
     /// only under the lock of `db`.
     anchor: Mutex<Anchor>,
-    /// Whether the store was closed, so that the database must not be reopened. Used only under the lock of `db`.
+    /// Whether this `MetaStore` was closed, so that its redb database must not be reopened. Used only under the lock of
+    /// `db`.
     closed: AtomicBool,
     version: DirectoryVersion,
 }
 
 impl MetaStore {
-    /// Verifies and opens the store at `path`, or creates it if there never was one. Blocks on files.
+    /// Verifies and opens the metadata store at `path`, or creates it if there never was one. Blocks on file I/O.
     ///
     /// # Errors
-    /// [`MetaError::Corrupt`] if the file is damaged, missing or outdated. It is then left as it is.
+    /// [`MetaError::Corrupt`] if the file is damaged, missing although it once existed, or outdated. The file is then
+    /// left as it is.
     pub fn open(files: Arc<dyn FileSystem>, path: &Path) -> Result<Self, MetaError> {
         let (db, anchor) = file::open(&files, path)?;
         Ok(Self {

@@ -7,7 +7,7 @@ use crate::machine::{EntryPosition, Payload};
 /// A deliberate bug that a simulation can switch on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::VariantArray)]
 pub enum Bug {
-    /// The write-ahead log reports data as durable too early.
+    /// The write-ahead log reports data as durable before it is synced.
     AckBeforeSync,
     /// A vote is not saved.
     ForgottenVote,
@@ -21,7 +21,7 @@ pub enum Bug {
     UnevenStamp,
     /// A node that does not lead a partition serves reads from its replica.
     ReadWithoutLeadership,
-    /// A leader serves queries for offsets without a read index.
+    /// A leader serves queries for offsets without a read barrier.
     UnconfirmedOffsets,
     /// A member answers from its own, possibly outdated copy of the catalog where it should first pass a read barrier.
     UnconfirmedCatalog,
@@ -32,7 +32,7 @@ pub enum Bug {
     UnsavedOffsets,
     /// A node's catalog skips some commands.
     SkippedDeclaration,
-    /// A member that succeeds another leader never becomes ready to serve.
+    /// A member that takes over a range from another leader never becomes ready to serve it.
     NeverReady,
     /// A member that lost its disk returns under its old id, although it has forgotten its votes.
     OldIdReturns,
@@ -93,9 +93,9 @@ pub enum Bug {
     /// in the bucket, unused.
     DiscardsProgress,
     /// If a round of the backup fails to save some partitions, it saves no committed offsets, not even those of the
-    /// other partitions.
+    /// partitions that it did save.
     PartialSavesNoOffsets,
-    /// Old restore points never expire while every round of the backup fails to save some partitions.
+    /// Old restore points do not expire for as long as each backup round fails to save at least one partition.
     PartialNeverExpires,
     /// A manifest is read only from its primary object in the bucket. Its second copy, the mirror, is not used even if
     /// the primary is lost or damaged.
@@ -141,7 +141,7 @@ pub fn plant(bug: Bug) {
     PLANTED.store(bug as u8 + 1, std::sync::atomic::Ordering::Relaxed);
 }
 
-/// Whether this process has the bug.
+/// Whether this planted bug is switched on in this process.
 #[cfg(feature = "testing")]
 pub fn has(bug: Bug) -> bool {
     PLANTED.load(std::sync::atomic::Ordering::Relaxed) == bug as u8 + 1

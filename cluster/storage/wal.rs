@@ -122,7 +122,7 @@ pub struct Entry {
     pub body: Body,
 }
 
-/// The state of a group's log.
+/// The state of one Raft group's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupLogState {
     /// The last vote.
@@ -195,7 +195,7 @@ impl Default for WalConfig {
     }
 }
 
-/// Why a call to the log failed.
+/// Why a call to the write-ahead log failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum WalError {
     /// Fatal: the disk failed. The log refuses everything until the node restarts.
@@ -222,7 +222,8 @@ impl From<WalError> for io::Error {
     }
 }
 
-/// Called when the effect of a call is durable, or never will be. Runs on the writing thread, so it must be quick.
+/// The callback for a write to the WAL. It is called once the write is durable or has failed. It runs on the writing
+/// thread, so it must be quick.
 pub type OnDurable = Box<dyn FnOnce(Result<(), WalError>) + Send>;
 
 /// How long the log's writes and syncs take. Clones share the measurements.
@@ -316,7 +317,7 @@ impl Wal {
         })
     }
 
-    /// The log of one group. It is empty if this node has no data of the group.
+    /// The log of one Raft group. It is empty if this node has no data of the group.
     pub fn group(&self, id: RangeId) -> GroupLog {
         let log = self.shared.groups.write().entry(id).or_default().clone();
         GroupLog::new(id, log, self.shared.clone())
@@ -335,7 +336,7 @@ impl Wal {
         }
     }
 
-    /// Groups with data in the log.
+    /// The ranges (Raft groups) that have data in the write-ahead log.
     pub fn groups(&self) -> Vec<RangeId> {
         self.shared.groups.read().keys().copied().collect()
     }
@@ -386,7 +387,7 @@ impl Wal {
         self.shared.segments.filled.notified().await;
     }
 
-    /// The error that ended the log, if any.
+    /// Watches for a fatal error of the write-ahead log. The value is `None` until one occurs.
     pub fn fatal(&self) -> watch::Receiver<Option<WalError>> {
         self.shared.fatal.subscribe()
     }

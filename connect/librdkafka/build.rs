@@ -3,7 +3,7 @@
 use std::path::Path;
 
 fn main() {
-    // Besides this trigger, Cargo reruns the script whenever librdkafka is rebuilt, so the check below stays current.
+    // Cargo also reruns this script whenever librdkafka is rebuilt, so the check below stays current.
     println!("cargo::rerun-if-changed=build.rs");
     let root = std::env::var_os("DEP_RDKAFKA_ROOT");
     if !root.is_some_and(|root| Path::new(&root).join("src/rdkafka_offset.patched").exists()) {

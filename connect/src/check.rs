@@ -21,7 +21,7 @@ struct Probe {
     finding: Finding,
 }
 
-/// The result of a probe.
+/// The result of checking one requirement of the connector.
 enum Finding {
     /// The requirement is met. The string describes what was found.
     Fine(String),
@@ -57,7 +57,7 @@ impl From<Result<String, String>> for Finding {
     }
 }
 
-/// The results of checking the needed permissions at the cluster.
+/// The results of checking whether the cluster grants the permissions that the connector needs.
 #[derive(Default)]
 struct Permissions {
     probes: Vec<Probe>,
@@ -65,7 +65,8 @@ struct Permissions {
     commands: Vec<String>,
 }
 
-/// Probes all that `connect run` needs. Prints each probe as it ends, then the commands that grant missing permissions.
+/// Checks everything that `connect run` needs. Prints the result of each check when it ends, and finally the commands
+/// that grant missing permissions.
 pub async fn run(config: &ConnectorConfig) -> Result<(), ConnectError> {
     let mut denied = 0;
     let mut failed = 0;

@@ -227,7 +227,7 @@ fn invalid(message: impl Into<String>) -> ConfigError {
     ConfigError(message.into())
 }
 
-/// Refuses a secret that is written out in the file.
+/// Refuses a secret that is in plain text in the configuration file.
 fn not_literal(name: &str, value: &Secret) -> Result<(), ConfigError> {
     match value {
         Secret::Literal(_) => Err(invalid(format!(

@@ -62,7 +62,7 @@ pub async fn run(config: ConnectorConfig, terminal: Option<Terminal>) -> Result<
     ended(endpoint).await
 }
 
-/// Serves `[produce]` until SIGTERM or SIGINT.
+/// Starts the HTTP endpoint of the configuration's `[produce]` section. It serves until SIGTERM or SIGINT.
 async fn publish(
     config: &ConnectorConfig,
     produce: &Produce,

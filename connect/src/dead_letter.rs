@@ -12,7 +12,8 @@ use librdkafka::admin::ResourceKind;
 /// The name prefixes of the headers that are added to a dead letter. `connect redrive` removes those headers.
 pub const ADDED_HEADERS: [&str; 2] = ["__connect.errors.", "tessari."];
 
-/// The first header that is added. It holds the record's topic.
+/// Holds the original record's topic. It is the first of the headers that are added to a dead letter, and so marks
+/// where they begin.
 const TOPIC_HEADER: &str = "__connect.errors.topic";
 /// Holds the time of the original record, in milliseconds since 1970.
 pub const TIMESTAMP_HEADER: &str = "tessari.timestamp";
@@ -44,8 +45,8 @@ pub struct DeadLetterOrigin {
     pub reference: Option<String>,
 }
 
-/// Removes the added headers from a dead letter, which leaves the original record's headers, and returns their content.
-/// `None` if the record is not a dead letter.
+/// Removes the headers that the connector added to a dead letter, and returns the information in them. The original
+/// record's headers remain. Returns `None` if the record is not a dead letter.
 pub fn restore(dead_letter: &mut Record) -> Option<DeadLetterOrigin> {
     // The original record may itself be another connector's dead letter, so only the last set of added headers is ours.
     let first = dead_letter.headers.iter().rposition(|(name, _)| name == TOPIC_HEADER)?;
@@ -88,8 +89,8 @@ pub(crate) fn check_topic(cluster: &ClusterInspector, topic: &str) -> Result<(),
     }
 }
 
-/// Reads the topic's `cleanup.policy`. Checks the permission first, because a refused request would appear in the
-/// cluster's audit log.
+/// Reads the topic's `cleanup.policy`. First checks that the user may read it, because a refused request would appear
+/// in the cluster's audit log.
 fn cleanup_policy(cluster: &ClusterInspector, topic: &str) -> Option<String> {
     let described = cluster.topics(&[topic]).ok()?.remove(topic)?;
     if !described.access.lacking(&[Operation::DescribeConfigs]).is_empty() {
@@ -183,7 +184,8 @@ impl DeadLetters {
         Ok(())
     }
 
-    /// The headers that `connect redrive` needs. Those with `__connect` have the names that Kafka Connect gives them.
+    /// The headers that say where a dead letter came from, which `connect redrive` needs. Names that begin with
+    /// `__connect` are the same as in Kafka Connect.
     fn origin(&self, record: &Record) -> Vec<Header> {
         vec![
             header(TOPIC_HEADER, &record.topic),

@@ -30,7 +30,7 @@ impl Decoder {
         };
         let Some(bytes) = bytes else { return Ok(None) };
         let undecodable = |why| match part {
-            // Some producers write no bytes for "no key".
+            // Some producers send an empty key to mean that the record has no key.
             Part::Key if bytes.is_empty() => Ok(None),
             _ => Err(CodecError::Record(format!("{part}: {why}"))),
         };

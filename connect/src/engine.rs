@@ -1,12 +1,11 @@
 //! The engine: joins the group, hands records to the handler, and commits what was accepted.
 //!
-//! ```text
-//!   librdkafka --records--> partitions --> dispatcher --steps--> async runtime: decode, deliver, dead letter
-//!        ^                   ledgers <--------/  ^-------ends-------/
-//!        \--- committer <------/
-//! ```
-//!
-//! `membership` adds and removes partitions. `driver` runs all parts on one thread.
+//! - `partitions` reads records from librdkafka, and keeps a ledger of each partition's unfinished records.
+//! - `dispatcher` decodes and delivers the records, or writes their dead letters, on the async runtime. It notes the
+//!   outcomes in the ledgers.
+//! - `committer` commits offsets from the ledgers.
+//! - `membership` adds and removes partitions.
+//! - `driver` runs all these parts on one thread.
 
 mod committer;
 mod dispatcher;

@@ -15,7 +15,8 @@ use tessaridb_registry::{CodecError, Decoded, SchemaInfo};
 /// Characters that are percent-encoded: all but the unreserved ones of RFC 3986.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// The beginning of the year 1, in milliseconds since 1970. SDKs refuse an earlier `time`.
+/// The beginning of the year 1, in milliseconds since 1970. CloudEvents SDKs refuse an event whose `time` attribute is
+/// earlier.
 const MIN_TIME_MS: i64 = -62_135_596_800_000;
 
 /// Where events come from. The same for all records of a connector.

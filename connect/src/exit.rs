@@ -54,7 +54,8 @@ impl Drop for ExitOnPanic {
 #[allow(unsafe_code)]
 pub(crate) fn exit_at_once(reason: &str) -> ! {
     tracing::error!("{reason}, so the connector exits: start it again, and report this bug");
-    // SAFETY: the call has no preconditions. `exit` would clean up OpenSSL while other threads use it.
+    // SAFETY: `_exit` has no preconditions. It is used because `exit` would clean up OpenSSL while other threads use
+    // it.
     unsafe { libc::_exit(4) }
 }
 

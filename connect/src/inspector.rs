@@ -1,4 +1,5 @@
-//! Queries of the cluster that read and write no records: topics, offsets, groups, and what the user may do (KIP-430).
+//! Queries the cluster about topics, offsets, groups, and what the user may do (KIP-430). No query reads or writes
+//! records.
 
 mod groups;
 mod topics;

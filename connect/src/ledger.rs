@@ -25,16 +25,16 @@ use crate::scheduler::OrderingKey;
 use metadata::{Head, Progress};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// How many keys with unfinished records fit into a commit's metadata. With more keys, finished records may be
-/// delivered again.
+/// How many keys with unfinished records fit into the metadata of an offset commit. If there are more such keys, the
+/// partition's next owner may deliver finished records again.
 pub const MAX_KEYS: usize = 400;
 
 /// Progress of one partition, from its assignment to its revocation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Ledger {
     order: Order,
-    /// The tag that identifies the topic by its id, once that is known. It shows whether the offsets belong to a
-    /// deleted topic of the same name.
+    /// A tag derived from the topic's id; `None` until the id is known. It reveals offsets that belong to a deleted
+    /// topic of the same name.
     topic: Option<TopicTag>,
     /// The records that were read and are not finished: for each offset, the record's key and timestamp.
     open: BTreeMap<i64, (OrderingKey, i64)>,
@@ -45,8 +45,8 @@ pub struct Ledger {
     inherited_end: i64,
     /// For each key that the partition's former owner left unfinished, the offset of its first unfinished record.
     inherited: HashMap<OrderingKey, i64>,
-    /// The number of failed deliveries of each unfinished record, by offset. It includes the counts restored from the
-    /// former owner's commit.
+    /// The number of failed deliveries of each unfinished record, by offset. It includes the counts that the
+    /// partition's previous consumer saved in its offset commit.
     attempts: BTreeMap<i64, u32>,
     /// The next offset to read. All records below it have been registered with `take`.
     next: i64,
@@ -154,7 +154,8 @@ impl Ledger {
         }
     }
 
-    /// Counts a failed attempt, and returns how many there were. Former owners' attempts count, too.
+    /// Counts a failed attempt to deliver the record at `offset`, and returns the record's total of failed attempts.
+    /// The total includes the attempts of consumers that owned the partition earlier.
     pub fn fail(&mut self, offset: i64) -> u32 {
         if !self.open.contains_key(&offset) {
             return 0;
@@ -186,8 +187,8 @@ impl Ledger {
             .by_key
             .iter()
             .filter_map(|(key, offsets)| Some((*offsets.first()?, *key)));
-        // Keep listing the keys that the former owner left unfinished, because their records may lie in offsets that
-        // this process has not read yet.
+        // Keep listing the keys that the partition's previous consumer left unfinished, because this process may not
+        // have read their records yet.
         let unread = self.inherited.iter().filter_map(|(key, from)| match key {
             _ if self.by_key.contains_key(key) => None,
             OrderingKey::Single(offset) if *offset < self.next => None,

@@ -1,5 +1,5 @@
 //! `tessaridb connect`: delivers the records of Kafka topics to a handler, and commits only what the handler accepted.
-//! Names and messages call the handler the "run".
+//! In identifiers and in messages to the user, the handler is called the "run".
 //!
 //! The path of a record: `engine` reads it, `decode` turns its bytes into JSON, `event` wraps it, `deliver` sends it to
 //! the handler, and `ledger` decides which offset may be committed. `docs/connect/connect.md` describes the behaviour.

@@ -66,7 +66,7 @@ enum Command {
         #[arg(value_enum)]
         step: migrator::MigrationStep,
 
-        /// The file with the sections kafka and move.
+        /// The connector file, with the sections `kafka` and `move`.
         file: PathBuf,
     },
 }

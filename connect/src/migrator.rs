@@ -35,7 +35,7 @@ use store::StoreClient;
 pub enum MigrationStep {
     /// List what will be migrated, what blocks the migration, and what will differ. Changes nothing.
     Plan,
-    /// Copy the records while the applications run. The topics stay hidden.
+    /// Copy the records while the applications run. Clients of the store can't see the topics yet.
     Copy,
     /// Cut over: check that the clients have stopped, copy the remaining records, and make the topics visible.
     Finish,

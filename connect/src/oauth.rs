@@ -21,7 +21,7 @@ use tessaridb_registry::http_client::root_cause;
 /// Pause after a failed request. It doubles up to [`MAX_RETRY_PAUSE`].
 const MIN_RETRY_PAUSE: Duration = Duration::from_millis(500);
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(30);
-/// Time limit for a request.
+/// Time limit for an HTTP request to the OAuth provider.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Largest response, in bytes.
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
@@ -29,7 +29,8 @@ const MAX_RESPONSE_BYTES: usize = 1 << 20;
 /// The properties of `[kafka]`.
 type Properties = BTreeMap<String, Secret>;
 
-/// Passes a new token, or the reason for a refusal, to one client. Returns whether the client still exists.
+/// A callback that gives one Kafka client a new token, or the reason why no token was issued. Returns whether the
+/// client still exists.
 type Subscriber = Box<dyn Fn(&Result<Token, String>) -> bool + Send>;
 
 /// Keeps the Kafka clients of a process supplied with a valid token.

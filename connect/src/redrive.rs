@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 
 /// The longest time between two checks for a stop signal.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The maximum number of copies that await the cluster's response.
+/// The maximum number of dead letters that were sent back to their source topics and are not acknowledged yet.
 const MAX_IN_FLIGHT: usize = 1000;
 /// Time between two commits.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
@@ -60,8 +60,8 @@ pub async fn run(config: ConnectorConfig, dry_run: bool) -> Result<(), ConnectEr
     Err(check::explain(&kafka, needs, error).await)
 }
 
-/// Copies back the dead letters in `topic` that this connector's group wrote for one of `sources`. Stops early at a
-/// signal. Blocks the thread.
+/// Copies dead letters from `topic` back to their source topics. Takes only those that this connector's group wrote for
+/// a topic in `sources`. Stops early at a signal. Blocks the thread.
 fn copy_back(config: &ConnectorConfig, topic: &str, sources: &[String], dry_run: bool) -> Result<(), ConnectError> {
     let signal = tokio::spawn(stop_signal());
     let mut dead_letters = DeadLetterReader::open(config, topic)?;

@@ -22,7 +22,7 @@ pub enum OrderingKey {
     Key(u32),
     /// Only the record at this offset, which is not ordered with any other record.
     Single(i64),
-    /// All records of the partition.
+    /// All records of the partition share this ordering key.
     Partition,
 }
 

@@ -27,7 +27,7 @@ impl Watchdog {
         Self(sender)
     }
 
-    /// Notes that the client works. Never blocks.
+    /// Tells the watchdog that the Kafka client is not stuck. Never blocks.
     pub fn heartbeat(&self) {
         let _ = self.0.try_send(());
     }

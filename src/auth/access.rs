@@ -183,7 +183,7 @@ impl<'v> Permissions<'v> {
         }
     }
 
-    /// True if `action` is allowed on anything that is, or could be, in `scope`.
+    /// True if `action` is allowed on at least one object in `scope`, even if that object does not exist yet.
     pub fn may_within(&self, action: Action, scope: Scope) -> bool {
         let Some(user) = self.user else { return true };
         self.common_scope(scope).is_some_and(|common| {

@@ -26,9 +26,9 @@ const KNOWN_LIFETIME_MS: i64 = 90 * DAY_MS;
 /// Selects which of a user name's counters of wrong passwords applies to an authentication attempt.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Count {
-    /// The user name's shared counter of wrong passwords, for all addresses that the user has not authenticated from.
+    /// One counter for the user name, shared by all addresses from which the user has not authenticated before.
     Name,
-    /// The user name's separate counter of wrong passwords for this address, from which the user has authenticated
+    /// The user name's counter for this address alone. It applies if the user has authenticated from the address
     /// before.
     Address(IpAddr),
 }
@@ -45,8 +45,8 @@ impl Count {
 pub(super) struct Attempts {
     catalog: Catalog,
     clock: WallClock,
-    /// This node's own record of successes and failures. It applies before the catalog has stored them, and while the
-    /// catalog can't be written.
+    /// This node's own record of successful and failed authentications. It is used until the catalog has stored them,
+    /// and while the catalog can't be written.
     recent: Mutex<RecentClients>,
     unrecorded: Mutex<UnrecordedFailures>,
 }
@@ -72,7 +72,8 @@ impl Attempts {
         self.recorded(client).is_some_and(is_recent) || self.recent.lock().has(client, now_ms)
     }
 
-    /// The wrong passwords that the catalog has recorded for `count`.
+    /// The wrong passwords that the catalog has recorded in the counter that `count` selects: that of the client's user
+    /// name, or of its name and address.
     fn recorded_failures(&self, client: &AuthClient, count: Count) -> Option<WrongPasswords> {
         match count {
             Count::Address(_) => self.recorded(client)?.wrong,
@@ -99,8 +100,8 @@ impl Attempts {
         }
     }
 
-    /// Counts a wrong password on this node. Returns false if the guess is already counted. If the result is true, call
-    /// [`Self::record_failure`] next.
+    /// Counts a wrong password on this node. Returns false if this same password is already counted. If the result is
+    /// true, call [`Self::record_failure`] next.
     pub fn note_failure(&self, client: &AuthClient, count: Count, guess: Guess) -> bool {
         let is_recorded = self
             .recorded_failures(client, count)

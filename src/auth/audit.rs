@@ -67,7 +67,8 @@ fn shortened(what: &str) -> &str {
 /// The outcome that the audit log shows if it is unknown whether a change was applied.
 const UNKNOWN: &str = "unknown";
 
-/// A change in progress. The entry is logged when it is dropped, so a client can't hide a change by disconnecting.
+/// The audit log entry of a change in progress. It is written when this value is dropped, so a client can't hide a
+/// change by disconnecting.
 #[must_use]
 pub struct AuditEntry {
     subject: Subject,

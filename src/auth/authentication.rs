@@ -36,8 +36,8 @@ pub struct AuthConfig {
     /// Maximum number of waiting authentications by clients that have not authenticated recently. The queue for known
     /// clients is eight times as long. Default 1,024.
     pub waiting: usize,
-    /// How long a client that has authenticated before waits for its password check. The default is 60 s, because most
-    /// clients give up for good after a refusal, and a store may have many clients.
+    /// How long a client that has authenticated before waits for its password check. The default is long (60 s),
+    /// because a store may have many clients to check, and most clients give up for good if they are refused.
     pub known_timeout: Duration,
     /// How long a client that has not authenticated before waits for its password check. Default 20 s.
     pub stranger_timeout: Duration,
@@ -68,7 +68,7 @@ pub enum AuthenticationError {
     /// has recently authenticated has its own count. All other addresses share one. This password was not checked.
     #[error("too many wrong passwords; try again in {} s", seconds(*wait))]
     Throttled {
-        /// Time until a password is checked again.
+        /// How long the client must wait before its next password is checked.
         wait: Duration,
     },
     /// The queue for password checks is full, mostly with requests from one address. This password was not checked.
@@ -137,9 +137,9 @@ fn other_costs(view: &CatalogState, done: &[Cost]) -> Vec<Cost> {
     costs.into_iter().rev().take(MAX_COSTS).flat_map(missing).collect()
 }
 
-/// Checks `password`, and returns the user and the version of the password that matched. A failure returns a
-/// fingerprint of the wrong password. It takes the same time for every user name, so it does not reveal whether the
-/// user exists.
+/// Checks `password`, and returns the user and the version of the password that matched. On failure, returns a
+/// fingerprint of the wrong password. A failed check takes the same time for every user name, so it does not reveal
+/// whether the user exists.
 fn verify_evenly<'v>(view: &'v CatalogState, name: &str, password: &[u8]) -> Result<(&'v User, u64), Guess> {
     let mut guess = None;
     let mut done = Vec::new();
@@ -190,8 +190,8 @@ impl Auth {
             .await
     }
 
-    /// Like [`Self::authenticate`], but for a client that is already authenticated under this name. The check waits in
-    /// the queue for known clients.
+    /// Like [`Self::authenticate`], but for a client that is already authenticated as `name`. The password check waits
+    /// in a separate queue, which is only for known clients.
     ///
     /// # Errors
     /// See [`AuthenticationError`].
@@ -250,15 +250,15 @@ impl Auth {
         let auth = self.clone();
         let from = client.clone();
         let check = move || {
-            // Check the throttle again: more wrong passwords may have been counted while this request waited in the
-            // queue.
+            // Check the limit on wrong passwords again: more of them may have been counted while this request waited in
+            // the queue.
             let count = auth.attempts.admit(&from)?;
             let checked = auth.check_password(&owned, &password);
             if checked.is_ok() {
                 auth.hasher.mark_known(&from);
             }
-            // Count a wrong password on this node. If the same wrong password was already counted, drop it, so that it
-            // is not recorded in the catalog again.
+            // Count a wrong password on this node. If the same wrong password was already counted, the result becomes
+            // `Err(None)`, so that the password is not recorded in the catalog again.
             let checked =
                 checked.map_err(|guess| guess.filter(|guess| auth.attempts.note_failure(&from, count, *guess)));
             Ok((checked, count))
@@ -301,7 +301,8 @@ impl Auth {
             id: user.id,
             credential,
         };
-        // The password may have been changed during the check. That failure does not count as a wrong guess.
+        // The user's password may have been changed during the check. The authentication then fails, but does not count
+        // as an attempt with a wrong password.
         let is_current = self.view().user(name).is_some_and(|user| principal.is_valid_for(user));
         is_current.then_some(principal).ok_or(None)
     }
@@ -329,8 +330,8 @@ impl Auth {
         self.hash_for(Account::default(), password).await
     }
 
-    /// Like [`Self::hash`], but on behalf of a client. Hashing waits in the queue for password checks, which serves
-    /// tenants round-robin. This hash uses a turn of the tenant in `account`.
+    /// Like [`Self::hash`], but on behalf of a client. The hashing waits in the queue for password checks, in which
+    /// tenants take turns. It counts as a turn of the tenant in `account`.
     ///
     /// # Errors
     /// See [`HashError`].
@@ -378,7 +379,7 @@ impl Auth {
         Ok(declared?)
     }
 
-    /// The current catalog state, for [`super::permissions`].
+    /// The current catalog state, against which [`super::permissions`] checks permissions.
     pub fn view(&self) -> Arc<CatalogState> {
         self.catalog.view()
     }
@@ -389,8 +390,8 @@ impl Auth {
             return Account::default();
         };
         Account {
-            // Set the user id even if the user was just dropped from the catalog. An account without a user would get
-            // the limits of a store without users.
+            // Set the user id even if the user was just dropped from the catalog. Without the id, the account would get
+            // the limits that apply in an open store, which has no users.
             user: Some(user.id),
             ..self.account_of(&user.name)
         }
@@ -401,8 +402,8 @@ impl Auth {
         view.account(view.user(name).map(|user| &**user))
     }
 
-    /// Whose share of the response pool this client's responses are charged to: the user's database or tenant, or the
-    /// IP address if there is no user.
+    /// Who is charged for this client's responses in the response pool. For a user, this is the user's database, or the
+    /// user's tenant if it has no database. For a client without a user, it is the IP address.
     pub fn quota_holder(&self, subject: &Subject, address: IpAddr) -> QuotaHolder {
         match subject {
             Subject::User(_) => {

@@ -2,10 +2,11 @@
 //!
 //! | name | group scope |
 //! |---|---|
-//! | `billing` | the node's default database if it lies within the user's scope, else that scope |
+//! | `billing` | the node's default database if that lies within the user's scope, else the user's scope |
 //! | `@shop.orders:billing`, `@shop:billing`, `@:billing` | that database, that namespace, the store |
 //!
-//! A full name differs from an id by its syntax alone, so no declaration can change which of the two a name is.
+//! The syntax alone decides whether a name is a full name or a group id. The contents of the catalog play no part in
+//! that.
 
 use crate::topic_names::{TopicNames, is_part};
 use cluster::catalog::{CatalogState, Scope};
@@ -51,8 +52,8 @@ impl TopicNames {
             .unwrap_or(scope)
     }
 
-    /// Returns the namespace and name of the default database if it is not declared yet, and if bare group ids of the
-    /// users of `scope` will refer to it once it is declared.
+    /// Returns the namespace and name of the default database, if it is not declared yet and its name lies within
+    /// `scope`. Once it is declared, it will be the group scope for bare group ids from the users of `scope`.
     pub fn undeclared_group_scope(&self, state: &CatalogState, scope: Scope) -> Option<&(String, String)> {
         self.database.as_ref().filter(|(namespace, database)| {
             state.database(namespace, database).is_none()
@@ -60,7 +61,8 @@ impl TopicNames {
         })
     }
 
-    /// Resolves `name` to a group scope and an id, for the users of `scope`. The group need not exist.
+    /// Resolves `name` to a group scope and a group id, as users who are confined to `scope` see it. The group need not
+    /// exist.
     ///
     /// # Errors
     /// The group scope does not exist for these users.

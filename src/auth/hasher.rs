@@ -34,7 +34,8 @@ struct Waiting<'h> {
 }
 
 impl Waiting<'_> {
-    /// Removes the client from the queue. Returns false if its check has already begun.
+    /// Removes the client from the queue for password checks. Returns false if the check of its password has already
+    /// begun.
     fn leave(&self) -> bool {
         let job = self.hasher.state.lock().queue.remove(self.ticket);
         job.is_some()
@@ -106,7 +107,7 @@ impl Hasher {
     }
 }
 
-/// Runs checks until the queue is empty.
+/// Runs the queued password checks until the queue is empty.
 fn work(state: &Mutex<HasherState>) {
     loop {
         let job = {

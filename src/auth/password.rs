@@ -6,18 +6,19 @@ use cluster::catalog::{Guess, PasswordHash};
 
 /// Maximum length of a password in bytes.
 pub const MAX_PASSWORD: usize = 4096;
-/// The cost of a new hash follows the first of OWASP's recommendations for Argon2id.
+/// The memory cost of a new hash, in KiB. With the next two constants, it follows OWASP's first recommendation for
+/// Argon2id.
 const MEMORY_KIB: u32 = 19_456;
 const PASSES: u32 = 2;
 const PARALLELISM: u32 = 1;
 const DEFAULT_COST: Cost = (MEMORY_KIB, PASSES, PARALLELISM);
-/// Maximum memory cost, in KiB, of a password hash that is imported ready-made. Each check of that password takes this
-/// much memory. Its time grows with the product of memory and passes.
+/// Maximum memory cost, in KiB, of an imported password hash. Each check of a password takes as much memory as its hash
+/// specifies, and a time that grows with that memory times the number of passes.
 const MAX_MEMORY_KIB: u32 = 65_536;
 const MAX_PASSES: u32 = 8;
 const MAX_PARALLELISM: u32 = 8;
 const MAX_WORK_KIB: u32 = 262_144;
-/// Maximum length of a PHC string in bytes.
+/// Maximum length in bytes of a password hash in the PHC string format (`$argon2id$..`).
 const MAX_PHC_BYTES: usize = 256;
 
 /// A password hash was not accepted. The error does not contain the hash.
@@ -86,7 +87,7 @@ pub(super) fn hash(password: &[u8]) -> Option<PasswordHash> {
 /// Cost of verifying a hash: memory in KiB, passes, parallelism.
 pub(super) type Cost = (u32, u32, u32);
 
-/// The cost of `hash`, or the default cost if there is no valid hash.
+/// The Argon2 cost parameters of `hash` (memory, passes, parallelism), or the defaults if there is no valid hash.
 pub(super) fn cost(hash: Option<&PasswordHash>) -> Cost {
     let parsed = hash.and_then(|hash| parsed(hash.expose()).ok());
     parsed.map_or(DEFAULT_COST, |(_, params)| {
@@ -100,7 +101,7 @@ fn argon2((memory, passes, parallelism): Cost) -> Option<Argon2<'static>> {
 }
 
 /// Computes a dummy hash, which takes as long as verifying a hash of this cost. Returns a fingerprint that
-/// distinguishes this password from other guesses for `name`.
+/// distinguishes this password from other wrong passwords for `name`.
 pub(super) fn dummy_hash(cost: Cost, name: &str, password: &[u8]) -> Guess {
     let salt = ring::digest::digest(&ring::digest::SHA256, name.as_bytes());
     let mut output = [0; 32];
@@ -123,7 +124,7 @@ pub(super) fn verify(hash: &PasswordHash, password: &[u8]) -> Result<(), Guess> 
     }
 }
 
-/// The fingerprint of a guess: the first 32 bits of its hash. `output` has at least 16 bytes.
+/// The fingerprint of a wrong password: the first 32 bits of its hash, `output`. The hash has at least 16 bytes.
 fn guess(output: &[u8]) -> Guess {
     Guess(u32::from_be_bytes(std::array::from_fn(|at| output[at])))
 }

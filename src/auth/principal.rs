@@ -78,7 +78,7 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// Creates a caller that is still connected, with the default reservation.
+    /// Creates a caller that is still connected. Its responses reserve no memory in the node's response pool.
     pub fn new(subject: Subject, origin: Origin) -> Self {
         Self {
             subject,

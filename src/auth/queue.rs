@@ -18,8 +18,8 @@ use std::sync::Arc;
 
 /// If more password checks than this are queued from one address, the newest is served first instead of the oldest.
 const LIFO_THRESHOLD: usize = 16;
-/// Clients that have not authenticated recently get one out of this many password checks, if known clients are waiting
-/// too.
+/// While both kinds of client wait for a password check, one in this many checks goes to a client that has not
+/// authenticated recently. The other checks go to clients that have.
 const STRANGER_INTERVAL: u8 = 4;
 
 /// The number of levels at which waiting clients take turns for password checks: by tenant, then by database, then by
@@ -70,7 +70,7 @@ impl AuthClient {
 pub(super) enum ClientClass {
     /// The client authenticated within the last day, or is authenticated now.
     Known,
-    /// Every other client.
+    /// The client is not authenticated, and has not authenticated within the last day.
     Stranger,
 }
 
@@ -88,8 +88,9 @@ struct Waiter<T> {
     ticket: u64,
     class: ClientClass,
     client: AuthClient,
-    /// Three logical times, one each for the client's tenant, database and address. Each says when that party last got
-    /// a password check, or when this client arrived if that is later. The party with the oldest time is served next.
+    /// One logical time each for the client's tenant, database and address. It says when a client with that tenant,
+    /// database or address last got a password check, or when this client arrived if that is later. The oldest time is
+    /// served first.
     since: [u64; LEVELS],
     value: T,
 }
@@ -121,8 +122,8 @@ impl<T> Queue<T> {
     }
 
     /// Adds a client, and returns the id of its entry. If the queue is full, also evicts one client and returns its
-    /// value. The victim belongs to the tenant, database or address with the most waiting clients, and may be the new
-    /// client.
+    /// value. The evicted client belongs to the tenant, database or address with the most waiting clients. It may be
+    /// the client that was just added.
     pub(super) fn push(&mut self, class: ClientClass, client: AuthClient, value: T) -> (u64, Option<T>) {
         self.clock += 1;
         let ticket = self.clock;
@@ -189,8 +190,8 @@ impl<T> Queue<T> {
         self.waiting.iter().filter(move |w| w.class == class)
     }
 
-    /// Evicts one client from the tenant, database or address with the most waiting clients: the client that would be
-    /// served last there.
+    /// Evicts one waiting client of `class`. Picks the tenant with the most such clients, then its database with the
+    /// most, and then the address with the most. Of the clients from there, evicts the one that would be served last.
     fn drop_one(&mut self, class: ClientClass) -> Option<T> {
         let mut chosen: Vec<_> = self.of(class).collect();
         for level in 0..LEVELS {

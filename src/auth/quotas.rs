@@ -19,8 +19,8 @@ use tokio::time::Instant;
 
 /// After being idle, a client may transfer in one burst as many bytes as its quota allows in this time.
 const BURST_WINDOW: Duration = Duration::from_secs(1);
-/// A client is not throttled until its delay has added up to this length. Pausing after every small request would keep
-/// such requests from being handled in batches.
+/// A client is not throttled until its accumulated throttle delay reaches this duration. Pausing after every small
+/// request would keep such requests from being handled in batches.
 const MIN_DELAY: Duration = Duration::from_millis(10);
 /// The longest delay that a quota imposes on a client, chosen to stay below librdkafka's timeout of 60 s. If a client
 /// would have to wait longer to get back within its quota, its request is refused.
@@ -47,7 +47,7 @@ pub struct QuotaClient<'a> {
 #[error("the client is too far above its quota; try again later")]
 pub struct AboveQuota;
 
-/// The quotas of a node.
+/// Enforces the clients' byte-rate quotas on this node.
 pub struct Quotas {
     catalog: Catalog,
     metrics: AuthMetrics,
@@ -63,8 +63,8 @@ struct Limit {
     /// Bytes per second.
     rate: u64,
     bucket: u64,
-    /// The key of the token bucket to use once `MAX_BUCKETS` buckets exist. It is shared by all clients that have this
-    /// quota and the same user scope.
+    /// The key of the fallback token bucket, which a client without its own bucket uses once `MAX_BUCKETS` buckets
+    /// exist. All clients with this quota and the same user scope share it.
     shared_bucket: u64,
 }
 
@@ -201,7 +201,8 @@ impl Buckets {
         }
     }
 
-    /// Charges `bytes` to the bucket of `limit`. Returns the time until the bucket has no debt.
+    /// Charges `bytes` to the token bucket of `limit`. Returns the time until the bucket has refilled enough to cover
+    /// all charges.
     fn charge(&mut self, limit: Limit, bytes: usize) -> Duration {
         let now = Instant::now();
         let full = now.checked_sub(BURST_WINDOW).unwrap_or(now);

@@ -12,7 +12,7 @@ const REFRESH_MS: i64 = 60 * 1_000;
 /// Maximum number of clients remembered.
 const MAX_CLIENTS: usize = 10_000;
 
-/// Time of the last authentication by client, in milliseconds since the epoch.
+/// For each client, the time of its last authentication, in milliseconds since the epoch.
 #[derive(Default)]
 pub(super) struct RecentClients(HashMap<AuthClient, i64>);
 

@@ -50,8 +50,8 @@ fn digest_of(token: &str) -> Digest {
 }
 
 impl Auth {
-    /// Opens a session for a user who authenticated. It ends after [`SESSION_LIFETIME`], when the user changes, or by
-    /// [`Auth::end_session`].
+    /// Opens a session for a user who has authenticated. It ends after [`SESSION_LIFETIME`], when the user is dropped,
+    /// when the password used for the login is no longer valid, or by [`Auth::end_session`].
     pub fn open_session(&self, principal: Principal) -> LoginSession {
         let mut bytes = Zeroizing::new([0; 32]);
         rand::rng().fill_bytes(&mut *bytes);
@@ -72,8 +72,8 @@ impl Auth {
         LoginSession { token, expires_ms }
     }
 
-    /// The user of a session; `None` if the token is unknown or expired. [`super::permissions`] checks that the user
-    /// has not changed.
+    /// The user of a session; `None` if the token is unknown or expired. It does not check whether the user has changed
+    /// since the login: [`super::permissions`] does that.
     pub fn session(&self, token: &str) -> Option<Principal> {
         if token.len() != TOKEN_LENGTH {
             return None;

@@ -1,4 +1,4 @@
-//! Delays after wrong passwords. Pure: no clock and no store.
+//! Computes how long a client must wait after wrong passwords. This module reads no clock and does no I/O.
 
 use cluster::catalog::{Guess, WrongPasswords};
 use std::collections::BTreeMap;
@@ -6,15 +6,16 @@ use std::time::Duration;
 
 /// The number of consecutive wrong passwords that starts the first delay.
 const FREE_FAILURES: u32 = 3;
-/// The first delay in milliseconds. Each further wrong password doubles it.
+/// The first delay that repeated wrong passwords impose on further attempts, in milliseconds. Each further wrong
+/// password doubles it.
 const MIN_DELAY_MS: i64 = 1_000;
 const MAX_DELAY_MS: i64 = 5 * 60 * 1_000;
 /// Maximum number of names in [`UnrecordedFailures`].
 const MAX_NAMES: usize = 10_000;
 
 /// How much longer, from `now_ms`, a client must wait after the wrong passwords in `wrong`; `None` if it may try now.
-/// The last failure may have been timed by a member whose clock is ahead, so the result is capped at the delay for that
-/// number of failures.
+/// The result never exceeds the full delay for that number of failures, even if the last failure was timed by a member
+/// whose clock is ahead.
 pub(super) fn wait(wrong: WrongPasswords, now_ms: i64) -> Option<Duration> {
     let doublings = wrong.count.checked_sub(FREE_FAILURES)?;
     let whole = (MIN_DELAY_MS << doublings.min(20)).min(MAX_DELAY_MS);
@@ -31,8 +32,8 @@ impl UnrecordedFailures {
     /// Counts a wrong password for `name`. Returns false if the same wrong password is already counted.
     pub(super) fn add(&mut self, name: &str, guess: Guess, now_ms: i64) -> bool {
         if self.0.len() >= MAX_NAMES {
-            // The table fills up only while the catalog accepts no writes. To bound its memory, remove the expired
-            // delays first, and all entries if that is not enough.
+            // The table fills up only while the catalog accepts no writes. To bound its memory, remove the names whose
+            // login delay has expired. If that is not enough, remove all names.
             self.0.retain(|_, wrong| wait(*wrong, now_ms).is_some());
             if self.0.len() >= MAX_NAMES {
                 self.0.clear();
@@ -44,7 +45,7 @@ impl UnrecordedFailures {
         is_new
     }
 
-    /// Removes one failure from this table, because the catalog has recorded it.
+    /// Removes one failed authentication from this table, because the catalog now counts it.
     pub(super) fn recorded(&mut self, name: &str, guess: Guess) {
         if let Some(wrong) = self.0.get_mut(name) {
             wrong.guesses = wrong.guesses.map(|kept| kept.filter(|kept| *kept != guess));
@@ -63,8 +64,8 @@ impl UnrecordedFailures {
     pub(super) fn with(&self, name: &str, recorded: Option<WrongPasswords>) -> Option<WrongPasswords> {
         match (self.0.get(name).copied(), recorded) {
             (Some(here), Some(there)) => {
-                // The catalog applies a failure before the proposer gets the result, so a failure may be in both
-                // counts.
+                // A failed authentication may be in both counts, because the catalog records it before this node learns
+                // that it was recorded. Count it only once.
                 let in_both = here
                     .guesses
                     .iter()

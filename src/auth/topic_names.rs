@@ -20,7 +20,8 @@ pub use super::access::TopicPath;
 /// The database of plain names, unless `--kafka-database` names another.
 const DEFAULT_DATABASE: (&str, &str) = ("main", "main");
 
-/// Kafka keeps its own state in these topics. A tool that reads one must not find an empty topic instead.
+/// The topics in which Kafka keeps its own state. They must not appear here as empty topics, which would mislead tools
+/// that read them.
 pub const INTERNAL_TOPICS: [&str; 4] = [
     "__consumer_offsets",
     "__transaction_state",
@@ -46,7 +47,7 @@ pub enum NameError {
 /// Why a user can't access a topic by its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TopicAccessError {
-    /// There is no such topic, and the user may know that.
+    /// There is no such topic, and the user is allowed to learn that.
     #[error(transparent)]
     Name(#[from] NameError),
     /// The user lacks the permission, whether the topic exists or not.
@@ -62,10 +63,10 @@ pub fn is_part(text: &str) -> bool {
 /// The forms of topic names that a resolver accepts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum NameForm {
-    /// A full name of three parts, or a short name of one part.
+    /// Accepts full names (`shop.orders.payments`) and short names (`payments`).
     #[default]
     Parts,
-    /// Any name, in the default database.
+    /// Every name is a plain name: it means a topic in the default database, even if it contains dots.
     Plain,
     /// A name with three parts whose first part is a declared namespace is a full name. Any other name is a plain name.
     /// Declaring a namespace can thus change what a name means, but that needs permissions on the whole store, which
@@ -73,10 +74,10 @@ enum NameForm {
     PlainOrFull,
 }
 
-/// Resolves topic names.
+/// Resolves the topic names that clients use (full, short or plain) to topics.
 #[derive(Clone, Debug, Default)]
 pub struct TopicNames {
-    /// Namespace and database of short names. Always set with plain names.
+    /// The namespace and database that short names refer to. Always set if plain names are used.
     pub(crate) database: Option<(String, String)>,
     form: NameForm,
 }

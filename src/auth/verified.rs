@@ -8,12 +8,12 @@ use std::collections::HashMap;
 use storage::ids::UserId;
 use zeroize::Zeroizing;
 
-/// How long a password is recognised after its check, in milliseconds. A cache hit does not extend this time.
+/// How long a verified password stays in the cache, in milliseconds. A cache hit does not extend this time.
 const LIFETIME_MS: i64 = 5 * 60 * 1000;
 
 pub(super) struct VerifiedPasswords {
     key: hmac::Key,
-    /// Keyed by user and password version.
+    /// Keyed by user id and password version.
     users: HashMap<(UserId, u64), Verified>,
 }
 
@@ -40,7 +40,8 @@ impl VerifiedPasswords {
         self.users.insert((user.id, credential), Verified { digest, at_ms });
     }
 
-    /// The version of `password`, if it is still valid for the user and was verified recently.
+    /// Checks whether `password` is one of the user's current passwords and was verified recently. If so, returns that
+    /// password's version number.
     pub(super) fn find(&self, user: &User, password: &[u8], now_ms: i64) -> Option<u64> {
         user.passwords().map(|(credential, _)| credential).find(|credential| {
             self.users.get(&(user.id, *credential)).is_some_and(|verified| {

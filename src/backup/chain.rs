@@ -30,7 +30,7 @@ pub(crate) struct Chain {
     pub confirmed: ManifestId,
     /// Set if the next manifest must be full, so that it does not depend on earlier manifests.
     pub needs_full: bool,
-    /// Updates for the next manifest.
+    /// The partition updates that wait to be added to the next manifest.
     staged: Vec<PartitionUpdate>,
     /// The encoded next manifest, while it is unknown whether its write has reached the bucket. A retry writes the same
     /// bytes.
@@ -38,8 +38,8 @@ pub(crate) struct Chain {
     /// Set if the manifest that this backup leader last wrote or read is damaged, or is no longer the newest one in the
     /// bucket. The chain must then be opened again.
     pub is_broken: bool,
-    /// When the chain was opened, and the backup's clock (the total running time of all backup leaders, in
-    /// milliseconds) at that moment. The clock continues from this value.
+    /// The instant at which the chain was opened, and the backup's clock at that instant. The backup's clock is the
+    /// total running time of all backup leaders, in milliseconds, and continues from this value.
     opened: (Instant, i64),
     /// The time of the bucket's last manifest when the chain was opened. New manifests must have later times. This can
     /// be later than the time of `self.point`, which falls back to an older restore point if a manifest is damaged.
@@ -63,9 +63,9 @@ impl Chain {
         if let Some(damage) = &read.damage {
             tracing::warn!(%damage, "the backup continues from the last restore point that can be read");
             let name = manifest_name(history.last_number);
-            // The next manifest is valid only if its predecessor exists in the bucket; this rule fences off former
-            // backup leaders. Here the predecessor may be missing, with only a damaged second copy left. Write a
-            // placeholder in that case, so that the chain can continue.
+            // A manifest is valid only if its predecessor exists in the bucket. This rule fences off former backup
+            // leaders. The last manifest may be missing here, with only its damaged second copy left. In that case,
+            // write a placeholder under its name, so that the next manifest has a predecessor.
             if separate_damage(bucket.get(&name, None).await)?.is_err() {
                 bucket
                     .put(&name, vec![Bytes::from_static(b"lost")], WriteMode::Create)
@@ -97,7 +97,8 @@ impl Chain {
         elapsed_ms + at.elapsed().as_millis() as i64
     }
 
-    /// Sets `needs_full` if the bucket lacks a manifest on which the next restore point would depend.
+    /// Checks that the bucket has all manifests on which the next restore point would depend. If one is missing, marks
+    /// that the next manifest must be a full one.
     pub async fn check_links(&mut self) -> Result<()> {
         let listed = self.bucket.list(MANIFESTS).await?;
         let names: BTreeSet<_> = listed.into_iter().map(|object| object.name).collect();
@@ -207,8 +208,9 @@ impl Chain {
         }
     }
 
-    /// Completes the write of the next manifest, if one is pending: writes it, checks that its predecessor still exists
-    /// (fencing), and writes its second copy.
+    /// Writes the pending manifest, if there is one, and then its second copy. Before each write, checks that the
+    /// previous manifest still exists. The first check notices that another store has taken over the bucket's prefix.
+    /// The second check fences off a former backup leader (see the module's comment).
     pub async fn settle(&mut self) -> Result<()> {
         let Some(object) = self.pending.clone() else {
             return Ok(());
@@ -242,8 +244,8 @@ impl Chain {
     }
 }
 
-/// Writes the first manifest, which has no restore point yet, unless this store has already begun a backup under the
-/// prefix.
+/// Writes the first manifest, which has no restore point yet. Writes nothing if this store has already begun a backup
+/// under the bucket's prefix.
 pub(crate) async fn claim(bucket: &Bucket, catalog: &CatalogState, now_ms: i64) -> Result<()> {
     if History::find(bucket).await?.is_none() {
         // Refuse a prefix that already has data objects. No manifest of this store refers to them, so the backup's
@@ -267,7 +269,8 @@ pub(crate) async fn claim(bucket: &Bucket, catalog: &CatalogState, now_ms: i64) 
     check_owner(&History::read(bucket).await?.last_header, catalog)
 }
 
-/// Checks that the server supports conditional writes. Some servers ignore the condition, and fencing depends on it.
+/// Checks that the bucket's server supports conditional writes, as some servers ignore the condition. The backup needs
+/// them to keep a former backup leader from overwriting a manifest.
 async fn check_conditions(bucket: &Bucket) -> Result<()> {
     // If the probe object is left behind, the clean-up deletes it.
     let name = format!("{}-{:016x}", manifest_name(0), rand::random::<u64>());

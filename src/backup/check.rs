@@ -1,4 +1,4 @@
-//! Reads, verifies and repairs every object that the kept restore points need.
+//! Reads, verifies and repairs every object in the bucket that an unexpired restore point needs.
 
 use crate::bucket::Bucket;
 use crate::error::{BackupError, Result, separate_damage};
@@ -15,7 +15,7 @@ const PARALLEL_OBJECTS: usize = 4;
 /// Maximum number of damaged objects that an error names.
 const MAX_NAMED: usize = 10;
 
-/// Describes the newest of the restore points that were verified.
+/// The result of checking a backup. It describes the newest of the restore points that were verified.
 #[derive(Clone, Copy, Debug)]
 pub struct CheckReport {
     /// The time of the restore point, in milliseconds since the epoch.
@@ -53,8 +53,9 @@ impl Backup {
         })
     }
 
-    /// Repairs the objects in `damage` if possible, and returns an error that names them, even after a repair. Objects
-    /// that have expired during the check are ignored. Returns `Ok` if no others remain.
+    /// Repairs the damaged objects if possible. Returns an error that names them, even after a successful repair.
+    /// Objects that have expired during the check are ignored, so the result is `Ok` if all damaged objects have
+    /// expired.
     async fn report_and_repair(&self, bucket: &Bucket, mut damage: Damage) -> Result<()> {
         let history = History::read(bucket).await?;
         let kept = history.kept();

@@ -1,4 +1,5 @@
-//! Deletes the objects that no kept restore point needs, and repairs needed objects that the bucket's listing lacks.
+//! Deletes the objects that no retained restore point needs. Also repairs objects that are needed, but are missing from
+//! the bucket.
 
 use crate::bucket::{Bucket, StoredObject};
 use crate::error::{Result, separate_damage};
@@ -20,8 +21,8 @@ const MAX_PROBES: usize = 512;
 pub(crate) struct CleanUp {
     /// The numbers of the kept manifests. The first kept manifest is full.
     kept: RangeInclusive<u64>,
-    /// Whether the manifests before `kept` may be deleted. False after damage to a manifest: `kept` may then start too
-    /// late, so the manifests before it may not have expired yet.
+    /// Whether the manifests older than those in `kept` may be deleted. False if a manifest was damaged: `kept` may
+    /// then leave out older manifests that have not expired yet.
     may_delete: bool,
     base: u64,
     /// The data objects that the newest restore point needs, each with the size in bytes of the backup runs in it.
@@ -29,7 +30,7 @@ pub(crate) struct CleanUp {
     adopted: Vec<ObjectId>,
 }
 
-/// The lost objects and manifests that the restore point needs, and that the clean-up could not repair.
+/// What the restore point needs but the bucket has lost beyond repair: which data objects, and whether any manifest.
 #[derive(Default)]
 pub(crate) struct Losses {
     pub objects: BTreeSet<ObjectId>,
@@ -110,8 +111,8 @@ impl CleanUp {
             .into_iter()
             .partition(|name| name.starts_with(MIRRORS));
         delete_all(bucket, mirrors).await?;
-        // Delete manifests one by one, oldest first, because fencing depends on that order. A former backup leader may
-        // write a manifest under a deleted number. It then finds that the preceding manifest is gone too, and stops.
+        // Delete manifests one by one, oldest first. This order stops a former backup leader that writes a manifest
+        // under a deleted number: it finds that the preceding manifest is gone too, and gives up.
         for name in manifests {
             bucket.delete(name).await?;
         }

@@ -1,8 +1,8 @@
-//! Converts declarations to and from their stored form, `proto/tessaridb/declarations/v1`.
+//! Converts declarations to and from their form in the backup, `proto/tessaridb/declarations/v1`.
 //!
-//! The catalog's own encoding may change with each format of the data directory, but a bucket outlives builds. The
-//! decoders name every field of a row, so a new field does not compile until it has a stored form, or a default for
-//! older backups.
+//! The backup can't use the catalog's own encoding, which may change with each format of the data directory, because
+//! later builds must still read the bucket. The decoders name every field of a catalog row. A new field therefore does
+//! not compile until it has a form in the backup, or a default for older backups.
 
 mod groups;
 mod topics;

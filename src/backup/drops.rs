@@ -119,8 +119,9 @@ impl Drops {
         }
     }
 
-    /// A kept topic can still change until all of its ranges refuse writes to it. For each such topic, reports the
-    /// partitions (in `uploaded`) and the committed offsets (in `failed_group_scopes`) as not completely saved.
+    /// Handles the kept topics that can still change, because one of their ranges has not yet confirmed that it refuses
+    /// writes to them. Marks their data as not completely saved: the partitions in `uploaded`, and the committed
+    /// offsets in `failed_group_scopes`.
     pub fn note_lags(&self, uploaded: &mut Uploaded, failed_group_scopes: &mut Vec<u32>) {
         for kept in self.kept.iter().filter(|kept| !self.is_closed(kept)) {
             for partition in PartitionAddress::all_of(&kept.topic) {
@@ -154,8 +155,8 @@ impl Drops {
         cleanup::find_lost(bucket, needed).await
     }
 
-    /// Lets the ranges delete each kept topic that `point` has saved completely, unless the topic needs one of the
-    /// `damaged` objects.
+    /// Lets the ranges delete each kept topic that is completely saved in `point`. Skips the topics whose backup needs
+    /// one of the `damaged` objects.
     pub async fn release_saved(
         &self,
         backup: &Backup,
@@ -176,7 +177,8 @@ impl Drops {
     }
 }
 
-/// The encoded declarations that a restore of a kept topic needs, even if its namespace is dropped.
+/// Encodes the declarations that are needed to restore a kept topic. They include its namespace and database, which may
+/// have been dropped too.
 fn declarations_of(kept: &KeptTopic, readers: &[SavedReader], point: &RestorePoint, catalog: &CatalogState) -> Bytes {
     let mut group_settings = kept.group_settings.clone();
     for reader in readers {

@@ -24,8 +24,8 @@ impl Keep {
     }
 
     /// Changes the backup's retention to `scheduled_ms`. A shorter retention may be an operator error, so it takes
-    /// effect only after a grace period. The grace period is as long as the oldest restore point, made at `oldest_ms`,
-    /// is old. It lasts at least a minute, but no longer than the retention that is in effect.
+    /// effect only after a grace period. The grace period equals the age of the oldest restore point, which was made at
+    /// `oldest_ms`. It is at least a minute, but at most the retention that is in effect.
     pub fn changed_to(self, scheduled_ms: u64, oldest_ms: i64, now_ms: i64) -> Self {
         if scheduled_ms >= self.scheduled_ms {
             return Self { scheduled_ms, ..self };
@@ -43,8 +43,10 @@ impl Keep {
 }
 
 /// How many full manifests at the start of `kept` can be deleted. A restore point builds on the last full manifest at
-/// or before it. So two full manifests must stay, with all later ones: the last one at or before the expiry cutoff
-/// `horizon_ms`, and the last one at or before manifest number `needed`, which a restore still uses.
+/// or before it. These two full manifests must therefore stay, with all later ones:
+///
+/// - the last one at or before the expiry cutoff `horizon_ms`;
+/// - the last one at or before manifest number `needed`, the manifest that a restore still uses.
 pub(crate) fn expired(kept: &[FullManifest], horizon_ms: i64, needed: u64) -> usize {
     let old = kept
         .iter()

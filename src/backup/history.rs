@@ -12,7 +12,7 @@ use std::ops::RangeInclusive;
 /// How many manifests are read in parallel.
 const PARALLEL_READS: usize = 16;
 
-/// The largest difference between two correct clocks, in milliseconds.
+/// The largest difference between two clocks that is tolerated as normal skew, in milliseconds.
 pub(crate) const MAX_SKEW_MS: i64 = 120_000;
 
 /// The upper time limit of a search for a restore point.
@@ -81,11 +81,11 @@ impl LoadedRestorePoint {
 /// The restore points of a bucket.
 pub(crate) struct History {
     bucket: Bucket,
-    /// The highest number of a manifest.
+    /// The highest manifest number in the bucket.
     pub last_number: u64,
     /// The header of the last manifest that is not damaged.
     pub last_header: Header,
-    /// The last restore point that can be read. It is empty if there is none.
+    /// The last restore point that can be read, or an empty restore point if none can be read.
     pub newest: LoadedRestorePoint,
 }
 

@@ -1,4 +1,4 @@
-//! Inspects a bucket on behalf of a stopped node.
+//! Inspects a backup's bucket without a running node.
 
 use crate::ObjectStorage;
 use crate::bucket::Bucket;
@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use storage::ids::PartitionId;
 
-/// The records of a partition that a backup has.
+/// The offsets of one partition whose records are saved in a backup.
 #[derive(Clone, Debug)]
 pub struct SavedOffsets {
     /// The time of the restore point, as TessariQL writes it.
@@ -19,10 +19,11 @@ pub struct SavedOffsets {
     pub offsets: Vec<Range<i64>>,
 }
 
-/// Finds the `wanted` offsets whose batches are in the newest restore point. The batches are read and verified.
+/// Finds which of the `wanted` offsets of partition `index` are saved in the newest restore point. Their batches are
+/// read and verified.
 ///
 /// # Errors
-/// The bucket has no backup, or can't be read. An object with these offsets is damaged.
+/// The bucket has no backup or can't be read, or an object with these offsets is damaged.
 pub async fn find_saved(
     storage: Arc<dyn ObjectStorage>,
     topic: &Topic,

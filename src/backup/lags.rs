@@ -1,4 +1,4 @@
-//! Tracks the data that the restore point of an incomplete round lacks.
+//! Tracks which data is missing from a restore point because its backup round was incomplete.
 
 use crate::generated::{Lags, NamespaceLag, PartitionLag};
 use crate::restore_point::{RestorePoint, SavedPartition};
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage::ids::{PartitionId, TopicId};
 
-/// Offsets of a partition that a restore point does not have.
+/// A span of a partition's offsets whose records are missing from a restore point.
 pub(crate) struct Lack {
     pub partition: u32,
     pub from: i64,
@@ -17,11 +17,12 @@ pub(crate) struct Lack {
 }
 
 impl Lags {
-    /// Builds the list of partitions and namespaces that are not completely saved in the restore point after `point`.
-    /// `partitions` lists the partitions that this backup round left incomplete, and `now_ms` is on the backup's clock.
+    /// Lists the partitions and namespaces that the next restore point does not save completely. `point` is the
+    /// previous restore point. `partitions` lists the partitions that this backup round left incomplete, and `now_ms`
+    /// is on the backup's clock.
     ///
-    /// A dropped topic does not mark its namespace as incomplete: the topic may never be completed, and a restored
-    /// store does not contain it.
+    /// A dropped topic does not mark its namespace as incomplete: the topic may never be saved completely, and a
+    /// restored store does not contain it.
     pub(crate) fn after(
         point: &RestorePoint,
         catalog: &CatalogState,
@@ -79,8 +80,8 @@ impl Lags {
 }
 
 impl RestorePoint {
-    /// The time before which the restore point has all records of a topic. `None` if no round has saved the topic
-    /// completely.
+    /// The restore point has all records of the topic that were written before the returned time. `None` if no backup
+    /// round has saved the topic completely.
     pub fn complete_ms(&self, topic: &Topic) -> Option<i64> {
         let times = self.lags.of_topic(topic.id).iter().map(|lag| lag.complete_ms);
         times.min().unwrap_or(Some(self.header.time_ms))
@@ -133,7 +134,8 @@ impl RestorePoint {
         !self.lags.group_scopes.is_empty() && committed_offsets.next().is_none()
     }
 
-    /// Whether committed offsets in a topic may be missing, or older than the restore point.
+    /// Whether this restore point may lack some committed offsets of `topic`, or may hold values that are older than
+    /// the point's own time.
     pub fn has_old_offsets(&self, topic: &Topic) -> bool {
         let own_group_scopes = [Scope::Store, Scope::Namespace(topic.namespace)].map(Scope::key);
         let mut unread = self

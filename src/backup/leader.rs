@@ -26,10 +26,10 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// A full manifest is written after this many milliseconds, or after a quarter of the backup's retention if that is
 /// shorter.
 const FULL_AFTER_MS: u64 = 20 * 60 * 1000;
-/// A full manifest is also written after this many incremental manifests.
+/// A full manifest is written after at most this many incremental manifests.
 const FULL_AFTER_MANIFESTS: u64 = 1000;
 
-/// Requests from statements that wait for the backup leader's next round.
+/// The requests for a backup round or a repair that wait for the backup leader's next round.
 #[derive(Default)]
 pub(crate) struct Inbox {
     saves: Mutex<Vec<(SaveRequest, oneshot::Sender<Result<i64>>)>>,
@@ -45,7 +45,7 @@ impl Inbox {
 }
 
 impl Backup {
-    /// Requests a round, and returns the result of the next round that begins on this member.
+    /// Requests a backup round, and waits for the result of the next round that begins on this member.
     pub(crate) async fn request_round(&self, request: SaveRequest) -> Result<i64> {
         if self.own_schedule().is_none() && current_catalog(self).await?.backup_schedule().is_none() {
             return Err(BackupError::Invalid(
@@ -64,7 +64,7 @@ impl Backup {
         }
     }
 
-    /// The schedule, if this member is the backup leader.
+    /// The backup schedule, if this member is the backup leader.
     fn own_schedule(&self) -> Option<BackupSchedule> {
         if self.leads_catalog() {
             self.broker.catalog().view().backup_schedule()
@@ -74,8 +74,9 @@ impl Backup {
     }
 }
 
-/// Runs rounds while this member is the backup leader, until the future is dropped. A round continues if the leadership
-/// is lost meanwhile: the fencing in `chain.rs` decides whether its manifest counts.
+/// Runs backup rounds whenever this member is the backup leader, until the future is dropped. If the member loses the
+/// leadership during a round, the round continues. The fencing in `chain.rs` then decides whether the round's manifest
+/// counts.
 pub(crate) async fn run(backup: Arc<Backup>) {
     loop {
         backup.wait_for(|| backup.own_schedule()).await;
@@ -105,7 +106,7 @@ async fn make_rounds(backup: &Arc<Backup>) {
         let result = make_round(backup, &mut leader, schedule, &requests).boxed().await;
         report(backup, &result);
         for sender in senders {
-            // The statement that requested the round may have ended.
+            // Sending fails if the statement that requested the round no longer waits for the result.
             let _ = sender.send(result.clone());
         }
         backup.note_restore_point().boxed().await;
@@ -215,7 +216,8 @@ impl BackupLeader {
             self.chain.append(round.changes).await?;
         } else if round.problem.is_some() {
             // Members refuse to upload if the last manifest is damaged, which may be why this backup round failed.
-            // Check that manifest now. If it is damaged, the chain is marked as broken and is opened again.
+            // Check that manifest now. If it is damaged, the chain is marked as broken, and the backup leader later
+            // reads it from the bucket again.
             self.chain.check_confirmed().await?;
         }
         let lost = round

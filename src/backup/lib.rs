@@ -65,7 +65,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// What to do if the store's data has diverged from its backup, for example after a forced recovery has lost records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IfDiverged {
-    /// Stop: the backup may have the only copy of some records.
+    /// Stop the backup, because it may have the only copy of some records.
     Refuse,
     /// Save the store as it is now. Earlier restore points are kept.
     Overwrite,

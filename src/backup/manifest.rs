@@ -66,9 +66,9 @@ impl Manifest {
         Ok(object.into())
     }
 
-    /// Reads a manifest from either of its two copies. The second copy (the mirror) is more trustworthy, and is tried
-    /// first. If the first copy is lost, a former backup leader may write a different manifest under its name, but it
-    /// can't overwrite the mirror.
+    /// Reads a manifest from either of its two copies. The second copy (the mirror) is tried first, because it is more
+    /// trustworthy. If the first copy is lost, a former backup leader may write a different manifest in its place, but
+    /// it can't overwrite the mirror.
     pub async fn read(bucket: &Bucket, number: u64) -> Result<(ManifestId, Self)> {
         let (object, manifest) = match separate_damage(Self::read_copy(bucket, mirror_name(number), number).await)? {
             Ok(read) if !planted::has(Bug::TrustsManifests) => read,

@@ -1,4 +1,4 @@
-//! Maps each type of request between members to the type of its response.
+//! The requests that members send each other for the backup, each with the type of its response.
 
 use crate::generated::backup_request::Kind;
 use crate::generated::{

@@ -38,7 +38,8 @@ impl Copies {
     }
 }
 
-/// Rewrites a damaged copy of a manifest. Returns whether a copy was damaged. Fails like [`Copies::read`].
+/// If one of a manifest's two copies is damaged, overwrites it with the intact copy. Returns whether it did so. Fails
+/// with `BackupError::Damaged` if neither copy is intact.
 pub(crate) async fn repair(bucket: &Bucket, number: u64) -> Result<bool> {
     let copies = Copies::read(bucket, number).await?;
     let Some(BackupError::Damaged { object, why }) = copies.damage else {

@@ -1,4 +1,5 @@
-//! Encodes and verifies the objects with records. `proto/tessaridb/backup/v1/bucket.proto` has their layout.
+//! Encodes and verifies the bucket objects that hold records. `proto/tessaridb/backup/v1/bucket.proto` describes their
+//! layout.
 
 use crate::blocking;
 use crate::bucket::Bucket;
@@ -24,7 +25,7 @@ pub(crate) struct Chunk {
 }
 
 impl Chunk {
-    /// Returns `None` if there is no batch.
+    /// Joins `batches` into one chunk of bytes for the upload. Returns `None` if there is no batch.
     pub fn of(batches: &[StampedBatch]) -> Option<Self> {
         let span = |first: &StampedBatch, last: &StampedBatch| first.base_offset.0..last.last_offset.0 + 1;
         let last = batches.last()?;

@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 const MIN_PACK_BYTES: u64 = 32 << 10;
 const FIRST_PACK_BYTES: u64 = 1 << 20;
 const MAX_PACK_BYTES: u64 = 8 << 20;
-/// The write of an object should take at most this long.
+/// The target for the longest upload time of one object. If an upload takes longer, later objects are made smaller.
 const WRITE_TIME: Duration = Duration::from_secs(5);
 /// How long the deletion of an unused object may take. The clean-up later deletes any object that remains.
 const DELETE_TIME: Duration = Duration::from_secs(1);
@@ -72,7 +72,8 @@ pub(crate) struct Packer<'c> {
     store: String,
     context: &'c UploadContext,
     limits: WriteLimits,
-    /// The id of the object that is being filled. The next three fields hold its backup runs, its content and its size.
+    /// The id of the object that is being filled. `runs`, `parts` and `bytes` hold its backup runs, its content and its
+    /// size.
     object: ObjectId,
     runs: Vec<(PartitionId, Run)>,
     parts: Vec<Bytes>,
@@ -134,8 +135,8 @@ impl<'c> Packer<'c> {
         self.failure.clone().map_or(Ok(()), Err)
     }
 
-    /// Adds a chunk of batches to the last backup run of `update`, or to a new run. The runs may enter a manifest only
-    /// after [`Self::confirm`] has checked that they are in the bucket.
+    /// Adds `chunk`, a sequence of record batches, to the last backup run of `update`, or to a new run. Do not put the
+    /// runs into a manifest until [`Self::confirm`] has checked that they are in the bucket.
     pub async fn push(&mut self, update: &mut PartitionUpdate, chunk: Chunk) -> Result<()> {
         self.check()?;
         let open = update
@@ -169,7 +170,7 @@ impl<'c> Packer<'c> {
         Ok(())
     }
 
-    /// Begins to write the object that is being filled.
+    /// Finishes the object that is being filled, and starts its upload in the background.
     pub async fn seal(&mut self) {
         self.wait_for_writes(self.limits.parallel - 1).await;
         if self.bytes == 0 || self.failure.is_some() {

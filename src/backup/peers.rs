@@ -24,7 +24,7 @@ use tokio::time::timeout;
 
 /// A member that is working on a request sends a keep-alive at this interval.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
-/// A member or a range that is silent for this long has failed.
+/// A request of the backup fails if the member or range that handles it sends nothing for this long.
 pub(crate) const SILENCE_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a request waits for its range to elect a leader. It is short, because the whole backup round waits
 /// meanwhile.

@@ -1,11 +1,10 @@
-//! Restores a topic or a store.
+//! Restores a topic or a store, in two steps:
 //!
-//! ```text
-//!   any member         finds the restore point           --> BeginRestore: the topics exist, but are not served
-//!   catalog's leader   records, then offsets     --> FinishRestore: topics, users and groups appear at once
-//! ```
+//! 1. Any member finds the restore point, and proposes `BeginRestore`. The topics then exist, but are not served.
+//! 2. The catalog's leader restores the records and then the committed offsets, and proposes `FinishRestore`. Topics,
+//!    users and groups then appear at once.
 //!
-//! Each step may be repeated, so the next leader of the catalog simply begins again. It skips the records that are
+//! Each step is safe to repeat. After a failover, the catalog's new leader begins again, and skips the records that are
 //! already stored.
 
 mod differences;
@@ -251,7 +250,8 @@ async fn read_source(backup: &Backup, spec: &RestoreSpec) -> Result<RestorePoint
     }
 }
 
-/// Stores records and committed offsets. Returns the command that ends the restore.
+/// Copies a restore's records and committed offsets from the backup into the store. Returns the command that ends the
+/// restore.
 async fn fill(backup: &Arc<Backup>, restore: &Restore) -> Result<BackupCommand> {
     let spec = &restore.spec;
     let mut point = backup.repeat(|| read_source(backup, spec)).await?;

@@ -44,11 +44,12 @@ pub(crate) struct RestorePoint {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SavedPartition {
     pub start: i64,
-    /// The saved backup runs, in offset order. The first run may begin before the saved log start, `start`. There may
-    /// be gaps between runs, where records were deleted before a backup round could save them, and `start` has not
+    /// The saved backup runs, in offset order. The first run may begin before `start`, the saved log start. A gap
+    /// between runs means that its records were deleted before a backup round could save them, and that `start` has not
     /// advanced past them yet.
     pub runs: Vec<Run>,
-    /// How often the partition was replaced as a whole since the restore point was read from the bucket.
+    /// How many times all saved backup runs of the partition were replaced by a new upload, since the restore point was
+    /// read from the bucket.
     pub replacements: u64,
     /// The state of the clock that gives the partition's records their append times, as of the saved end offset or a
     /// little later. The ids of Redis entries depend on it.
@@ -83,7 +84,7 @@ impl SavedPartition {
         self.runs.iter().map(|run| run.bytes).sum()
     }
 
-    /// The update that creates this partition in an empty restore point.
+    /// The update that, when applied to an empty restore point, recreates this partition.
     pub fn to_update(&self, id: PartitionId) -> PartitionUpdate {
         PartitionUpdate {
             topic: id.topic.0,
@@ -97,16 +98,16 @@ impl SavedPartition {
     }
 
     fn apply(&mut self, update: &PartitionUpdate) {
-        // Take the update's append clock only if the update reaches the saved end offset. A background re-upload of
-        // older offsets may carry an outdated clock.
+        // Take the update's append clock only if the update covers the offsets up to the end of the saved partition. A
+        // background re-upload of older offsets may carry an outdated clock.
         if update.replaces_to >= self.end() {
             self.clock = update.clock.clone();
         }
         let first = self.runs.partition_point(|run| run.to <= update.replaces_from);
         let kept = self.runs.partition_point(|run| run.to <= update.replaces_to).max(first);
-        // An existing backup run may overlap the end of the replaced offsets. Trim it to begin at that end. A run must
-        // begin at a batch boundary, so skip this if the end is at or before the log start, where it may lie inside a
-        // batch.
+        // An existing backup run may extend beyond `replaces_to`, the end of the replaced offsets. Trim the run to
+        // begin there. Skip this if `replaces_to` is at or before the log start: it may then lie inside a batch, and a
+        // run must begin at a batch boundary.
         if update.replaces_to > update.start
             && let Some(overlapped) = self.runs.get_mut(kept)
         {
@@ -225,7 +226,8 @@ impl RestorePoint {
         self.runs().map(|run| (run.object, run.object_bytes)).collect()
     }
 
-    /// Makes this restore point the base of later ones, and returns it as a full manifest.
+    /// Returns this restore point as a full manifest, which needs no earlier one. Later manifests will describe their
+    /// changes on top of it.
     pub fn make_full(&mut self) -> Manifest {
         let Header {
             number,

@@ -28,8 +28,8 @@ const MERGE_BYTES: u64 = MERGED_RUNS as u64 * LARGE_RUN_BYTES;
 /// requests.
 const PLAN_RUNS: usize = 200_000;
 
-/// Selects saved offsets to upload again, as rewrites that do not overlap. `old_ms` is the expiry cutoff: the backup's
-/// clock minus its retention.
+/// Plans rewrites: spans of offsets that are already in the backup, and should be uploaded again. The spans do not
+/// overlap. `old_ms` is the backup's current time minus its retention, and uploads from before that time count as old.
 pub(crate) fn plan<'t>(
     point: &RestorePoint,
     topics: impl Iterator<Item = &'t Arc<Topic>>,
@@ -61,8 +61,8 @@ pub(crate) fn plan<'t>(
             }));
         }
     }
-    // The plan is limited in size. Shuffle it, so that re-uploads that always fail can't fill every plan and starve the
-    // others.
+    // The list of planned re-uploads is cut to a maximum size below. Shuffle it first, so that re-uploads that always
+    // fail can't fill it every time and starve the others.
     planned.shuffle(&mut rand::rng());
     let mut runs = 0;
     planned.retain(|rewrite| {

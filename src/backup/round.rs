@@ -39,8 +39,8 @@ use storage::planted::{self, Bug};
 
 type Topics = BTreeMap<TopicId, Arc<Topic>>;
 
-/// State that one backup round passes to the next, such as the catalog version that is already saved. With the default
-/// value, a round reads all declarations and readers.
+/// State that one backup round passes to the next, such as the catalog version that is already saved. A round that
+/// starts from `Baseline::default()` reads all declarations and all committed offsets.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Baseline {
     catalog_version: Option<u64>,
@@ -48,8 +48,8 @@ pub(crate) struct Baseline {
     /// reads only the readers that have changed since.
     readers_token: u64,
     /// Set if the last backup round found that a partition's log has lost records that the backup has already saved.
-    /// The next round then only compares the logs with the backup, and uploads nothing. It will probably fail too, so
-    /// no manifest would refer to its uploads.
+    /// The next round then only compares the logs with the backup. It uploads nothing, because it will probably fail
+    /// too, and the uploads would be wasted.
     has_diverged: bool,
 }
 
@@ -64,8 +64,8 @@ pub(crate) struct Round {
 }
 
 impl Round {
-    /// Runs the reads and uploads of a round. On success, `baseline` is updated on the assumption that the caller
-    /// applies the changes to the restore point.
+    /// Runs the reads and uploads of a backup round, and returns its changes. On success, `baseline` already includes
+    /// these changes, so the caller must apply them to the restore point.
     pub async fn collect(backup: &Backup, chain: &Chain, baseline: &mut Baseline, overwrites: bool) -> Result<Self> {
         let point = &chain.point;
         let clock_ms = backup.broker.now_ms();
@@ -169,7 +169,7 @@ impl Round {
         })
     }
 
-    /// Whether a manifest would add anything to the restore point.
+    /// Whether writing a manifest for this backup round would change the restore point `point`.
     pub fn adds_to(&self, point: &RestorePoint) -> bool {
         let changes = &self.changes;
         let completes = self.problem.is_none() && point.header.complete_ms != Some(point.header.time_ms);
@@ -265,17 +265,19 @@ async fn upload(
     uploaded
 }
 
-/// The topics in namespaces where some partition is not completely backed up. Their saved log starts and committed
-/// offsets must not advance, or a restored pipeline could skip input whose output was not saved.
+/// The topics in namespaces where some partition is not completely backed up. The backup must not advance their saved
+/// log starts and committed offsets. Otherwise, after a restore, an application that reads one topic and writes another
+/// could skip input records whose output was not saved.
 fn waiting_topics(changes: &Manifest, catalog: &CatalogState) -> BTreeSet<TopicId> {
     let horizon_ms = changes.header.keep.horizon_ms(changes.header.elapsed_ms);
     let waits = |topic: &&Arc<Topic>| changes.lags.since_ms(topic.namespace.0) > Some(horizon_ms);
     catalog.topics().filter(waits).map(|topic| topic.id).collect()
 }
 
-/// Adds the uploaded partition updates to the manifest. Topics in `waiting` keep their saved log starts. Returns the
-/// partitions of those topics whose unsaved records were all deleted before the upload, so that the caller marks their
-/// backup as incomplete.
+/// Adds the uploaded partition updates to the manifest. The saved log starts of the topics in `waiting` do not advance.
+///
+/// A partition of such a topic may have had all its unsaved records deleted before the upload. Returns these
+/// partitions, so that the caller marks their backup as incomplete.
 fn add_updates(
     changes: &mut Manifest,
     updates: Vec<PartitionUpdate>,

@@ -19,12 +19,12 @@ const FIRST_ROUND_MS: u64 = 2_000;
 /// The catalog stores the time of the last restore point. While backup rounds succeed, that value is updated only once
 /// it is this many milliseconds out of date.
 const NOTE_AFTER_MS: u64 = 600_000;
-/// The catalog stores the time of the last restore point. While backup rounds fail, that value is updated once it is
-/// this many milliseconds out of date.
+/// The catalog stores the time of the last restore point. While backup rounds fail, the stored time is updated if it
+/// differs from the real one by at least this many milliseconds.
 const NOTE_AFTER_FAILURE_MS: u64 = 2_000;
 
 impl Backup {
-    /// The status on the catalog's leader, without the names of topics.
+    /// Asks the catalog's leader for the status of the backup. The status leaves out the names of topics.
     ///
     /// # Errors
     /// The catalog's leader does not respond within two seconds.

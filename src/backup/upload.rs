@@ -35,8 +35,8 @@ enum TaskError {
     Bucket(BackupError),
     /// The log has lost records that the backup has already saved, so new records can't be added after them.
     Diverged,
-    /// Compaction may have removed a tombstone before it was saved, so the backup may still have the deleted key. To
-    /// fix that, the whole partition must be uploaded again.
+    /// Compaction may have removed a tombstone before the backup saved it, so the backup may still have the deleted
+    /// key. To fix that, the whole partition must be uploaded again.
     Overtaken,
     /// Records were deleted before the upload, and no hold kept them readable.
     Deleted,
@@ -229,9 +229,9 @@ impl Upload<'_> {
                 && (update.compacted_end.is_some() || log.compacted_end().0 > 0)
             {
                 // A gap in the offsets may hide a tombstone that compaction removed before it was saved. Fail in that
-                // case, because the backup may still have the deleted key. Gaps below `update.compacted_end` are safe:
-                // the log was already compacted up to there when the earlier backup runs were read, so they lack such
-                // keys.
+                // case, because the backup may still have the deleted key. Gaps below `update.compacted_end` are safe.
+                // The log was already compacted up to there when the earlier backup runs were read, so those runs do
+                // not contain the keys that such tombstones deleted.
                 if gaps.start.max(update.compacted_end.unwrap_or(0)) < gaps.end.min(log.purged_end().0) {
                     return Err(TaskError::Overtaken);
                 }
@@ -248,7 +248,7 @@ impl Upload<'_> {
     }
 }
 
-/// An estimate of the size of the new records.
+/// An estimate of the size of the partition's records that the backup has not saved yet.
 fn backlog_bytes(source: &Source) -> u64 {
     let offsets = &source.offsets;
     let record_bytes = source.log().map_or(0, |log| log.size()) / offsets.end.abs_diff(offsets.start).max(1);

@@ -19,11 +19,11 @@ const MAX_JOURNAL_BYTES: usize = 4 << 20;
 /// segments.
 const MIN_SEGMENT_MS: u64 = 60_000;
 
-/// The readers of a range that have changed since the backup last read them.
+/// Tracks which readers in a range have changed since the backup last read the range's readers.
 #[derive(Default)]
 pub(super) struct ReaderJournal {
-    /// The token that the backup passed when it last read this range's readers. While it is `None`, changes are not
-    /// recorded.
+    /// Identifies the backup's last call of `changed_readers` for this range. `changed` lists the changes since that
+    /// call. While this is `None`, no changes are recorded.
     token: Option<u64>,
     changed: BTreeSet<(ScopeKey, String)>,
     bytes: usize,

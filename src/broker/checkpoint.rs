@@ -46,7 +46,8 @@ const GIVEN_UP: &str = "given_up";
 /// The value in the table [`DROPPED`] that marks a dropped topic whose data is still kept for the backup.
 const CLOSED: [u8; 1] = [1];
 
-/// The metadata tables that hold a range's checkpoint, except for the table of markers, which has the applied index.
+/// The metadata tables that hold a range's checkpoint. The table `range_markers`, which has the applied index, is not
+/// listed.
 const STATE: [&str; 7] = [
     LOGS,
     PRODUCERS,
@@ -131,9 +132,9 @@ fn range_of(mut key: &[u8]) -> Result<RangeId, MetaError> {
     key.try_get_u32().map(RangeId).map_err(MetaError::corrupt)
 }
 
-/// The value in [`GIVEN_UP`] while a range is being removed.
+/// The value in the table [`GIVEN_UP`] that marks a range whose removal from this node has begun but not finished.
 const REMOVING: [u8; 1] = [0];
-/// The value in [`GIVEN_UP`] once the removal is finished.
+/// The value in the table [`GIVEN_UP`] that marks a range as completely removed from this node.
 const REMOVED: [u8; 1] = [1];
 
 /// Marks the range for removal from this node. The removal takes several steps; a restart resumes it.
@@ -149,8 +150,8 @@ pub fn given_up(meta: &MetaStore) -> Result<Vec<RangeId>, MetaError> {
         .collect()
 }
 
-/// Whether this node ever began to remove its replica of the range. Such a range is never bootstrapped here again, even
-/// if an outdated catalog assigns it to this node.
+/// Whether this node ever began to remove its replica of the range. If so, the node never creates the range's Raft
+/// group again, even if an outdated catalog assigns the range to it.
 pub(super) fn was_given_up(meta: &MetaStore, range: RangeId) -> Result<bool, MetaError> {
     Ok(meta.get(GIVEN_UP, &range.0.to_be_bytes())?.is_some())
 }
@@ -183,7 +184,7 @@ pub fn log_checkpoints(meta: &MetaStore) -> Result<Vec<(PartitionId, LogCheckpoi
 }
 
 /// Replays only the commands that raise log starts, from each range's last checkpoint on, without starting the ranges.
-/// Afterwards, the caller knows that a missing segment file was lost, and not deleted on purpose.
+/// This accounts for all segments that were deleted on purpose, so any segment file that is still missing was lost.
 pub fn replay_trims(host: &RangeHost, meta: &MetaStore, logs: &Logs) -> anyhow::Result<()> {
     for range in host.ranges_in_log().into_iter().filter(|range| *range != SYSTEM_RANGE) {
         host.each_command(range, range_marker(meta, range)?.as_deref(), |_, command| {
@@ -247,8 +248,8 @@ impl CheckpointRows {
         Self { range, changes }
     }
 
-    /// Makes the write first delete all earlier rows of the range's partitions and readers. Returns the partitions that
-    /// had rows. Waits while the disk is full, like [`Self::write`].
+    /// Makes the next [`Self::write`] begin by deleting all stored rows of the range's partitions and readers. Returns
+    /// the partitions that had rows. Waits while the disk is full.
     pub(super) fn replace_all(&mut self, meta: &MetaStore, stop: &CancellationToken) -> io::Result<Vec<PartitionId>> {
         let mut partitions = Vec::new();
         let mut deletes = Vec::new();

@@ -18,8 +18,8 @@ use std::ops::Bound;
 use storage::ids::{PartitionId, TopicId};
 use storage::planted::{self, Bug};
 
-/// A committed offset in a topic that the caller has named, as (reader's scope, reader's name, partition index,
-/// offset).
+/// A committed offset, as (reader's scope, reader's name, partition index, offset). The topic is left out, because the
+/// caller already knows it.
 pub type StoredOffset = (ScopeKey, String, u32, CommittedOffset);
 
 /// The members of a group: an encoded `MemberRow` for each member id.
@@ -31,8 +31,8 @@ pub struct ConsumerOffsets {
     pub committed_offsets: BTreeMap<PartitionId, CommittedOffset>,
     /// Set only for a consumer group that has or once had members.
     pub group: Option<GroupMetadata>,
-    /// The members of the reader's consumer group. The group coordinator limits the memory of the members and of the
-    /// names in the `group` field, so neither is charged to `account`.
+    /// The members of the reader's consumer group. Their memory is not charged to `account`, because the group
+    /// coordinator already limits it. The same holds for the names in the `group` field.
     pub members: MemberRows,
     /// The account that is charged for the reader's memory.
     pub account: Account,
@@ -85,9 +85,11 @@ impl ConsumerOffsets {
             .range(PartitionId { topic, index: 0 }..=PartitionId { topic, index: u32::MAX })
     }
 
-    /// Sets the committed offset of one partition. `committed.has_short_name` says whether the client named the topic
-    /// without its database. That flag is the same for all of the reader's offsets in a topic: a given value overwrites
-    /// the others, and `None` inherits theirs.
+    /// Sets the committed offset of one partition.
+    ///
+    /// `committed.has_short_name` says whether the client named the topic without its database. All of the reader's
+    /// offsets in a topic share this flag. If it is `Some`, it is copied to the topic's other offsets. If it is `None`,
+    /// it is taken from them.
     fn set(&mut self, partition: PartitionId, mut committed: CommittedOffset) {
         let topic = partition.topic;
         let in_topic = PartitionId { topic, index: 0 }..=PartitionId { topic, index: u32::MAX };
@@ -114,11 +116,11 @@ impl ConsumerOffsets {
 
 /// Approximate memory of a committed offset without its metadata, in bytes. The stored encoding is shorter.
 const ENTRY_BYTES: usize = 100;
-/// Approximate memory of a reader without its name, in bytes. The reader's map allocates space for several offsets as
-/// soon as it has one.
+/// The approximate memory of a reader in bytes, not counting its name. It includes the space for several offsets, which
+/// the reader's map allocates as soon as it holds one offset.
 const READER_BYTES: usize = 800;
 
-/// Memory charged for a reader without its committed offsets.
+/// The bytes of memory that are charged for a reader itself, not counting its committed offsets.
 fn reader_bytes(name: &str) -> usize {
     READER_BYTES + name.len()
 }
@@ -146,7 +148,7 @@ fn charge(name: &str, reader: &ConsumerOffsets) -> Charge {
 
 /// How much more memory a reader's committed offsets need after the changes.
 fn growth(name: &str, reader: Option<&ConsumerOffsets>, changes: &[ReaderChange]) -> u64 {
-    // The memory charged for each changed partition afterwards.
+    // For each changed partition, the memory that is charged for it after the changes.
     let mut after: BTreeMap<PartitionId, usize> = BTreeMap::new();
     for change in changes {
         match change {
@@ -176,8 +178,9 @@ pub(super) struct OffsetTable {
 }
 
 impl OffsetTable {
-    /// Applies all changes or none. Conditions are checked against the state before the command. Committed offsets in
-    /// `dropped` topics are not stored. `max_bytes` is the limit on the memory of all readers.
+    /// Applies all `changes` to the reader `name`, or none. The conditions of conditional changes are checked against
+    /// the state before the first change. Committed offsets in `dropped` topics are not stored. `max_bytes` is the
+    /// limit on the memory of all readers.
     pub(super) fn change(
         &mut self,
         scope: ScopeKey,
@@ -241,8 +244,8 @@ impl OffsetTable {
                 ReaderChange::ChargeTo(_) => {}
             }
         }
-        // A group that loses its last member may need more memory from its account than is left. Leaving a group must
-        // never be refused, so save memory by dropping the group's protocol type.
+        // After a group has lost its last member, it may need more memory than its account has left. Leaving a group
+        // must never be refused, so save memory by dropping the group's protocol type.
         if reader.members.is_empty()
             && charge(name, &reader).1 > capacity.max(before.1)
             && let Some(group) = &mut reader.group
@@ -306,12 +309,12 @@ impl OffsetTable {
             .collect()
     }
 
-    /// The readers of a database, by name.
+    /// The readers of a group scope, sorted by name.
     pub(super) fn readers(&self, scope: ScopeKey) -> impl Iterator<Item = (&String, &ConsumerOffsets)> {
         self.scopes.get(&scope).into_iter().flatten()
     }
 
-    /// The readers of a database whose names are at least `from`, in order.
+    /// The readers of a group scope in name order, starting at the name `from`.
     pub(super) fn readers_from(
         &self,
         scope: ScopeKey,
@@ -321,7 +324,7 @@ impl OffsetTable {
         readers.flat_map(move |readers| readers.range::<str, _>((Bound::Included(from), Bound::Unbounded)))
     }
 
-    /// The databases that have readers.
+    /// The scopes that have readers.
     pub(super) fn scopes(&self) -> impl Iterator<Item = ScopeKey> {
         self.scopes.keys().copied()
     }

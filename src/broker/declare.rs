@@ -28,16 +28,17 @@ use tokio::time::{Instant, sleep_until, timeout};
 /// before it returns.
 pub type LiveMembers = Arc<dyn Fn() -> BTreeSet<NodeId> + Send + Sync>;
 
-/// How long to wait for the other members and for elections. An election takes a second.
+/// How long a declaration waits for the other members to apply it, and for its partitions to get leaders. An election
+/// takes a second.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What all members should know before a declaration returns: the catalog up to a log index, and the partition leaders
 /// of some topics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeclarationTarget {
-    /// The index in the catalog's Raft log up to which the members must have applied it.
+    /// The members must have applied the catalog's Raft log up to this index.
     pub(super) index: LogIndex,
-    /// Topics whose partitions must have a known leader.
+    /// The topics for which the members must know the leader of every partition.
     pub(super) topics: Vec<TopicId>,
 }
 
@@ -108,7 +109,7 @@ impl Declarations {
 
     /// Adds to the command the members and ranges on which the catalog should not place new partitions. These are the
     /// members that are down or have a full disk, and the ranges that have fewer voters than their replication factor.
-    /// Elsewhere, a new partition has a leader and all its replicas at once.
+    /// Avoiding them gives a new partition a leader and all its replicas at once.
     fn with_avoided(&self, command: CatalogCommand) -> CatalogCommand {
         let live = (self.live)();
         let view = self.catalog.view();
@@ -124,8 +125,8 @@ impl Declarations {
             .ranges()
             .filter(|row| status.actual_voters(row.id, &row.voters).len() < view.replicas(row.replication));
         let ranges: Vec<_> = incomplete.map(|row| row.id).collect();
-        // Leave the command unchanged if there is nothing to avoid, or if `live` is empty, as it is on a node without
-        // peers.
+        // Leave the command unchanged if there is no member or range to avoid. Also do so if `live` is empty, as it is
+        // on a node without peers.
         if members.is_empty() && ranges.is_empty() || live.is_empty() {
             return command;
         }
@@ -137,7 +138,7 @@ impl Declarations {
         }
     }
 
-    /// Waits until every live member knows the declaration, at most `MEMBER_TIMEOUT`.
+    /// Waits until every live member knows the declaration. Waits at most `MEMBER_TIMEOUT`.
     pub async fn wait_for_members(&self, declared: DeclarationTarget) {
         let others = (self.live)();
         let leases_expired = Instant::now() + READ_LEASE;
@@ -164,7 +165,8 @@ impl Declarations {
         }
     }
 
-    /// Whether this node learns of the declaration within [`MEMBER_TIMEOUT`].
+    /// Waits until this node has applied the declaration, and knows a leader for each partition of the declared topics.
+    /// Returns `false` if that takes longer than [`MEMBER_TIMEOUT`].
     pub(super) async fn wait_until_applied(&self, declared: DeclarationTarget) -> bool {
         let DeclarationTarget { index, topics } = declared;
         let known = async {

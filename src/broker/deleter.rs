@@ -54,11 +54,11 @@ impl Deleter {
     }
 
     /// Drops a topic: first its catalog row, then its records and committed offsets in each range. If a range can't be
-    /// reached, its leader removes them later, also after a crash. Returns once no live member knows the topic any
+    /// reached, its leader removes them later, even after a crash. Returns once no live member knows the topic any
     /// more. While the backup is on, the data stays until it is saved.
     ///
-    /// The drop is refused if the permissions of the user `by` have changed. If `by` is `None`, no permissions are
-    /// checked.
+    /// `by` is the user whom the caller has authorized. The drop is refused if that user's permissions have changed
+    /// since. If `by` is `None`, no permissions are checked.
     pub async fn drop_topic(&self, topic: Arc<Topic>, by: Option<Requester>) -> Result<(), CatalogFailure> {
         let view = self.catalog.view();
         let group_scopes = view.scopes_around(Scope::Database(topic.database));

@@ -129,7 +129,8 @@ pub(crate) fn first_from(log: &PartitionLog, id: EntryId) -> Result<Offset, Read
                 Err(_) if id_ms_at(log, guess).ok().flatten().map(|ms| entry_id(ms, guess)) == Some(id) => {
                     return Ok(guess);
                 }
-                // Ignore a probe that hits a damaged index. The binary search below fails if it needs that offset.
+                // Ignore a probe that hits a damaged index. If the binary search below needs the same offset, it
+                // reports the error.
                 Err(_) => {}
             }
         }

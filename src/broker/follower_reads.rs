@@ -52,11 +52,11 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// What a follower knows about its replica of a range. The state is dropped with the replica.
 #[derive(Default)]
 pub(crate) struct FollowerState {
-    /// The leader's commit index that this replica last failed to apply in time, and when that was noticed.
+    /// The last commit index from the leader that this replica did not apply in time, and when that was noticed.
     missed: Option<(LogIndex, Instant)>,
     lease: ReadLease,
-    /// The readers that wait for new records at this replica. Alive as long as the leader streams its commit index to
-    /// them.
+    /// The readers that wait for new records at this replica. The weak reference is valid as long as the leader streams
+    /// its commit index for these readers.
     watchers: Weak<Watchers>,
 }
 
@@ -69,7 +69,7 @@ impl LocalRange {
     }
 }
 
-/// Keeps the replicas that this node follows current enough for their readers.
+/// Keeps this node's follower replicas current enough to serve reads.
 pub struct FollowerReads {
     ranges: Arc<Ranges>,
     logs: Arc<Logs>,
@@ -169,7 +169,8 @@ impl FollowerReads {
         false
     }
 
-    /// Reports that the replica of a partition has lacked committed records for [`MAX_LAG`].
+    /// Reports that this node's follower replica of a partition has been missing committed records for as long as
+    /// [`MAX_LAG`].
     pub(crate) fn note_lag_of(&self, id: PartitionId) {
         if let Some(replica) = self.ranges.followed(id) {
             self.note_lag(&replica, LogIndex(0));
@@ -184,7 +185,8 @@ impl FollowerReads {
         }
     }
 
-    /// Whether the replica and the local catalog catch up with the leader's `commit` before the time `within` is over.
+    /// Waits until the replica and the local catalog have caught up with the leader's `commit`. Returns `false` if they
+    /// do not catch up in the time `within`.
     async fn apply(&self, replica: &LocalRange, commit: &RangeCommit, within: Duration) -> bool {
         let term = commit.term;
         let index = commit.index;

@@ -15,7 +15,7 @@ use storage::meta::MetaError;
 use storage::tasks;
 use tokio::sync::watch;
 
-/// Starts and ends the service of ranges. Only the code that assembles the node (`src/node`) uses it.
+/// Makes this node start or stop serving a range. Only the code that assembles the node (`src/node`) uses it.
 pub struct Hosting {
     ranges: Arc<Ranges>,
     catalog: Catalog,
@@ -73,9 +73,9 @@ impl Hosting {
         self.machines.window_changes.send_replace(());
     }
 
-    /// Completes a forced recovery that was run during a split. If [`recover_child`](crate::recover_child) has marked
-    /// the range `id`, the child of that split, this makes this node the range's only voter. Otherwise it does nothing.
-    /// Call it before each start of a range.
+    /// Completes a forced recovery that was run during a split. If the range `id` is the child of that split, and
+    /// [`recover_child`](crate::recover_child) has marked it, this node becomes its only voter. Does nothing for other
+    /// ranges. Call it before each start of a range.
     ///
     /// # Errors
     /// The metadata store or the log can't be read or written.
@@ -104,8 +104,8 @@ impl Hosting {
         Ok(())
     }
 
-    /// Whether this node ever began to remove its replica of the range. If so, other members hold the range, and it is
-    /// never bootstrapped here again.
+    /// Whether this node ever began to remove its replica of the range. If so, other members hold the range, and this
+    /// node never creates its Raft group again.
     ///
     /// # Errors
     /// The metadata store can't be read.
@@ -113,8 +113,8 @@ impl Hosting {
         checkpoint::was_given_up(&self.machines.meta, id)
     }
 
-    /// Deletes the checkpoint and the partition files of a range after `give_up`. Call it once the range's Raft log is
-    /// removed. Blocks on file I/O.
+    /// Deletes the checkpoint and the partition files of a range whose replica this node has given up. Call it once the
+    /// range's Raft log is removed. Blocks on file I/O.
     ///
     /// # Errors
     /// The metadata store can't be written. The call may be repeated.
@@ -169,7 +169,7 @@ impl Hosting {
     /// One of the two ranges or the catalog has no leader, or an outcome is unknown.
     pub async fn finish_split(&self, range: RangeId, child: RangeId) -> Result<(), CatalogFailure> {
         // Commit a no-op (an empty trim) in the child range. Its success proves that a majority of the child's voters
-        // has the child's initial state, so the parent may discard its copy.
+        // has the child's initial state, so the parent may discard its own copy of that state.
         self.ranges.trim(child, Vec::new()).await?;
         let release = RangeCommand::ReleaseChild(child);
         let index = self.ranges.propose_at(range, release).await?.index;

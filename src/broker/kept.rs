@@ -44,7 +44,8 @@ impl LedRange {
         try_join_all(submitted).await.map(drop)
     }
 
-    /// The committed offsets in kept topics. `None` if one of the topics was deleted meanwhile.
+    /// The committed offsets and queue positions in `topics`, which are dropped topics that are kept for the backup.
+    /// `None` if this range has meanwhile deleted its data of one of them.
     pub fn final_offsets(&self, topics: &BTreeSet<TopicId>) -> Option<FinalOffsets> {
         let view = &self.replica.view;
         let mut found = FinalOffsets::default();

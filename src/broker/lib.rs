@@ -123,7 +123,7 @@ pub struct AppendBatch {
     pub resumes: bool,
 }
 
-/// The result of a stored batch.
+/// The result of a successful append of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
     /// The offset of the batch's first record. For a retry, this is the offset of the original batch.
@@ -144,11 +144,12 @@ pub enum AppendError {
     /// The batch was not proposed, or the outcome is unknown. The inner error says which.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// Invalid: the sequence is neither the next one nor a repeat (Kafka 45).
+    /// Invalid: the batch's sequence number neither follows the producer's last batch nor repeats an earlier one (Kafka
+    /// error 45).
     #[error("out of order sequence {got}, expected {expected}")]
     OutOfOrderSequence {
         expected: i32,
-        /// The first sequence of the refused batch.
+        /// The first sequence number of the refused batch.
         got: i32,
     },
     /// Invalid: a newer epoch of this producer has written (Kafka 47).
@@ -159,13 +160,14 @@ pub enum AppendError {
         /// The epoch of the refused batch.
         got: i16,
     },
-    /// Invalid: a repeat of a batch so old that its offset is no longer known (Kafka 45).
+    /// Invalid: the producer has resent a batch so old that its offset is no longer known (Kafka error 45).
     #[error("duplicate of a batch older than the producer's last five")]
     DuplicateSequence,
     /// Rejected: the partition was dropped.
     #[error("the partition was dropped")]
     Gone,
-    /// Rejected: the batch would be acknowledged by fewer replicas than the topic's `min.insync.replicas` (Kafka 19).
+    /// Rejected: the batch would be acknowledged by fewer replicas than the topic's `min.insync.replicas` (Kafka error
+    /// 19).
     #[error("the partition has too few replicas for min.insync.replicas; try again when its new replicas are complete")]
     NotEnoughReplicas,
     /// Rejected: the topic's database or namespace has reached its storage quota (Kafka 56).
@@ -185,8 +187,8 @@ pub enum ReaderChange {
     Delete(PartitionId),
     /// Sets the metadata of the reader's group.
     SetGroup(GroupMetadata),
-    /// Sets the group's metadata only if the group's stored generation equals the `i32`. Otherwise the whole change is
-    /// refused.
+    /// Sets the group's metadata only if the group's stored generation equals the given number. Otherwise this change
+    /// and all changes sent with it are refused.
     SetGroupIf(i32, GroupMetadata),
     /// Sets the row of a member of the reader's group, or deletes the member if the row is `None`.
     SetMember(String, Option<Bytes>),
@@ -247,8 +249,8 @@ pub struct PartitionOffsets {
 }
 
 impl PartitionOffsets {
-    /// The number of messages that a reader at `committed` has yet to read. `None` stands for a reader without a
-    /// committed offset.
+    /// The number of messages that a reader has yet to read. `committed` is the reader's committed offset, if it has
+    /// one.
     pub fn unread(&self, committed: Option<Offset>) -> i64 {
         let next = committed.unwrap_or(Offset(0)).max(self.log_start);
         (self.high_watermark - next).max(0)
@@ -533,7 +535,8 @@ impl Broker {
         self.now_ms()
     }
 
-    /// A time that has certainly passed, even if a member's clock is wrong. Use it to delete by age.
+    /// A time that has certainly passed, even if a member's clock is wrong. Use it as the current time when deleting
+    /// data by age.
     pub fn passed_ms(&self) -> i64 {
         self.parts.clock.surely_passed_ms()
     }

@@ -49,7 +49,8 @@ use storage::meta::{MetaError, MetaStore};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// State that the machine shares with readers. Only the machine writes it, except for `leadership`.
+/// State that a range's state machine shares with the code that serves reads. Only the state machine writes it, except
+/// for `leadership`.
 #[derive(Default)]
 pub(super) struct RangeView {
     /// This node's id, and the range's current leadership. Set when the range is taken into service.
@@ -72,7 +73,8 @@ pub(super) struct RangeView {
     pub(super) topics: Mutex<BTreeSet<TopicId>>,
     /// The ids of dropped topics. Ids are never reused, so appends to these topics are refused forever.
     pub(super) dropped: Mutex<BTreeSet<TopicId>>,
-    /// Dropped topics that are kept for the backup. They accept no changes. Lock this after all other fields.
+    /// Dropped topics that are kept for the backup. They accept no changes. In the lock order, this mutex comes after
+    /// those of all other fields.
     pub(super) closed: Mutex<BTreeSet<TopicId>>,
 }
 
@@ -91,7 +93,7 @@ impl RangeView {
     }
 }
 
-/// What the machines of all ranges share.
+/// What the state machines of all ranges share.
 #[derive(Clone)]
 pub(super) struct MachineParts {
     pub(super) logs: Arc<Logs>,
@@ -117,7 +119,7 @@ pub struct PartitionMachine {
     parts: MachineParts,
     view: Arc<RangeView>,
     partitions: HashMap<PartitionId, Partition>,
-    /// Number of producers in all partitions' tables.
+    /// The total number of entries in the producer tables of the range's partitions.
     producers: usize,
     marker: Option<Vec<u8>>,
     /// Partitions that have changed since the last wake-up of subscribers.
@@ -132,8 +134,9 @@ struct Partition {
     producers: ProducerTable,
     /// The offset of the next append.
     end: Offset,
-    /// Whether the last checkpoint may have an `applied_ends` row for this partition, which the next checkpoint must
-    /// update or delete. That row exists while a log copied from another member extends beyond `end`.
+    /// Whether the last checkpoint may have a row for this partition in its table `applied_ends`. The next checkpoint
+    /// must then update or delete the row. The row exists while the log, copied from another member, extends beyond
+    /// `end`.
     was_ahead: bool,
 }
 

@@ -6,7 +6,7 @@ use cluster::raft::ProposeError;
 use std::ops::Range;
 use tokio::sync::Mutex;
 
-/// Number of producer ids allocated from the catalog at a time.
+/// How many producer ids are allocated from the catalog at a time.
 const PRODUCER_ID_BLOCK: u32 = 1000;
 
 /// Issues the ids of idempotent producers.

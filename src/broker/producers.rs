@@ -34,8 +34,8 @@ use smallvec::SmallVec;
 use std::collections::{BTreeSet, HashMap};
 use storage::planted::{self, Bug};
 
-/// The number of recent batches remembered per producer, to detect retries. It is as many as a client may have in
-/// flight.
+/// The number of recent batches remembered per producer, to detect retries. It equals the number of batches that a
+/// producer may have in flight.
 pub(super) const WINDOW: usize = 5;
 
 /// The producer fields of an idempotent batch.
@@ -182,8 +182,9 @@ impl ProducerTable {
             last_ms: i64::MAX,
             window: SmallVec::new(),
         });
-        // Each producer needs an entry in `by_last_write` at or before its last write, and its old entry usually still
-        // qualifies. Add one only if the producer is new, or if the clock has gone back, as it may with a new leader.
+        // `by_last_write` must list each producer with a time that is no later than its last write. The producer's old
+        // entry usually still meets that rule. A new entry is needed only for a new producer, or if the clock has gone
+        // back, as it may with a new leader.
         if now_ms < producer.last_ms {
             self.by_last_write.insert((now_ms, claim.producer_id));
         }

@@ -104,9 +104,9 @@ impl From<ProposeError> for QueueError {
     }
 }
 
-/// The operations on queues, whichever members lead their partitions. No method waits for an election. Results are in
-/// the order of the partitions, and each partition succeeds or fails by itself. A change is durable before its method
-/// returns.
+/// The operations on queues. They work on any partition, whichever member leads it. No method waits for an election.
+/// Results are in the order of the partitions, and each partition succeeds or fails by itself. A change is durable
+/// before its method returns.
 pub struct Queues {
     leader: QueueLeader,
     follower_reads: Arc<FollowerReads>,
@@ -189,8 +189,8 @@ impl Queues {
         Ok(self.change(None, target, WindowChange::Acknowledge(all)).await?.count)
     }
 
-    /// Like [`Self::acknowledge`], but on behalf of `worker`, and for several partitions. A worker with a session must
-    /// hold all records that it names in a partition.
+    /// Like [`Self::acknowledge`], but on behalf of `worker`, and for several partitions. If the worker has a session,
+    /// a partition's acknowledgements succeed only if the worker holds all of the acknowledged records.
     pub async fn acknowledge_as(
         &self,
         worker: &Worker,
@@ -268,7 +268,7 @@ impl Queues {
         self.send_all(targets, |_| inspection).await
     }
 
-    /// Signals that [`Self::with_dead_records`] may have changed.
+    /// Returns a channel that signals when the result of [`Self::with_dead_records`] may have changed.
     pub fn changes(&self) -> watch::Receiver<()> {
         self.leader.changes.subscribe()
     }

@@ -113,7 +113,8 @@ impl Ranges {
         self.replicas.load().get(&id).cloned()
     }
 
-    /// The current range of a partition. A split may have changed the range since the caller looked up the topic.
+    /// The range that a partition belongs to now. This may differ from the range in a `Topic` that was looked up before
+    /// a split.
     pub(super) fn current(&self, id: PartitionId) -> Option<RangeId> {
         let catalog = self.catalog.view();
         catalog

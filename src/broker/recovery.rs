@@ -27,8 +27,8 @@ pub(super) async fn finish(host: &RangeHost, meta: &MetaStore, range: RangeId) -
     if meta.get(RECOVERING, &key).map_err(io::Error::other)?.is_none() {
         return Ok(());
     }
-    // Force a sole voter only if this node has a checkpoint of the child range. Without one, this node is only
-    // receiving a new replica of a range that other members already have.
+    // Become the sole voter only if this node has a checkpoint of the range. Without one, this node is only receiving a
+    // new replica of a range that other members already have.
     if let Some(marker) = range_marker(meta, range).map_err(io::Error::other)? {
         tracing::warn!(%range, "the child of a recovered range continues with this node alone");
         host.force_sole_voter(range, Some(&marker)).await?;

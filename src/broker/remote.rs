@@ -43,9 +43,10 @@ use std::time::Duration;
 use storage::ids::{NodeId, PartitionId, RangeId};
 use tokio::time::Instant;
 
-/// Deadline for a response that does not wait for records. The member may have to search a cold log by time.
+/// The timeout of a request that does not wait for new records. It is long, because the other member may have to search
+/// a log on its disk for a timestamp.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Deadline for a fetch, on top of its own wait.
+/// The timeout of a remote fetch is the time that it may wait for records, plus this margin.
 const FETCH_GRACE: Duration = Duration::from_secs(5);
 /// After a member has failed to respond ([`RemoteReader::note_silent`]), reads from it fail immediately for this long.
 const SILENT_PAUSE: Duration = Duration::from_millis(50);
@@ -55,7 +56,7 @@ const SILENT_PAUSE: Duration = Duration::from_millis(50);
 pub struct RemoteFetchRequest {
     /// How long the leader waits for `min_bytes`.
     pub wait: Duration,
-    /// Minimum bytes of all partitions together.
+    /// The number of bytes, over all partitions, that the leader waits for.
     pub min_bytes: usize,
     /// Maximum bytes of all partitions together.
     pub max_bytes: usize,
@@ -71,8 +72,8 @@ pub enum RemoteFetchPart {
     /// without memory for those bytes drops the fetch now.
     Begins(usize),
     /// The result of reading each partition, in the order of the request. The leader sends a first `Pass` at once. If
-    /// that has less than `min_bytes`, a second `Pass` replaces it when there is enough data, or at the end of the wait
-    /// if anything has changed.
+    /// that has less than `min_bytes`, a second `Pass` may replace it. The second is sent as soon as there is enough
+    /// data, or at the end of the wait if anything has changed.
     Pass(Vec<Result<Fetched, AccessError>>),
     /// Reports how many bytes the leader now has for this fetch, over all partitions ([`Fetched::available`]). They are
     /// still fewer than `min_bytes`, so the leader keeps waiting.
@@ -168,8 +169,8 @@ impl RemoteReader {
         self.fetch_in_session(node, requested, None).await
     }
 
-    /// Like [`Self::fetch`], but also reads the changed partitions of a session. The fetch fails if `node` has ended
-    /// the session.
+    /// Like [`Self::fetch`], but also reads those partitions of the fetch session `session` that have changed. The
+    /// fetch fails if `node` has ended the session.
     pub async fn fetch_in_session(
         &self,
         node: NodeId,
@@ -194,7 +195,8 @@ impl RemoteReader {
         })
     }
 
-    /// Reads in partitions that `node` leads. Returns the result for each, in order.
+    /// Sends `request` to `node`, which leads the request's `count` partitions. Returns one result for each partition,
+    /// in order. If the request fails, each result is `NotLeader`.
     async fn read_remote<T: PartitionResult>(
         &self,
         node: NodeId,
@@ -211,7 +213,8 @@ impl RemoteReader {
         (0..count).map(|_| Err(AccessError::NotLeader)).collect()
     }
 
-    /// Fills in the responses of queries to partitions that other members lead.
+    /// Sends the queries for partitions that other members lead to those members. Returns `responses`, which has one
+    /// entry for each query, with their results filled in.
     pub(super) async fn query_offsets(
         &self,
         queries: &[PartitionQuery],

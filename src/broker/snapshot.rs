@@ -19,11 +19,12 @@ use storage::ids::{PartitionId, RangeId};
 use storage::machine::RangeUsage;
 use storage::machine::{BulkFetcher, BulkSource};
 
-/// Approximate bytes of batches in a chunk.
+/// Approximately how many bytes of batches a member requests at once when it copies a range's records.
 pub(super) const CHUNK_BYTES: usize = 2 << 20;
 
-/// A chunk of batches may lack append times because its sender has lost them. The chunk is then requested from the next
-/// member, at most this many times in a row. After that it is accepted, because possibly no replica has the times.
+/// The batches that a member sends for a snapshot lack their append times if that member has lost the times. The
+/// batches are then requested from the next member, at most this many times in a row. After that they are accepted,
+/// because possibly no replica has the times.
 const MAX_LOST_TIME_RETRIES: u32 = 4;
 
 /// Sends other members the batches of a range's partitions.
@@ -122,7 +123,8 @@ impl Transfer {
                 self.save_progress()?;
             }
         }
-        // The log may already end beyond this snapshot, if an interrupted transfer of a newer snapshot has filled it.
+        // The log may already extend past the snapshot's end, if an interrupted transfer of a newer snapshot has
+        // appended records to it.
         if log.log_end() == to {
             log.finish_transfer(wanted.log_start, wanted.epochs.clone());
         } else {

@@ -1,4 +1,5 @@
-//! The ranges that have state in this node's checkpoint. The child of a split has such state before it has a Raft log.
+//! Tracks which ranges have checkpointed state on this node. The child of a split has such state before it has a Raft
+//! log.
 
 use super::checkpoint::checkpointed_ranges;
 use parking_lot::Mutex;
@@ -7,7 +8,8 @@ use storage::ids::RangeId;
 use storage::meta::{MetaError, MetaStore};
 use tokio::sync::watch;
 
-/// The ranges that the checkpoint had at startup, plus the children of later splits.
+/// The ids of the ranges that are stored on this node: those that had a checkpoint at startup, plus the children of
+/// later splits.
 #[derive(Default)]
 pub(super) struct StoredRanges {
     /// Loaded lazily: `None` until the ids are first needed.

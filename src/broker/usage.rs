@@ -23,8 +23,8 @@ pub(super) struct UsageMeter {
 }
 
 struct AveragingWindow {
-    /// The term in which this node leads the range (`None` if it does not), and the id of the last range that was split
-    /// off. A change of either restarts the traffic measurement.
+    /// The term in which this node leads the range (`None` if it does not lead), and the id of the child of the range's
+    /// last split. A change of either restarts the traffic measurement.
     leadership: (Option<u64>, u32),
     begun: Instant,
     /// The bytes that clients had written and read when the window began, for each partition that had any traffic.

@@ -139,13 +139,15 @@ impl ConnectionActivity {
         add(&self.bytes_in);
     }
 
-    /// Sets the length of an incomplete frame that takes shared memory. Pass 0 if there is no such frame.
+    /// Sets the length of the partly received frame, if that frame holds memory from the port's shared budget. Pass 0
+    /// if there is no such frame.
     pub fn set_frame_length(&self, bytes: usize) {
         self.frame_length_since.store(self.now(), Relaxed);
         self.frame_length.store(bytes as u64, Relaxed);
     }
 
-    /// Length and age of the incomplete frame. The length is 0 if no frame takes shared memory.
+    /// The length in bytes of the frame that is still being received, and its age. The length is 0 if no such frame
+    /// uses the memory pool that connections share.
     pub fn frame_length(&self) -> (u64, Duration) {
         (self.frame_length.load(Relaxed), self.since(&self.frame_length_since))
     }
@@ -161,7 +163,7 @@ impl ConnectionActivity {
         self.frame.store(0, Relaxed);
     }
 
-    /// Sets how many bytes of the shared response memory the next write holds.
+    /// Records how many bytes of the response pool are held by the data that is written to the socket next.
     pub fn set_write_memory(&self, bytes: usize) {
         self.write_memory.store(bytes, Relaxed);
     }
@@ -197,7 +199,7 @@ impl ConnectionActivity {
         }
     }
 
-    /// Reports that the client has closed its side of the connection. If the client had waited long for a response, it
+    /// Notes that the client has closed its side of the connection. If the client had waited long for a response, it
     /// has probably given up, so its requests in flight count as abandoned.
     pub fn input_ended(&self) {
         if self.open() > 0 {
@@ -211,7 +213,8 @@ impl ConnectionActivity {
         self.request.store(self.now(), Relaxed);
     }
 
-    /// Pauses the connection for `time`, because the client is above its quota. No timeout runs meanwhile.
+    /// Pauses the connection for `time`, because the client is above its quota. The pause does not count towards the
+    /// connection's timeouts.
     pub async fn throttle(&self, time: Duration) {
         self.frame_paused();
         self.request_arrived();
@@ -260,7 +263,8 @@ impl ConnectionActivity {
         (self.eviction_guards.load(Relaxed) == 0).then_some(since)
     }
 
-    /// Marks the connection as evicted. Returns `false` if a guard prevents that.
+    /// Marks the connection as evicted. Returns `false` if an `EvictionGuard` protects the connection, or if it is
+    /// already evicted.
     pub(super) fn try_evict(&self) -> bool {
         self.eviction_guards
             .compare_exchange(0, EVICTED, Relaxed, Relaxed)

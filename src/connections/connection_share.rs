@@ -1,7 +1,7 @@
-//! Charges a connection to the database of its user.
+//! Counts a connection against the limits of its user's database.
 //!
-//! Tenants behind a load balancer share one address, so the per-address limit is divided among tenants just like the
-//! port's limit.
+//! Tenants behind a load balancer share one address. So not only the port's connection limit is divided among tenants,
+//! but also the limit of each address.
 
 use super::shared_limit::{SharePermit, SharedLimit};
 use cluster::catalog::Account;

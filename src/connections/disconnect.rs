@@ -16,8 +16,8 @@ use tokio::time::timeout;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl ConnectionActivity {
-    /// Awaits `work`, during which the connection does not read. A disconnect meanwhile is reported to
-    /// [`Self::input_ended`].
+    /// Awaits `work`, for a caller that does not read from the connection meanwhile. If the client disconnects during
+    /// the wait, calls [`Self::input_ended`] and keeps waiting.
     pub async fn watching_disconnect<F: Future>(&self, work: F) -> F::Output {
         let mut work = pin!(work);
         while let Some(&socket) = self.socket.get() {

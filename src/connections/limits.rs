@@ -11,15 +11,15 @@ pub const DEFAULT_MAX_REQUEST_BYTES: u32 = 100 << 20;
 /// The default number of requests that a Kafka or Redis connection reads ahead.
 pub const DEFAULT_QUEUED_REQUESTS: usize = 64;
 
-/// When memory is short, slow senders are disconnected. An incomplete request is exempt for this long, and must then
-/// have arrived at `MIN_RATE` or faster.
+/// When memory is short, slow senders are disconnected. A client may send a request at any speed for this long. After
+/// that, the request must have arrived at `MIN_RATE` or faster.
 pub const GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// The minimum rate at which a client must send its request while other requests wait for memory, in bytes per second.
 pub(super) const MIN_RATE: u64 = 32 << 10;
-/// While responses wait for memory, a client must read some bytes of its response at least this often.
+/// While other responses wait for memory, a client must read some bytes of its own response at least this often.
 pub(super) const READ_PERIOD: Duration = Duration::from_secs(5);
-/// The unsent bytes that the kernel buffers for a client that does not read. The socket becomes writable again once
-/// half of them are sent.
+/// The maximum number of unsent bytes that the kernel buffers for a client's socket. A full socket becomes writable
+/// again once half of them are sent.
 #[cfg(target_os = "linux")]
 pub(super) const UNSENT_BYTES: u32 = 128 << 10;
 
@@ -35,13 +35,14 @@ pub struct PortLimits {
     /// unauthenticated connection without a request in flight may be closed. If there is no such connection, the new
     /// one is refused.
     pub evicts: bool,
-    /// Maximum number of connections in their TLS handshake or before a required authentication. Default 1,000.
+    /// Maximum number of connections that are in their TLS handshake, or that still have to authenticate. Default
+    /// 1,000.
     pub unauthenticated: usize,
     /// Time limit for the TLS handshake and a required authentication. Default 10 s.
     pub authentication: Duration,
     /// Idle timeout: a connection without a request for this long is closed. Default 10 minutes.
     pub idle: Duration,
-    /// Stall timeout: a connection is closed if an incomplete request or a pending response makes no progress. Default
+    /// A connection is closed if an incomplete request or a pending response makes no progress for this long. Default
     /// 60 s.
     pub stall: Duration,
     /// Size of the socket's send buffer in bytes; `None` leaves it to the system. Default 512 KiB.

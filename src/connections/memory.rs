@@ -36,7 +36,7 @@ impl MemoryBudget {
         }
     }
 
-    /// A view of this budget in which requests are limited to the share of `holder`.
+    /// Returns a handle to the same memory pools that limits requests to the share of `holder`.
     pub fn for_holder(&self, holder: QuotaHolder) -> Self {
         Self {
             arriving: Arc::new(self.arriving.for_holder(holder)),
@@ -59,16 +59,17 @@ impl MemoryBudget {
         }
     }
 
-    /// True if incomplete requests block each other: they wait for memory that only other incomplete requests hold.
-    /// False while complete requests also wait for memory, because the cause is then a slow node, and not the clients.
+    /// True if partly received requests block each other: they wait for memory that only other such requests hold.
+    /// Returns false while fully received requests also wait for memory, because the shortage then comes from a slow
+    /// node.
     pub(super) fn are_requests_deadlocked(&self) -> bool {
         let waits = self.arriving.longest_wait();
         waits.is_some_and(|longest| longest > GRACE_PERIOD) && self.memory.longest_wait().is_none()
     }
 }
 
-/// Whether incomplete requests or responses are waiting for memory. Slow clients that hold memory are then closed
-/// sooner.
+/// Whether any partly received request, or any response, is waiting for memory. If so, slow clients that hold memory
+/// are disconnected sooner.
 #[derive(Clone, Copy, Default)]
 pub struct MemoryPressure {
     pub requests: bool,
@@ -90,14 +91,14 @@ pub struct BytePool {
     overdraft: Arc<Semaphore>,
     waiting: Arc<Mutex<Waiters>>,
     all_shares: Arc<ShareTable>,
-    /// The tenant's and the database's portions of the pool, which limit what this handle may take. See
-    /// [`Self::for_holder`].
+    /// The shares of the pool that belong to this handle's tenant and database. They limit how much the handle may
+    /// take. See [`Self::for_holder`].
     shares: Shares,
 }
 
 #[derive(Default)]
 struct Waiters {
-    /// Start of each wait, in order of arrival.
+    /// When each current wait for memory began. The keys are sequence numbers, so the oldest wait comes first.
     since: BTreeMap<u64, Instant>,
     /// When [`BytePool::try_take`] last failed.
     refused: Option<Instant>,
@@ -125,8 +126,8 @@ impl BytePool {
         }
     }
 
-    /// Returns a handle to the same pool that may take only the share of `holder`. A permit that grows later is still
-    /// charged to the share from which it first took bytes.
+    /// Returns a handle to the same pool, through which `holder` can take no more than its share of the pool. A permit
+    /// that grows later is still charged to the share from which it first took bytes.
     pub fn for_holder(&self, holder: QuotaHolder) -> Self {
         Self {
             shares: self.all_shares.shares(holder, self.budget),
@@ -134,8 +135,8 @@ impl BytePool {
         }
     }
 
-    /// Returns a pool that draws only on the share of `holder`. Bytes taken from it count against that share, but not
-    /// against the total of `self`.
+    /// Returns a pool as large as the part of `self` that `holder` may use. Bytes taken from it count against the limit
+    /// of `holder`, but not against the total of `self`.
     pub(super) fn share_as_pool(&self, holder: QuotaHolder) -> Self {
         Self {
             free: self.all_shares.get(holder, self.budget),
@@ -148,7 +149,7 @@ impl BytePool {
         self.budget
     }
 
-    /// Bytes in use. Excludes the excess of the one permit that may exceed the budget.
+    /// The bytes in use, at most the budget. One permit at a time may exceed the budget, but its excess is not counted.
     pub(super) fn used(&self) -> usize {
         self.budget.saturating_sub(self.free.available_permits())
     }

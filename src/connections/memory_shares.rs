@@ -9,7 +9,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The shares of one pool. An entry lives as long as its share is in use.
+/// For one memory pool, the semaphores that limit how much of the pool each `QuotaHolder` may use. An entry lives as
+/// long as its semaphore is in use.
 #[derive(Default)]
 pub(super) struct ShareTable(Mutex<HashMap<QuotaHolder, Weak<Semaphore>>>);
 
@@ -21,7 +22,7 @@ pub(super) struct Shares([Option<Arc<Semaphore>>; 2]);
 #[derive(Default)]
 pub(super) struct SharePermits([Option<OwnedSemaphorePermit>; 2]);
 
-/// The size of a share in a pool of `budget` bytes.
+/// The most bytes that `holder` may take from a memory pool of `budget` bytes.
 pub(super) fn share_bytes(holder: QuotaHolder, budget: usize) -> usize {
     let of_tenant = budget.min(Semaphore::MAX_PERMITS) / 4 * 3;
     match holder {
@@ -31,7 +32,8 @@ pub(super) fn share_bytes(holder: QuotaHolder, budget: usize) -> usize {
 }
 
 impl ShareTable {
-    /// The semaphore that counts the free bytes of the share of `holder`. Creates the share if it is not in use.
+    /// The semaphore that counts how many more bytes `holder` may take from a memory pool of `budget` bytes. Creates
+    /// the semaphore if none is in use.
     pub fn get(&self, holder: QuotaHolder, budget: usize) -> Arc<Semaphore> {
         let mut shares = self.0.lock();
         shares.get(&holder).and_then(Weak::upgrade).unwrap_or_else(|| {
@@ -42,7 +44,7 @@ impl ShareTable {
         })
     }
 
-    /// The shares that limit `holder`. Clients without a user have none.
+    /// The shares of the memory budget that limit `holder`. No share limits a client without a user.
     pub fn shares(&self, holder: QuotaHolder, budget: usize) -> Shares {
         let holders = match holder {
             QuotaHolder::Database(tenant, _) => [Some(holder), Some(QuotaHolder::Tenant(tenant))],
@@ -64,9 +66,9 @@ impl Shares {
         Some(permits)
     }
 
-    /// Takes `bytes` from the database's share and then from the tenant's share, waiting for each. In this order, a
-    /// request that waits for its database's share holds none of the tenant's memory, and so does not block the
-    /// tenant's other databases.
+    /// Takes `bytes` first from the database's share of the memory and then from the tenant's share, waiting for each.
+    /// Because of this order, a request that waits for its database's share holds none of the tenant's memory, and so
+    /// does not block the tenant's other databases.
     pub async fn take(&self, bytes: u32) -> SharePermits {
         let mut permits = SharePermits::default();
         for (share, permit) in self.0.iter().zip(&mut permits.0) {

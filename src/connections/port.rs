@@ -48,7 +48,8 @@ pub struct LocalEnd {
 pub trait Protocol: Send + Sync + 'static {
     /// What log messages call a connection of this protocol.
     const CONNECTION: &'static str;
-    /// Response to a connection beyond a limit; empty if the protocol has none.
+    /// The response to a connection that is refused because a connection limit is reached. Empty if the protocol has
+    /// none.
     const FULL: &'static [u8] = b"";
     /// Response to a client without TLS on a port with TLS; empty if the protocol has none.
     const NEEDS_TLS: &'static [u8] = b"";
@@ -100,7 +101,8 @@ struct Listener<P> {
 }
 
 impl Port {
-    /// Serves the connections that `listener` accepts and `acceptor` opens. Needs a tokio runtime.
+    /// Serves the connections that `listener` accepts. `acceptor` performs the TLS handshake, if there is one. Needs a
+    /// tokio runtime.
     pub fn open(listener: TcpListener, acceptor: Acceptor, protocol: Arc<impl Protocol>, limits: PortLimits) -> Self {
         Self::open_all(vec![(ListenSocket::Tcp(listener), acceptor)], protocol, limits)
     }
@@ -206,7 +208,8 @@ impl<P: Protocol> Listener<P> {
                 accepted = listener.accept() => accepted.map(|accepted| self.accept(accepted, &tenure)),
             };
             if let Err(error) = accepted {
-                // No file descriptor is left, or the client disconnected before the accept. Neither ends the port.
+                // No file descriptor is left, or the client disconnected before the accept. In both cases, keep
+                // listening.
                 self.registry
                     .log
                     .log_limited(|more| tracing::warn!(%error, more, "can't accept a {}", P::CONNECTION));
@@ -382,7 +385,7 @@ fn configure_socket(stream: &TcpStream, send_buffer: Option<usize>) -> io::Resul
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
     if let Some(bytes) = send_buffer {
-        // Linux doubles this value for its own bookkeeping.
+        // Linux doubles the requested buffer size, to leave room for its own bookkeeping.
         socket.set_send_buffer_size(bytes)?;
     }
     // Without this option, the kernel accepts no more bytes until a third of the send buffer is free, and a slow reader

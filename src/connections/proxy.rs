@@ -15,7 +15,8 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-/// The maximum size of a header. Headers with the extensions of cloud balancers have a few hundred bytes.
+/// The maximum size of a PROXY protocol header. Even with the extensions of cloud load balancers, a header has only a
+/// few hundred bytes.
 const MAX_HEADER_BYTES: usize = 4096;
 
 /// The PROXY header could not be read, so the connection must be closed.

@@ -10,13 +10,14 @@ use std::os::fd::BorrowedFd;
 use std::time::Duration;
 use tls::ClientStream;
 
-/// A throttled connection below this many bytes per second counts as slow, and gets a receive buffer of only
-/// `SMALL_BYTES`. That buffer sustains this rate up to a round trip of 250 ms.
+/// A connection that its quota throttles to fewer bytes per second than this counts as slow, and gets a receive buffer
+/// of only `SMALL_BYTES`. Such a buffer is enough for this rate if a round trip takes at most 250 ms.
 const SLOW_RATE: f64 = 400e3;
-/// A connection's throttled rate is estimated as a request's size divided by its quota pause. Pauses shorter than this
-/// are ignored, because they give a poor estimate.
+/// The rate to which a quota throttles a connection is estimated as a request's size divided by the pause that the
+/// quota imposes for it. Pauses shorter than this are ignored, because they give a poor estimate.
 const LONG_PAUSE: Duration = Duration::from_millis(250);
-/// The buffer size of a slow connection. It is Kafka's default for all connections (`socket.receive.buffer.bytes`).
+/// The receive buffer size of a connection that is throttled below `SLOW_RATE`. It is Kafka's default for all
+/// connections (`socket.receive.buffer.bytes`).
 const SMALL_BYTES: usize = 100 << 10;
 /// The size to which a shrunk receive buffer is restored once the connection is fast again. A fixed size is needed,
 /// because Linux stops auto-tuning a buffer once its size has been set.
@@ -27,8 +28,8 @@ const LARGE_BYTES: usize = 4 << 20;
 pub struct ReceiveBuffer<'a> {
     /// `None` in a simulation.
     socket: Option<BorrowedFd<'a>>,
-    /// `Some` while the receive buffer is shrunk. Counts the bytes read since the connection was last throttled to
-    /// below `SLOW_RATE`. When the count reaches `LARGE_BYTES`, the buffer is enlarged again.
+    /// `Some` while the receive buffer is shrunk. Counts the bytes read since a quota last limited the connection to
+    /// less than `SLOW_RATE`. When the count reaches `LARGE_BYTES`, the buffer is enlarged again.
     fast_bytes: Option<usize>,
 }
 
@@ -47,8 +48,8 @@ impl<'a> ReceiveBuffer<'a> {
         }
     }
 
-    /// Reports a request of `bytes`, and the quota pause that follows it. Shrinks the receive buffer if they imply a
-    /// low rate, and enlarges it once the connection is fast again.
+    /// Notes a request of `bytes`, and the quota pause that follows it. Shrinks the socket's receive buffer if the
+    /// pause is long for a request of that size. Enlarges the buffer once the connection is fast again.
     pub fn note_request(&mut self, bytes: usize, pause: Duration) {
         let was_small = self.fast_bytes.is_some();
         self.fast_bytes = if pause >= LONG_PAUSE && (bytes as f64) < SLOW_RATE * pause.as_secs_f64() {

@@ -1,4 +1,5 @@
-//! The open connections of a port: limits by number and address, and which connections to close.
+//! Tracks the open connections of a port. Limits their number, in total and for each client address, and decides which
+//! connections to close.
 
 use super::activity::ConnectionActivity;
 use super::limits::{GRACE_PERIOD, PortLimits};
@@ -30,7 +31,7 @@ struct OpenConnections {
     next: u64,
     by_number: HashMap<u64, OpenConnection>,
     by_address: HashMap<IpAddr, BTreeSet<u64>>,
-    /// Divides the per-address limit among tenants. Has an entry for each address in `by_address`.
+    /// For each address in `by_address`, divides that address's connection limit among tenants.
     address_shares: HashMap<IpAddr, SharedLimit>,
     /// Evicted connections that have not ended yet. They count against neither the port nor their address.
     evicted: usize,
@@ -137,12 +138,13 @@ impl ConnectionRegistry {
         })
     }
 
-    /// Counts a closed or refused connection.
+    /// Counts a closed or refused connection in the metrics.
     pub fn closed(&self, why: CloseReason) {
         why.count(&self.metrics.connections_closed);
     }
 
-    /// The port's metrics, with the open connections and all bytes until now.
+    /// Returns the port's metrics, after updating the number of open connections and the totals of bytes received and
+    /// sent.
     pub fn metrics(&self) -> &PortMetrics {
         let mut open = self.open.lock();
         open.forget_admitted();
@@ -162,8 +164,8 @@ impl ConnectionRegistry {
         self.open.lock().traffic()
     }
 
-    /// Closes idle and stalled connections. Also closes connections that block the shared request memory or exceed
-    /// their tenant's share.
+    /// Closes idle and stalled connections, and connections that hold request memory for which others are waiting. If a
+    /// tenant has more than its share of connections, also closes some of those.
     pub fn reap(&self) {
         let pressure = self.limits.budget.pressure();
         for (activity, close) in self.open.lock().by_number.values() {
@@ -200,7 +202,8 @@ impl ConnectionRegistry {
             }
         }
         let mut tenants: Vec<_> = by_account.into_values().collect();
-        // If a namespace is above its share, so are all its databases. Close connections of the largest database first.
+        // If a namespace exceeds its share, all its databases count as exceeding theirs. Begin with the database that
+        // has the most connections.
         tenants.sort_by_key(|connections| Reverse(connections.len()));
         for connections in &mut tenants {
             connections.sort_by_cached_key(|(activity, _)| (activity.open() > 0, activity.evictable_since()));
@@ -274,11 +277,11 @@ impl ConnectionRegistry {
 }
 
 impl OpenConnections {
-    /// Evicts one connection, from the address `only` if that is given. Returns `false` if all candidates have an
-    /// eviction guard.
+    /// Evicts one connection. If `only` is given, the connection must be from that address. Returns `false` if all
+    /// candidates are protected by an eviction guard.
     ///
-    /// Chooses the least recently used connection of the address with the most connections, so that a flood evicts its
-    /// own connections.
+    /// Chooses the least recently used connection of the address with the most connections. A client that floods the
+    /// port thus loses its own connections.
     fn evict(&mut self, only: Option<IpAddr>) -> bool {
         loop {
             let addresses = self.by_address.iter();
@@ -293,7 +296,8 @@ impl OpenConnections {
                 return false;
             };
             let (activity, close) = &self.by_number[&number];
-            // The connection may have got a guard since the search. The next search then skips it.
+            // The connection may have got an eviction guard since the search above. The loop then searches again, and
+            // skips it.
             if activity.try_evict() {
                 close.cancel();
                 self.evicted += 1;

@@ -49,8 +49,8 @@ struct SizeClasses {
 /// The response memory of all ports. A response takes its part through a [`crate::ResponseReservation`].
 pub struct ResponsePool {
     all: Arc<SizeClasses>,
-    /// The part of the response memory that each tenant, database or address may use. An entry lives as long as that
-    /// quota is in use.
+    /// The part of the response memory that each tenant, database or client address may use. An entry lives as long as
+    /// that part is in use.
     quotas: Mutex<HashMap<QuotaHolder, Weak<SizeClasses>>>,
 }
 
@@ -63,8 +63,8 @@ pub(super) struct ResponseQuota(Vec<Arc<SizeClasses>>);
 #[derive(Default)]
 pub(super) struct ResponsePermit(Vec<Taken>);
 
-/// The memory that a response has taken from one quota. It stays charged to that quota even if the connection
-/// authenticates as another user.
+/// The memory that a response has reserved, and the quota that it was charged to. The charge stays with that quota even
+/// if the connection then authenticates as another user.
 struct Taken {
     from: Arc<SizeClasses>,
     small: BytePermit,
@@ -94,7 +94,7 @@ impl ResponsePool {
         }
     }
 
-    /// Bytes in use, and their limit.
+    /// The bytes in use, and the pool's total size in bytes.
     pub(super) fn usage(&self) -> (usize, usize) {
         let SizeClasses { small, large } = &*self.all;
         (small.used() + large.used(), small.budget() + large.budget())

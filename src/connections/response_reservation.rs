@@ -33,7 +33,8 @@ pub enum NoMemory {
 #[debug("ResponseReservation")]
 pub struct ResponseReservation {
     source: Option<(Arc<ResponsePool>, QuotaHolder)>,
-    /// Looked up lazily, because most responses are too small to need a quota.
+    /// The memory quota that this response counts against. It is looked up on first use, because most responses are too
+    /// small to need one.
     quota: OnceLock<ResponseQuota>,
     reserved: Mutex<Reserved>,
 }
@@ -68,8 +69,8 @@ impl ResponseReservation {
         self.reserved.lock().permit.bytes()
     }
 
-    /// Reserves `more` bytes. If they are not free, waits for them. A response that already holds memory of the shared
-    /// pool fails instead, because waiting could deadlock.
+    /// Reserves `more` bytes. If they are not free, waits for them. But if this reservation already holds memory of the
+    /// response pool, the call fails instead of waiting, which could deadlock.
     pub async fn reserve(&self, more: usize) -> Result<(), NoMemory> {
         match (self.try_reserve(more), self.quota.get()) {
             (Err(NoMemory::Busy), Some(quota)) if self.shared_bytes() == 0 => {
@@ -94,7 +95,8 @@ impl ResponseReservation {
         if bytes > FREE_BYTES
             && let Some(quota) = self.quota()
         {
-            // Without `unconstrained`, tokio would make a long-running task yield here, although the memory is free.
+            // Without `unconstrained`, tokio could force a long-running task to yield here. The reservation would then
+            // fail although the memory is free.
             let grown = tokio::task::unconstrained(quota.grow(&mut reserved.permit, bytes, bytes)).now_or_never();
             if grown.is_none() {
                 reserved.permit.shrink_to(reserved_bytes);
@@ -105,11 +107,11 @@ impl ResponseReservation {
         Ok(())
     }
 
-    /// Waits until at least `bytes` are reserved in total, for a response that its caller limits to about `limit`
-    /// bytes.
+    /// Waits until at least `bytes` are reserved in total. `limit` is the approximate maximum size of the response.
     ///
-    /// Beyond [`crate::SMALL_RESPONSE_BYTES`], this takes all of `limit` in one step, so that growing responses do not
-    /// block each other. Return the surplus with [`Self::shrink_to`]. A cancelled wait returns the whole reservation.
+    /// If `bytes` exceeds [`crate::SMALL_RESPONSE_BYTES`], this reserves all of `limit` at once, so that growing
+    /// responses do not block each other. Release the surplus with [`Self::shrink_to`]. Cancelling the wait releases
+    /// the whole reservation.
     pub async fn grow_to(&self, bytes: usize, limit: usize) {
         let mut reserved = std::mem::take(&mut *self.reserved.lock());
         if let Some(quota) = self.quota() {

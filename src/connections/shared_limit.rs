@@ -8,8 +8,8 @@ use cluster::catalog::{Account, Charges};
 use parking_lot::Mutex;
 use std::sync::Arc;
 
-/// A limit on a count, such as that of connections, which is divided so that no database can use all of it. Clones
-/// share the limit.
+/// A limit on a count, such as the number of connections. The limit is divided into shares, so that no database can use
+/// all of it. Clones use the same limit.
 #[derive(Clone, Debug)]
 pub struct SharedLimit {
     limit: u64,
@@ -61,7 +61,8 @@ impl SharePermit {
         self.amount as usize
     }
 
-    /// Whether the permit's account now holds more than its share, because other accounts have grown.
+    /// Whether the permit's account now holds more than its share of the limit. An account's share shrinks when other
+    /// accounts use more.
     pub fn is_above_share(&self) -> bool {
         self.from
             .charges

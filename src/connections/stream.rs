@@ -8,9 +8,10 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 
-/// How long the input of a refused client is discarded, so that the client can read the response.
+/// How long a refused client's input is read and discarded before its socket is closed. Closing with unread input would
+/// reset the connection, and the client could lose the response.
 const DRAIN_INPUT_TIME: Duration = Duration::from_secs(1);
-/// The maximum number of bytes that are discarded from a refused client.
+/// The most bytes of input that are read and discarded from a refused client before its connection is closed.
 const DRAIN_INPUT_BYTES: u64 = 256 << 10;
 
 /// Sends a connection's last response, and then briefly reads and discards the client's input. Closing a socket with
@@ -25,7 +26,8 @@ pub async fn send_last(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), respo
     let _ = tokio::time::timeout(DRAIN_INPUT_TIME, sent).await;
 }
 
-/// Records bytes received and sent, and whether the client reads.
+/// A stream wrapper that records the bytes received and sent, and whether writes are blocked because the client does
+/// not read.
 pub struct TrackedStream<S> {
     stream: S,
     activity: Arc<ConnectionActivity>,
@@ -87,7 +89,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for TrackedStream<S> {
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let polled = Pin::new(&mut self.stream).poll_shutdown(cx);
         if polled.is_pending() {
-            // A TLS session sends `close_notify` first, which needs a client that reads.
+            // A TLS shutdown first sends `close_notify`. Like any other write, that blocks if the client does not read.
             self.activity.write_blocked();
         }
         polled

@@ -18,7 +18,8 @@ const BATCH_BYTES: usize = 512 << 10;
 
 /// The largest record that is copied into a dead letter, even if the dead-letter topic accepts larger ones.
 const MAX_COPIED_BYTES: usize = 16 << 20;
-/// The most memory that a record's decoded value may take for the value to be copied.
+/// A record's value is left out of a TessariQL dead letter if it would take more bytes of memory than this when
+/// decoded.
 const MAX_DECODED_BYTES: usize = 64 << 20;
 
 /// The format and the destination of the dead letters from one partition of a queue.

@@ -24,9 +24,9 @@ use std::time::Duration;
 use storage::ids::DatabaseId;
 use tokio::time::{sleep, timeout};
 
-/// The bytes of stored batches that one attempt to write dead letters reads from the source partition.
+/// How many bytes of batches are read from the source partition in one attempt to write dead letters.
 const READ_BYTES: usize = 1 << 20;
-/// For how many partitions dead letters are written at the same time.
+/// The maximum number of partitions whose dead letters are written concurrently.
 const PARALLEL_PARTITIONS: usize = 16;
 
 /// How long one attempt to write a partition's dead letters may take.
@@ -55,7 +55,7 @@ pub struct DeadLetterWriter {
     pub auth: Arc<Auth>,
     /// How Kafka clients name topics.
     pub names: TopicNames,
-    /// The largest message of topics without a limit of their own, in bytes.
+    /// The maximum size of a message in bytes, for topics without a limit of their own.
     pub max_message_bytes: u32,
 }
 
@@ -80,8 +80,8 @@ impl DeadLetterWriter {
         }
     }
 
-    /// Tries once to write and archive a partition's dead records, and logs any error. Returns the number of archived
-    /// records.
+    /// Tries once to write a queue partition's pending dead letters, and to archive the original records. Logs any
+    /// error. Returns the number of archived records.
     async fn attempt(&self, target: QueuePartition, log: &RateLimitedLog) -> i64 {
         let result = timeout(ATTEMPT_TIMEOUT, self.archive(target)).await;
         result
@@ -139,9 +139,9 @@ impl DeadLetterWriter {
         }
     }
 
-    /// Appends one batch of dead letters for a partition's rejected or exhausted records, lowest offsets first. Returns
-    /// the offsets that can now be archived: those records, and any among them that were deleted from the log
-    /// meanwhile.
+    /// Appends one batch of dead letters for a partition's records that were rejected or have used up their deliveries,
+    /// lowest offsets first. Returns the offsets that can now be archived. These include the offsets of records that
+    /// got no dead letter because they were already deleted from the log.
     async fn write(
         &self,
         target: QueuePartition,

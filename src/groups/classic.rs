@@ -59,15 +59,15 @@ pub(crate) struct ClassicGroup {
     supported: HashMap<Arc<str>, usize>,
     /// Number of waiting JoinGroup requests.
     pub(crate) joining: usize,
-    /// The members' subscriptions when the generation began; `None` if the members are not consumers. The subscriptions
-    /// are not decoded, because that can take long, and each step locks all groups.
+    /// The members' subscriptions when the generation began; `None` if the members are not consumers. They are kept
+    /// encoded, because decoding can take long, and this state machine runs under a lock that all groups share.
     pub(crate) subscriptions: Option<Vec<Bytes>>,
     /// Whether the group must be stored before the next response: it has a new generation, assignment or static member.
     pub(crate) is_unsaved: bool,
     /// The members that were removed since the group was last written to storage. `None` until this coordinator has
     /// stored the whole group.
     unsaved_removals: Option<Vec<Arc<str>>>,
-    /// When the rebalance continues without members that have not rejoined.
+    /// The deadline for members to rejoin. After it, the rebalance continues without those that have not.
     pub(crate) join_deadline: Millis,
     /// When members that have not sent SyncGroup are removed.
     pub(crate) sync_deadline: Millis,
@@ -77,16 +77,16 @@ pub(crate) struct ClassicGroup {
     /// The group's size in bytes when it was last stored in full. During a rebalance the group shrinks, but this size
     /// stays charged to the memory limit. So the group can always grow back to it.
     stored_bytes: usize,
-    /// Responses to waiting requests. The caller takes them after each step and sends them.
+    /// Responses to waiting requests. The coordinator takes and sends them after each operation on the group.
     pub(crate) effects: Vec<GroupEffect>,
     /// Members that were removed. The caller takes them after each step and logs them.
     pub(crate) removed: Vec<RemovedMember>,
 }
 
-/// A member id that was assigned but not used yet.
+/// A member id that the coordinator has given to a client, which has not yet joined with it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PendingMember {
-    /// When rebalances stop waiting for this member id.
+    /// The time at which rebalances stop waiting for the client to join with this member id.
     pub(crate) awaited: Millis,
     /// When this member id becomes invalid.
     pub(crate) deadline: Millis,
@@ -118,7 +118,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Number of members and of unused member ids.
+    /// The number of members, including clients that have a member id but have not joined yet.
     pub(crate) fn size(&self) -> usize {
         self.members.len() + self.pending.len()
     }
@@ -292,7 +292,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Like [`Self::check_member`], and also checks that the member claims a valid generation.
+    /// Checks that the member id and instance id in `claim` identify a member of the group, and that its generation is
+    /// valid.
     pub(crate) fn check_claim(&self, claim: &MemberClaim) -> Result<(), GroupError> {
         self.check_member(&claim.member_id, claim.instance.as_deref())?;
         if claim.generation != self.generation && self.members[&claim.member_id].epoch != Some(claim.generation) {

@@ -45,7 +45,7 @@ impl PendingCommits {
         let before = (scope, group.clone(), self.0.borrow().next);
         let all = (scope, group.clone(), 0)..before;
         let is_settled = |open: &OpenCommits| open.commits.range(all.clone()).next().is_none();
-        // The channel stays open, because `self` is a sender.
+        // Waiting can't fail: `self` holds a sender, so the channel stays open.
         let _ = self.0.subscribe().wait_for(is_settled).await;
     }
 }

@@ -16,7 +16,8 @@ pub struct GroupConfig {
     pub session_timeout: RangeInclusive<Duration>,
     /// Maximum number of members per group (`group.max.size`). Default 10,000.
     pub max_members: usize,
-    /// Approximate limit on the metadata of a group's members, and on an assignment, in bytes. Default 64 MiB.
+    /// The approximate limit on the total metadata of a group's members, in bytes. The same limit applies to an
+    /// assignment. Default 64 MiB.
     pub max_group_bytes: usize,
 
     /// Approximate limit on the memory of all groups, in bytes. Tenants share it: see [`cluster::catalog::Charges`].

@@ -82,7 +82,8 @@ pub(crate) struct ConsumerGroup {
 }
 
 impl ConsumerGroup {
-    /// An empty group that continues after the generation or group epoch `epoch`.
+    /// Creates an empty group whose group epoch is `epoch`, but at least 1. Pass the group's previous epoch, or its
+    /// generation if it was a classic group.
     pub(crate) fn new(limits: GroupLimits, epoch: i32) -> Self {
         Self {
             limits,

@@ -34,8 +34,8 @@ pub(super) fn fingerprint(metadata: &[u8]) -> Option<u64> {
     Some(hasher.finish())
 }
 
-/// The topics of several subscriptions; `None` if any of them is not a subscription. Most members of a group send the
-/// same list of topics, so consecutive equal lists are decoded only once.
+/// Decodes the subscriptions, and returns all their topics. `None` if one of them can't be decoded. Most members of a
+/// group send the same list of topics, so consecutive equal lists are decoded only once.
 pub fn all_topics(subscriptions: Vec<Bytes>) -> Option<BTreeSet<String>> {
     let mut all = BTreeSet::new();
     // The encoded bytes of the topic list that was decoded last. An identical list in the next subscription is skipped.
@@ -55,7 +55,6 @@ pub fn all_topics(subscriptions: Vec<Bytes>) -> Option<BTreeSet<String>> {
     Some(all)
 }
 
-/// Topics and their partitions.
 type TopicPartitions = Vec<(String, Vec<i32>)>;
 
 /// The assigned partitions; `None` if the bytes are not a consumer's assignment.
@@ -108,7 +107,8 @@ fn number(rest: &mut &[u8]) -> Option<i32> {
     rest.try_get_i32().ok()
 }
 
-/// Parses the version and the number of topics. Returns that number, and the remaining bytes.
+/// Parses the start of a subscription: its version and its number of topics. Returns the number of topics, and the
+/// remaining bytes.
 fn head(mut bytes: &[u8]) -> Option<(i32, &[u8])> {
     let version = bytes.try_get_i16().ok()?;
     let count = number(&mut bytes)?;

@@ -46,7 +46,7 @@ use tokio_util::sync::CancellationToken;
 /// An empty group that is due to be removed from memory may still have unsaved changes. Its removal is then postponed
 /// by this many milliseconds.
 const UNSAVED_GRACE: Millis = 100;
-/// Approximate memory of an empty group without its id, in bytes.
+/// Approximate memory of an empty group, in bytes. The group id is not included.
 const GROUP_BYTES: usize = 2048;
 /// Maximum number of threads that resolve subscriptions to topics. Each tenant's jobs run one at a time, so that one
 /// tenant cannot occupy all threads.
@@ -60,7 +60,7 @@ pub struct Coordinator {
     pub(super) config: GroupConfig,
     limits: GroupLimits,
     pub(super) clock: MonotonicClock,
-    /// A cached view of the catalog, for resolving subscriptions to topics. It is updated on each use.
+    /// A cached view of the catalog, used to find the topics that a subscription matches. It is updated on each use.
     topics: Mutex<TopicView>,
     pub(super) groups: GroupsLock,
     pub(super) commits: PendingCommits,
@@ -174,7 +174,8 @@ pub(super) enum GroupLookup<R> {
     Stored(Option<GroupMetadata>),
 }
 
-/// The memory of an empty group. The group id counts twice, because the key and the writer each hold it.
+/// The memory of an empty group, in bytes. The group id counts twice, because both the group's key and its writer hold
+/// a copy.
 fn empty_bytes((_, group): &GroupKey) -> u64 {
     (GROUP_BYTES + 2 * group.len()) as u64
 }
@@ -299,7 +300,7 @@ impl Coordinator {
         (self.groups.lock().charges.total() as usize, self.config.max_bytes)
     }
 
-    /// The type and state of each group with members that this node coordinates.
+    /// The type and state of each non-empty group that this node coordinates.
     pub fn states(&self) -> Vec<(GroupType, GroupState)> {
         let groups = self.groups.lock();
         let states = groups
@@ -373,7 +374,7 @@ impl Coordinator {
         Some((result, durable))
     }
 
-    /// Resolves a group's subscriptions on another thread.
+    /// Finds the topics that match a group's subscriptions, on a blocking thread.
     fn resolve(&self, key: &GroupKey, account: Account, job: ResolveJob) {
         let me = self.me.clone();
         let key = key.clone();

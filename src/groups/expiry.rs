@@ -15,7 +15,7 @@ use std::time::Duration;
 use storage::tasks;
 use tokio::time::Instant;
 
-/// Interval between checks (Kafka's `offsets.retention.check.interval.ms`).
+/// The interval between checks for expired groups (Kafka's `offsets.retention.check.interval.ms`).
 const CHECK_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
 /// The minimum time between two checks for expired groups. Each change of the catalog's topics triggers a check, so
@@ -57,7 +57,8 @@ pub(super) async fn run(coordinator: Weak<Coordinator>) {
 }
 
 impl Coordinator {
-    /// Deletes what has expired at `now_ms`, in all group scopes that this node coordinates.
+    /// Deletes the groups and committed offsets that have expired at `now_ms`, in all group scopes that this node
+    /// coordinates.
     pub(super) async fn expire(&self, now_ms: i64) {
         self.sweep(now_ms, self.config.offsets_retention).await;
     }
@@ -112,7 +113,7 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Deletes the stored state of a group that was removed from memory, unless it has offsets.
+    /// Deletes the stored state of a group that was removed from memory, unless the group has committed offsets.
     pub(super) fn forget(&self, (group_scope, group): &GroupKey, term: u64) {
         let (Some(_), Some(me)) = (self.placement.storage(*group_scope), self.me.upgrade()) else {
             return;

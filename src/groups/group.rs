@@ -40,7 +40,7 @@ pub(crate) enum Group {
 
 /// A copy of a group's state, so that its description can be built without holding the lock that all groups share.
 pub(crate) enum GroupSnapshot {
-    /// The description, and the members' encoded subscriptions if they are consumers.
+    /// A classic group's description. If the members are consumers, also their encoded subscriptions.
     Classic(GroupDescription, Option<Vec<Bytes>>),
     Consumer(ConsumerDescription),
     Share(ConsumerDescription),
@@ -106,7 +106,8 @@ impl Group {
         }
     }
 
-    /// The inner state machine, if the coordinator resolves the group's subscriptions. `None` for a classic group.
+    /// The inner state machine of a KIP-848 consumer group or a share group. `None` for a classic group, whose
+    /// subscriptions the coordinator does not resolve.
     pub(crate) fn with_subscriptions(&mut self) -> Option<&mut ConsumerGroup> {
         match self {
             Self::Classic(_) => None,

@@ -79,7 +79,8 @@ impl Coordinator {
             let Some(group) = group_of_reader(&reader).map(Arc::<str>::from) else {
                 break;
             };
-            // Load the group, so that a group with members is never listed as empty, even just after a takeover.
+            // Load the group into memory, so that a group with members is never listed as empty, even if this node has
+            // only just become its coordinator.
             if has_members {
                 self.load(&mut self.groups.lock(), &(group_scope, group.clone()))?;
             }

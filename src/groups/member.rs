@@ -63,7 +63,7 @@ impl AssignmentProtocol {
     }
 }
 
-/// The client behind a member.
+/// The Kafka client that has joined as a group member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Client {
     /// The `client.id` from the request header.
@@ -113,14 +113,14 @@ pub struct JoinRequest {
     pub client: Client,
     /// The member is removed after this time without a heartbeat, in milliseconds.
     pub session_timeout: u32,
-    /// How long other members wait for this member to rejoin, in milliseconds. Version 0 has no such field: use the
-    /// session timeout.
+    /// How long other members wait for this member to rejoin, in milliseconds. For JoinGroup version 0, which has no
+    /// such field, set it to the session timeout.
     pub rebalance_timeout: u32,
     /// The protocol type, such as `consumer`.
     pub protocol_type: Arc<str>,
     /// The protocols that the member supports, in its order of preference.
     pub protocols: Vec<AssignmentProtocol>,
-    /// Version 4 and later: a new member first gets an id to join with (KIP-394).
+    /// Whether a new member must first get a member id, and then join again with it. True from version 4 on (KIP-394).
     pub requires_known_id: bool,
     /// Version 9 and later: the coordinator can make the leader skip the assignment (KIP-814).
     pub can_skip_assignment: bool,
@@ -143,7 +143,7 @@ pub struct SyncRequest {
     pub claim: MemberClaim,
     /// The protocol type that the member expects. Old versions don't send it.
     pub protocol_type: Option<Arc<str>>,
-    /// The protocol that the member expects. Old versions don't send it.
+    /// The protocol that the member expects. Old versions of the SyncGroup request lack this field.
     pub protocol: Option<Arc<str>>,
     /// The assignment of each member. Only the leader sends them.
     pub assignments: Vec<(Arc<str>, Bytes)>,

@@ -125,8 +125,8 @@ impl Coordinator {
             .local_reader(scope, &reader_name(&address.group), select)
     }
 
-    /// Whether a commit from a client outside the group looks like an offset reset: the group has had members, or an
-    /// offset moves back.
+    /// Whether a commit from a client outside the group looks like an offset reset. It does if the group has had
+    /// members, or if the commit moves an offset back.
     pub fn is_reset(&self, address: &GroupAddress, commits: &[PartitionCommit]) -> bool {
         let is_reset = |stored: &ConsumerOffsets| {
             let moves_back = |commit: &PartitionCommit| {
@@ -206,8 +206,9 @@ impl Coordinator {
         Ok(())
     }
 
-    /// The topics that the members subscribe to, by the names they use. The offsets of these topics can't be deleted.
-    /// `None` if the subscriptions are unknown, so the members may read any topic.
+    /// The topics that the group's members subscribe to, named as in their subscriptions. The committed offsets of
+    /// these topics can't be deleted. `None` means that the subscriptions are unknown, and the members might read any
+    /// topic.
     pub async fn subscribed(&self, address: &GroupAddress) -> Result<Option<BTreeSet<String>>, GroupError> {
         let group = self.describe(address).await?.ok_or(GroupError::UnknownGroup)?;
         match group.subscribed {

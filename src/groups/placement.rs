@@ -68,7 +68,8 @@ pub struct GroupPlacement {
 }
 
 impl GroupPlacement {
-    /// The id under which a group scope's groups are stored; `None` while they exist only in memory.
+    /// The key under which the groups of `group_scope` are stored. `None` if the scope is the store and has no
+    /// coordinator range yet; its groups then exist only in memory.
     pub(super) fn storage(&self, group_scope: Scope) -> Option<ScopeKey> {
         (self.coordinator_range(group_scope) != Some(SYSTEM_RANGE)).then(|| group_scope.key())
     }
@@ -116,7 +117,8 @@ impl GroupPlacement {
     /// left out.
     ///
     /// # Errors
-    /// This node is cut off from the majority, or a coordinator is being elected. A list of groups would be incomplete.
+    /// This node is cut off from the majority, or a coordinator is being elected. In both cases, some coordinators
+    /// could be missing from the result.
     pub fn other_coordinators(&self, scope: Scope) -> Result<BTreeSet<NodeId>, GroupError> {
         let table = self.broker.routes().table();
         if table.members().no_majority.is_some() {

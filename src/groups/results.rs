@@ -84,7 +84,7 @@ pub enum GroupError {
 }
 
 impl GroupError {
-    /// Whether a member that gets this error loses its partitions.
+    /// Whether a group member that gets this error loses its assigned partitions.
     pub(crate) fn ends_membership(self) -> bool {
         matches!(
             self,
@@ -93,8 +93,8 @@ impl GroupError {
     }
 }
 
-/// Clients retry `NotCoordinator` and `CoordinatorNotAvailable`. That is safe even after an unknown outcome, because a
-/// repeated commit is harmless.
+/// Most errors become `NotCoordinator` or `CoordinatorNotAvailable`, which clients retry. That is safe even after an
+/// unknown outcome, because a repeated commit is harmless.
 impl From<ProposeError> for GroupError {
     fn from(error: ProposeError) -> Self {
         match error {
@@ -180,7 +180,7 @@ impl SyncResult {
     }
 }
 
-/// The response to a waiting request.
+/// The response to a JoinGroup or SyncGroup request that has been waiting for a rebalance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupEffect {
     /// The response to a JoinGroup request.

@@ -14,11 +14,12 @@ use std::collections::BTreeMap;
 use std::sync::Weak;
 use std::time::Duration;
 
-/// How long a confirmation of the leadership is trusted, in milliseconds. Far below any session timeout.
+/// How long the coordinator trusts a confirmation that it still leads its range, in milliseconds. This is far below any
+/// session timeout.
 const CONFIRMATION_LIFETIME: Millis = 1_000;
-/// If the leadership of a coordinator range can't be confirmed for this many milliseconds, its groups are removed from
-/// memory. This node refuses heartbeats while it is unconfirmed. If it kept the groups, it would expire the sessions of
-/// healthy members.
+/// If this node can't confirm for this many milliseconds that it leads a coordinator range, it removes the range's
+/// groups from memory. It refuses heartbeats during that time, so if it kept the groups, it would expire the sessions
+/// of healthy consumers.
 const MAX_UNCONFIRMED_MS: Millis = 2_000;
 /// The pause before a new coordinator retries loading its groups.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);

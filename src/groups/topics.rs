@@ -1,4 +1,4 @@
-//! Resolves subscriptions to topics.
+//! Finds the topics that a subscription matches.
 
 use auth::topic_names::TopicNames;
 use auth::{AccessTarget, Action, Permissions};
@@ -49,7 +49,7 @@ pub(crate) struct SubscribedTopic {
 /// The existing topics that a subscription resolves to.
 pub(crate) type Topics = BTreeMap<TopicId, SubscribedTopic>;
 
-/// A view of the catalog. Cheap to clone.
+/// The catalog state and the naming rules with which groups resolve their subscriptions to topics. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct TopicView {
     pub(crate) state: Arc<CatalogState>,
@@ -59,7 +59,7 @@ pub(crate) struct TopicView {
 }
 
 impl TopicView {
-    /// Moves on to a newer state of the catalog.
+    /// Switches this view to a newer state of the catalog.
     pub(crate) fn update(&mut self, state: Arc<CatalogState>) {
         self.version += u64::from(!state.has_topics_of(&self.state) || !state.has_users_of(&self.state));
         self.state = state;

@@ -218,7 +218,8 @@ async fn run(target: Arc<WriteTarget>, queue: Weak<Mutex<WriteQueue>>) {
 
 #[cfg(test)]
 impl GroupWrite {
-    /// Returns the group that the next coordinator would load after this write. The write must replace the whole group.
+    /// Returns the group that the next coordinator would load after this write. Call it only on a write that replaces
+    /// the whole group.
     pub(crate) fn restore(&self, limits: crate::group::GroupLimits, now: crate::member::Millis) -> crate::group::Group {
         let rows = self
             .members

@@ -1,8 +1,9 @@
 //! Keeps connections of the HTTP port available for health checks, metrics and the store's owners.
 //!
 //! At its connection limit, the port makes room for a new connection by evicting one that is not running a script. To
-//! ensure that such a connection exists, scripts may run on at most two thirds of the port's connections. One client
-//! address may open more connections than that, so an address at its own limit also has a connection to evict.
+//! ensure that such a connection exists, scripts may run on at most two thirds of the port's connections. The
+//! connection limit for one client address is higher than two thirds. So an address that has reached its limit also has
+//! a connection that runs no script.
 //!
 //! Each database may use only a share of the limit on running scripts.
 
@@ -47,7 +48,7 @@ pub(super) fn admit(shared: &HttpContext, client: &HttpClient, caller: &Caller) 
     })
 }
 
-/// The response to a script that was not admitted.
+/// The response to a script that is refused because too many scripts are running.
 pub(super) fn refusal() -> Response {
     let message = "too many scripts are running; try again later, or raise --max-http-connections";
     response::refusal(Code::Unavailable, message)

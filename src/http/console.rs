@@ -84,7 +84,7 @@ pub(super) async fn file(uri: Uri, headers: HeaderMap) -> Response {
     }
 }
 
-/// Whether a header of the request contains this text.
+/// Whether the value of the header `name` contains `text`.
 fn has(headers: &HeaderMap, name: HeaderName, text: &str) -> bool {
     let value = headers.get(name).and_then(|value| value.to_str().ok());
     value.is_some_and(|value| value.contains(text))

@@ -20,13 +20,14 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
-/// Maximum size of a request body in bytes. The console does not ask to decode values that would exceed it.
+/// Maximum size of a request body in bytes. The console sends no request for values that would exceed this size.
 const MAX_REQUEST_BYTES: usize = 4 << 20;
-/// Maximum number of keys and values in a request.
+/// Maximum number of record keys and values that one request may ask to decode.
 const MAX_PARTS: usize = 1000;
-/// Maximum size of the JSON in a response, in bytes. Keys and values beyond this limit get an error.
+/// Maximum size of the decoded JSON in one response, in bytes. Each record key or value that no longer fits gets an
+/// error instead.
 const MAX_JSON_BYTES: usize = 8 << 20;
-/// Time limit for a request, so that a registry that hangs does not block the page.
+/// Time limit for a decode request, so that a Schema Registry that hangs does not block the console's page.
 const DECODE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Decodes records for the console.
@@ -155,7 +156,7 @@ async fn respond(shared: &HttpContext, client: &HttpClient, request: Request) ->
     let runtime = Handle::current();
     let deadline = Instant::now() + DECODE_TIMEOUT;
     let permit = decoder.permit.clone().acquire_owned().await;
-    // Decoding takes too long for an async worker.
+    // Decode on a blocking thread, because decoding would hold up an async worker thread for too long.
     let decoded = storage::threads::blocking(move || {
         let _permit = permit;
         runtime.block_on(decoder.decode_all(&name, request.parts, deadline))

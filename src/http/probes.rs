@@ -36,7 +36,8 @@ pub(super) async fn ready(State(shared): State<Arc<HttpContext>>, RawQuery(query
     }
 }
 
-/// `GET /formed`: confirms that members with the given names and peer addresses have joined. They need not be running.
+/// `GET /formed?NAME=HOST:PORT&..`: confirms that the listed members have joined the store with these peer addresses.
+/// They need not be running.
 pub(super) async fn formed(
     State(shared): State<Arc<HttpContext>>,
     Query(members): Query<Vec<(String, String)>>,

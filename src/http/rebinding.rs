@@ -1,5 +1,5 @@
-//! Protection against DNS rebinding: another site makes its host name resolve to this node's address. The requests of
-//! its pages then look like those of the console, and a store without users would run them.
+//! Protection against DNS rebinding, in which an attacker's site makes its host name resolve to this node's address.
+//! Requests from that site's pages then look like requests from the console, and a store without users would run them.
 
 use axum::http::{HeaderMap, header};
 use cluster::catalog::CatalogState;

@@ -138,8 +138,8 @@ pub(super) fn new_reservation(shared: &HttpContext, client: &HttpClient, caller:
     ))
 }
 
-/// Reads a request body. Takes memory for the bytes received, not for the length announced. The port closes the
-/// connection if the body stalls, and does so sooner if other requests wait for memory.
+/// Reads a request body. Reserves memory only for the bytes received so far, not for the announced length. The port
+/// closes the connection if the body stalls, and does so sooner if other requests wait for memory.
 async fn read_body(
     client: &HttpClient,
     holder: QuotaHolder,
@@ -210,7 +210,7 @@ pub(super) async fn discard(mut body: Body) {
 /// A guard that reports a disconnect of the client if it is dropped while the script still runs.
 struct WaitingClient {
     origin: Origin,
-    /// `None` once the script has ended.
+    /// When the client began to wait for the script's result. `None` once the script has ended.
     since: Option<Instant>,
 }
 
@@ -285,7 +285,7 @@ fn wants_text(headers: &HeaderMap) -> bool {
     first.unwrap_or(false)
 }
 
-/// A script with parameters, as JSON.
+/// A JSON request body with a script and its parameters.
 #[derive(serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 struct JsonScript {

@@ -196,8 +196,8 @@ impl Protocol for HttpPort {
             );
         let mut connection = pin!(connection);
         let origin = Origin::current();
-        // The end of this member's tenure shuts the connection down. Poll the connection before checking for that, so
-        // that a health check that has already arrived still gets its response.
+        // Shut the connection down when this member's tenure ends. Poll the connection first, so that a health check
+        // that has already arrived still gets its response.
         let ended = tokio::select! {
             biased;
             ended = self.stopping.run_until_cancelled(connection.as_mut()) => ended,

@@ -23,7 +23,8 @@ use uuid::Uuid;
 /// Kafka's ALTER, CLUSTER_ACTION and ALTER_CONFIGS, as bits. Only owners of the store have them on the cluster.
 const ADMINISTER_BITS: i32 = 1 << 7 | 1 << 9 | 1 << 11;
 
-/// The allowed operations as a bit field (KIP-430).
+/// Encodes the operations that `may` allows on a resource of this kind as Kafka's bit field of authorized operations
+/// (KIP-430).
 fn bits(kind: ResourceKind, may: impl Fn(Action) -> bool) -> i32 {
     use Action::*;
     let allowed = [
@@ -44,7 +45,7 @@ fn bits(kind: ResourceKind, may: impl Fn(Action) -> bool) -> i32 {
     operations.fold(0, |bits, operation| bits | 1 << operation as i8)
 }
 
-/// The caller's permissions in one view of the catalog.
+/// The caller's permissions according to one version of the catalog.
 pub(crate) struct Access<'s> {
     call: &'s KafkaCall,
     state: &'s CatalogState,
@@ -211,8 +212,8 @@ impl<'s> Access<'s> {
                     .is_some_and(|permissions| permissions.may_on_own_scope(action))
     }
 
-    /// Fails if the caller has no permission to `action` on what it sees as its Kafka cluster. Use it instead of
-    /// [`Self::store`] for responses that show nothing of other tenants.
+    /// Fails unless the caller may perform `action` on the scope that the caller sees as its Kafka cluster. Use this
+    /// check instead of [`Self::store`] if the response shows nothing of other tenants.
     pub(crate) fn cluster(&self, action: Action) -> Result<(), ResponseError> {
         if self.may_on_cluster(action) {
             Ok(())

@@ -40,8 +40,8 @@ enum Stage {
     },
     /// The handshake has chosen a SASL mechanism, and the client must send its token next.
     Exchange {
-        /// Whether the token comes in a SaslAuthenticate request. After a handshake of version 0, it is a frame of its
-        /// own.
+        /// Whether the SASL token comes in a SaslAuthenticate request. After a SaslHandshake of version 0, the token
+        /// comes in a bare frame instead.
         in_request: bool,
         /// The connection's current user, if this is a reauthentication.
         again: Option<Principal>,
@@ -61,9 +61,9 @@ enum Stage {
 pub(crate) enum Admission {
     /// Run the request as this subject.
     Run(Subject),
-    /// A SaslHandshake: see [`SaslState::agreed`].
+    /// A SaslHandshake request. If it names a supported mechanism, call [`SaslState::agreed`].
     Handshake,
-    /// A SaslAuthenticate with a token.
+    /// A SaslAuthenticate request whose SASL data must be checked.
     Authenticate,
     /// Respond with ILLEGAL_SASL_STATE (34), and keep the connection open.
     IllegalState,
@@ -92,7 +92,7 @@ impl SaslState {
         matches!(self.subject(), Subject::User(_))
     }
 
-    /// True if the next frame is a token without a request header.
+    /// True if the next frame is a bare SASL token, without a request header.
     pub(crate) fn awaits_token(&self) -> bool {
         matches!(*self.stage.lock(), Stage::Exchange { in_request: false, .. })
     }

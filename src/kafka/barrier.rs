@@ -37,8 +37,8 @@ pub(crate) async fn after(call: &KafkaCall) -> Result<(), RequestError> {
 }
 
 /// Whether to close the connection after sending `response`, so that the client asks another member. True if this
-/// member is cut off from the majority, and could not give all leaders, coordinators or producer ids that the client
-/// asked for.
+/// member is cut off from the majority, and `response` lacks a leader, coordinator or producer id that the client asked
+/// for.
 pub(crate) fn is_last(call: &KafkaCall, response: &[u8]) -> bool {
     call.api.consistency == Consistency::Discovery
         && call.broker().routes().members().no_majority.is_some()

@@ -63,7 +63,7 @@ pub(crate) struct KafkaContext {
     /// The memory pool for request frames that are still being received.
     pub arriving: Arc<BytePool>,
     pub memory: Arc<BytePool>,
-    /// Memory for responses. Records that are sent from files do not count.
+    /// The memory pool for responses. Records that are sent directly from files take nothing from it.
     pub responses: Arc<ResponsePool>,
     /// Limits the parallel validation of compressed batches to the number of cores.
     pub validators: Semaphore,
@@ -79,7 +79,7 @@ pub(crate) struct KafkaContext {
 }
 
 impl KafkaPeer {
-    /// Creates the state of a new, unauthenticated connection. `session` is the lifetime of an authentication.
+    /// Creates the state of a new, unauthenticated connection. `session` is how long an authentication stays valid.
     pub(crate) fn new(remote: SocketAddr, local: SocketAddr, session: Option<Duration>) -> Self {
         Self {
             remote,
@@ -151,8 +151,8 @@ pub(crate) struct KafkaPeer {
     pub disconnected: CancellationToken,
     /// The permission denials of this connection that are already in the audit log, so that repeats are not logged.
     pub refusals: RepeatFilter,
-    /// If the running request was denied a permission: the catalog's permissions version at the first denial.
-    /// `barrier::after` uses it to check that the denial was not based on outdated permissions.
+    /// The version of the permissions in the catalog when the running request was first denied a permission. `None` if
+    /// it was not denied any. It is used to check that the denial was not based on outdated permissions.
     pub denied_at_version: Mutex<Option<u64>>,
     /// The record batches of this connection that were refused and must be sent again. Batches pipelined behind them
     /// get a retriable error, so that the producer resends them all in order.
@@ -233,7 +233,8 @@ impl KafkaCall {
         encode(self.api, self.version, self.correlation, response, SMALL_RESPONSE)
     }
 
-    /// Encodes a response of any size. Its memory stays reserved until it is written.
+    /// Reserves memory for a response of any size, and encodes it. The memory stays reserved until the response is
+    /// sent.
     pub async fn encode_charged<T: Encodable>(&self, response: T) -> Result<BytesMut, RequestError> {
         const HEADER_BYTES: usize = 9;
         let size = response

@@ -1,26 +1,26 @@
-//! Recognises the client libraries that need more than one broker in Metadata.
+//! Recognises the client libraries that need more than one broker in a Metadata response.
 //!
 //! Members that share one address are normally reported as a single broker. A client that loses the connection to its
 //! only broker forgets all metadata and bootstraps again (KIP-899). Behind a shared address, that happens at every
-//! restart of a member, and it harms the Java client and librdkafka. So Metadata shows these two libraries each member
-//! as a separate broker at that address. They then only reconnect.
+//! restart of a member, and it harms the Java client and librdkafka. For these two libraries, Metadata therefore lists
+//! each member as a separate broker at that address. They then reconnect without bootstrapping again.
 
 use kafka_protocol::messages::MetadataRequest;
 
-/// The major and minor version of the first librdkafka that removes its brokers when it bootstraps again.
+/// The major and minor version of the first librdkafka that forgets its known brokers when it bootstraps again.
 const FIRST_LIBRDKAFKA: (u32, u32) = (2, 16);
 
 /// A client library, as ApiVersions names it (KIP-511).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ClientLibrary {
-    /// The Java client. After a new bootstrap, the leader of a classic group assumes that its topics have changed, and
-    /// starts a rebalance.
+    /// The Java client. If it bootstraps again while it leads a classic group, it assumes that the group's topics have
+    /// changed, and starts a rebalance.
     Java,
-    /// librdkafka from [`FIRST_LIBRDKAFKA`] on. A consumer can deadlock if it validates its offsets during a new
-    /// bootstrap.
+    /// librdkafka from [`FIRST_LIBRDKAFKA`] on. Its consumer can deadlock if it validates its offsets while it
+    /// bootstraps again after losing all its brokers (KIP-899).
     Librdkafka,
-    /// Any other library, or a client that gives no name. Metadata never shows it several brokers with the same
-    /// address, because old versions of librdkafka would confuse them.
+    /// Any other library, or a client that does not name its library. Metadata responses to such a client never list
+    /// several brokers with the same address, because old versions of librdkafka would confuse them.
     Other,
 }
 

@@ -7,9 +7,9 @@
 //!             waiting -> running -> pending (front first) -> socket
 //! ```
 //!
-//! Both halves run in one task. A produce leaves `running` once it is submitted, so that the next produce can follow.
-//! Its response is sent later, in order. Any other request runs only when nothing before it is pending, as in Kafka,
-//! where a connection runs one request at a time.
+//! Reading and responding run in one task. A produce moves from `running` to `pending` once its batches are submitted,
+//! so that the next produce can run. Its response is sent later, in order. Any other request runs only when nothing
+//! before it is pending, as in Kafka, where a connection runs one request at a time.
 //!
 //! The user is determined when a request starts to run, so requests pipelined behind an authentication run as the new
 //! user. If the store requires authentication, requests are read one at a time until the client has authenticated.
@@ -75,14 +75,13 @@ struct Request {
     hold: RequestResources,
     /// The body is a SASL token without a request header.
     bare_token: bool,
-    /// Dropped when the request has run. This signals the connection's read loop, which waits for it, to read the next
-    /// frame.
+    /// Dropped when the request has run. The connection's read loop waits for that before it reads the next frame.
     running: Option<oneshot::Sender<()>>,
 }
 
 enum Arrival {
     Request(Box<Request>),
-    /// The response to a request that does not need to run.
+    /// A response that is ready without running a request handler.
     Responded(KafkaResponse, Option<Box<RequestResources>>),
 }
 
@@ -197,8 +196,8 @@ async fn read<R: AsyncRead + Unpin>(
             Ok(arrival)
         });
         let mut arrival = opened.unwrap_or_else(|refusal| Arrival::Responded(KafkaResponse::Close(refusal), None));
-        // `dispatch::check` may wait for the memory to decode this request. Call it before reading the next frame,
-        // which could otherwise take that memory.
+        // `dispatch::check` may wait for the memory to decode this request. Call it before reading the next frame, or
+        // that frame could take the memory.
         if let Arrival::Request(request) = &mut arrival
             && !request.bare_token
         {
@@ -225,7 +224,8 @@ async fn read<R: AsyncRead + Unpin>(
             std::future::pending::<()>().await;
         }
         if let Some(done) = done {
-            // Wait until the request has run. That drops the sender, so the error is expected.
+            // Wait until the request has run. Its end is signalled by dropping the channel's sender, so the error is
+            // expected.
             let _ = done.await;
             [arriving, memory] = request_memory(shared, peer);
             // If the user has too many connections, close this one instead of failing its authentication. Clients give
@@ -408,7 +408,8 @@ impl<S: ResponseSink> ResponsePipeline<S> {
     }
 }
 
-/// Waits for the first response of the queue. Its entry stays in the queue until the response is written.
+/// Waits until the response of the oldest pending request is ready. The request stays in `pending` until its response
+/// is written.
 fn front(pending: &mut VecDeque<Pending>) -> impl Future<Output = KafkaResponse> + '_ {
     poll_fn(|cx| match pending.front_mut() {
         Some((Slot::Later(response), _)) => response.poll_unpin(cx),

@@ -21,7 +21,7 @@ use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::{Decodable, Encodable};
 use std::future::Future;
 
-/// Decoded requests below this size need no memory permit.
+/// A request that takes at most this much memory when decoded reserves no extra memory for decoding.
 const SMALL_REQUEST_BYTES: usize = 64 << 10;
 
 pub(crate) enum RequestProgress {
@@ -105,8 +105,8 @@ pub(crate) async fn execute(
 /// handler does not rebuild its callers.
 pub(super) type EncodedResponse<'a> = BoxFuture<'a, Result<BytesMut, RequestError>>;
 
-/// Decodes a request, runs `handler` and encodes its response. For handlers whose response is small, or only repeats
-/// the request.
+/// Decodes a request, runs `handler` and encodes its response. Use it for handlers whose response is small or no more
+/// than an echo of the request, because no memory is reserved before the response is built.
 async fn respond<'a, Q: Decodable, F: Future<Output: Encodable>>(
     call: &'a KafkaCall,
     body: Bytes,

@@ -26,7 +26,7 @@ pub struct Endpoint {
     /// Host name or address, never a wildcard.
     pub host: String,
     pub port: u16,
-    /// The broker's rack. `None` also if the broker stands for members of several racks.
+    /// The broker's rack. `None` if it has no rack, or if members in different racks share this address.
     pub rack: Option<String>,
 }
 
@@ -132,8 +132,8 @@ impl Brokers {
     }
 
     /// If only one broker is listed, returns the other members that share its address. [Some
-    /// clients](crate::client_library) bootstrap again when they lose their only broker. To prevent that, they are
-    /// shown these members as extra brokers that lead no partition.
+    /// clients](crate::client_library) bootstrap again when they lose their only broker. To prevent that, such clients
+    /// are shown these members as extra brokers that lead no partition.
     pub fn aliases(&self) -> &[Endpoint] {
         if self.listed.len() == 1 { &self.aliases } else { &[] }
     }
@@ -163,9 +163,9 @@ fn endpoint(member: &Member, (host, port): (String, u16)) -> Endpoint {
     }
 }
 
-/// Ranks `broker` as the one to report as the leader of `range` if the real leader has no Kafka address. Uses
-/// rendezvous hashing with the SplitMix64 finalizer. All members must compute the same weights, so this function must
-/// never change.
+/// The rank of `broker` as a substitute leader of `range`. Clients are given a substitute if the real leader has no
+/// Kafka address. Uses rendezvous hashing with the SplitMix64 finalizer. All members must compute the same weights, so
+/// this function must never change.
 fn weight(range: RangeId, broker: i32) -> u64 {
     let mut x = (u64::from(range.0) << 32 | u64::from(broker.unsigned_abs())).wrapping_add(0x9e37_79b9_7f4a_7c15);
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

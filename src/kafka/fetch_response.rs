@@ -181,7 +181,8 @@ impl Out {
         self.buffer.put_slice(&content);
     }
 
-    /// Writes the length of an array or of bytes: 32 bits, or compact in flexible versions.
+    /// Writes the length prefix of an array or a byte string: a varint in Kafka's flexible versions, and otherwise 32
+    /// bits.
     fn array(&mut self, len: usize) {
         if self.flexible {
             self.varint(len + 1)

@@ -50,7 +50,7 @@ struct Sessions {
     memory: SharedLimit,
 }
 
-/// The partitions to serve, and their session, if there is one.
+/// The partitions that a fetch must serve, and its fetch session, if it has one.
 pub(crate) struct FetchContext<'a> {
     pub wants: RequestedPartitions,
     pub idle: IdlePartitions,
@@ -216,8 +216,9 @@ impl FetchSession<'_> {
         let Some(mut entry) = kept.by_number.remove(&self.number) else {
             return;
         };
-        // Drop the session if its tenant is now above its share of the session limits. That can happen because the
-        // share shrinks when other tenants use more. Eviction would not free this session: it removes only unused ones.
+        // Drop the session if its tenant now exceeds its share of the sessions or of their memory. A tenant's share
+        // shrinks when other tenants use more. Eviction would not drop this session, because it evicts only unused
+        // sessions.
         if entry.slot.is_above_share() || entry.memory.is_above_share() {
             return;
         }

@@ -127,8 +127,9 @@ async fn split<Q: GroupRequest>(
     Q::join(parts).ok_or_else(|| RequestError::Encoding("there is no partial response".into()))
 }
 
-/// ListGroups: lists the groups that this node coordinates, and the groups of members that clients reach only through
-/// this node's address. So a tool that asks every listed broker gets each group once.
+/// ListGroups: lists the groups that this node coordinates. Also lists the groups of each other coordinator that
+/// clients can reach only through this node's address. A tool that asks every advertised broker thus gets each group
+/// once.
 pub(super) async fn list(call: &KafkaCall, body: Bytes) -> Result<BytesMut, RequestError> {
     let request: ListGroupsRequest = dispatch::decode(call.version, body.clone())?;
     let others = coordinators_behind_this_broker(call);
@@ -164,9 +165,9 @@ fn coordinators_behind_this_broker(call: &KafkaCall) -> Result<Vec<NodeId>, Grou
     Ok(others.into_iter().filter(|node| broker_of(*node) == here).collect())
 }
 
-/// Returns a copy of the call for which the handler fails with NOT_COORDINATOR. It is used if the coordinator did not
-/// respond, or if the client must contact the coordinator directly. This member never retries the request; that is left
-/// to the client.
+/// Returns a copy of `call` that makes the request's handler respond with NOT_COORDINATOR. It is used if the
+/// coordinator did not respond, or if the client must contact the coordinator directly. This member never retries the
+/// request; that is left to the client.
 fn refused(call: &KafkaCall) -> KafkaCall {
     KafkaCall {
         refused: Some(GroupError::NotCoordinator),

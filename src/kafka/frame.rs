@@ -1,9 +1,11 @@
 //! Reads frames: a 32-bit length, then that many bytes.
 //!
-//! A frame takes memory from two budgets. While it arrives, it takes from the budget for incomplete frames, in step
-//! with the received bytes. Once complete, it takes from the budget for requests. So frames that never end can't block
-//! complete requests. Small frames skip the first budget. The port closes connections whose frames stall. If all frames
-//! wait for each other's memory, it closes the connections with the largest frames.
+//! Two memory budgets keep frames that never end from blocking complete requests. While a frame arrives, its received
+//! bytes count against the budget for incomplete frames, unless the frame is small. Once it is complete, it counts
+//! against the budget for requests.
+//!
+//! The port closes connections whose frames stall. If all incomplete frames wait for memory that the others hold, it
+//! closes the connections with the largest frames.
 
 use super::pool::Pool;
 use bytes::{BufMut, Bytes};
@@ -45,7 +47,7 @@ pub(crate) enum FrameError {
 pub(crate) struct KafkaFrame {
     /// The content, without the length.
     pub bytes: Bytes,
-    /// The frame's memory. It is released when the response is written.
+    /// The reservation for the frame's memory. It is released when the response is written.
     pub permit: BytePermit,
 }
 
@@ -86,8 +88,8 @@ impl FrameReader {
     ) -> Result<KafkaFrame, FrameError> {
         let prefix = self.length(source, activity).await?;
         let length = i32::from_be_bytes(prefix);
-        // Check for TLS explicitly. Read as a length, the first bytes of a TLS ClientHello could pass a high frame size
-        // limit.
+        // Check for TLS explicitly. The first bytes of a TLS ClientHello look like a large frame length, which a high
+        // `limit` would accept.
         let tls = std::mem::take(&mut self.first) && prefix.starts_with(&TLS_PREFIX);
         if length <= 0 || length as usize > limit || tls {
             let hint = hint(prefix);

@@ -1,14 +1,14 @@
 //! Checks every count and length of a request against the bytes received, before the codec decodes it.
 //!
-//! The codec allocates memory for as many elements as a frame announces, so four bytes could abort the process. A
-//! checked frame contains all it announces and decodes to at most [`Checked::memory`] bytes. As in Kafka, bytes after
-//! the body are ignored.
+//! The codec allocates memory for as many elements as a frame announces, so one forged count could exhaust the memory
+//! and abort the process. A checked frame contains all it announces and decodes to at most [`Checked::memory`] bytes.
+//! As in Kafka, bytes after the body are ignored.
 
 use super::schema::{Field, Shape};
 use super::table::Api;
 
-/// Maximum memory in bytes for a decoded request and for the fields that its response copies from it. Records stay in
-/// the frame, and do not count. The limit is enough for about 200,000 partitions.
+/// Maximum memory in bytes for a decoded request and for the fields that its response copies from it. Records do not
+/// count, because they are not copied out of the received bytes. The limit is enough for about 200,000 partitions.
 const MAX_DECODED: usize = 128 << 20;
 /// The longest string. Kafka has this limit for compact strings, too.
 const MAX_TEXT: usize = i16::MAX as usize;
@@ -17,10 +17,10 @@ const MAX_TEXT: usize = i16::MAX as usize;
 const TEXT_COPIES: usize = 4;
 /// The estimated memory in bytes of a decoded string, array or byte field, without the content that it points to.
 const REFERENCE_BYTES: usize = 32;
-/// The estimated memory in bytes of a map's first node. The codec allocates a map for each struct that has unknown
-/// tagged fields.
+/// The estimated memory in bytes of a `BTreeMap` with one entry. The Kafka codec allocates such a map for each struct
+/// that has unknown tagged fields.
 const TAG_NODE: usize = 512;
-/// Size of each entry in the map of a struct's unknown tagged fields.
+/// The estimated memory in bytes of one entry in the map of a struct's unknown tagged fields.
 const TAG_ENTRY: usize = 64;
 
 /// Why a frame is not decoded. The connection is closed, as the client would not understand a response.
@@ -45,7 +45,7 @@ pub(crate) struct Checked {
     /// Upper bound, in bytes, on the memory for the decoded request and for the fields that its response copies from
     /// it. The frame itself does not count.
     pub memory: usize,
-    /// Length of the body. Further bytes may follow.
+    /// The length of the request's body. The frame may have further bytes after the body.
     pub len: usize,
 }
 
@@ -265,7 +265,7 @@ impl<'a> FrameWalker<'a> {
     }
 }
 
-/// Maximum decoded size of a value, without the memory it refers to.
+/// The maximum size in bytes of a decoded value, without the contents of the strings and lists that it points to.
 fn decoded_size(shape: &Shape) -> usize {
     match shape {
         Shape::Fixed(n) => n.next_multiple_of(if *n < 8 { 4 } else { 8 }),

@@ -7,8 +7,9 @@
 //! ```
 //!
 //! Nothing is decoded before the guard has checked every count and length of the frame against the bytes received.
-//! Responses are sent in request order. The order of a produce is fixed when it is submitted, and another produce may
-//! follow at once. Any other request runs only when all earlier requests have their responses.
+//! Responses are sent in request order. Produce requests are pipelined: their order is fixed when they are submitted,
+//! so the next one need not wait for the previous response. Any other request runs only when all earlier requests have
+//! their responses.
 
 mod access;
 mod authentication;

@@ -1,7 +1,7 @@
-//! Declares topics for Kafka clients: on request, and by their first use (`--kafka-auto-create`).
+//! Creates topics for Kafka clients: on explicit request, or automatically on first use (`--kafka-auto-create`).
 //!
-//! As in Kafka, only a Metadata request creates a topic by its use, and only if the request allows it (KIP-361). Kafka
-//! responds before the topic exists. Here the response already has the topic, so that the first write succeeds.
+//! As in Kafka, only a Metadata request creates a topic automatically, and only if the request allows it (KIP-361).
+//! Kafka responds before the topic exists. Here the response already has the topic, so that the first write succeeds.
 
 use super::access::Access;
 use super::call::KafkaCall;
@@ -19,7 +19,7 @@ use uuid::Uuid;
 
 /// Maximum number of topics that one request creates. The client requests the remaining topics again.
 const MAX_TOPICS_PER_REQUEST: usize = 100;
-/// How long a Metadata request waits for the catalog.
+/// How long a Metadata request waits for the catalog to create missing topics.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What to do if a topic exists already.

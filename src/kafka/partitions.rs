@@ -122,10 +122,11 @@ impl<'a> LeaderLookup<'a> {
 }
 
 /// Builds the replica lists of a partition. `voters` has the nodes with their broker ids. `leader` has the leading node
-/// and the broker that is reported for it.
+/// and the broker id that is reported for it.
 ///
-/// If the leader has no Kafka address, another broker is reported as leader. The two then swap their ids in the lists,
-/// so that the reported leader is one of the replicas and the counts stay correct.
+/// If the real leader has no Kafka address, another broker is reported as leader. If that broker is a replica too, the
+/// real leader's id takes its place among the followers. The lists thus contain the reported leader, and keep their
+/// lengths.
 fn replicas(
     voters: &[(NodeId, i32)],
     leader: Option<(NodeId, i32)>,

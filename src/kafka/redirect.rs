@@ -19,13 +19,15 @@ use std::time::Duration;
 use storage::ids::{NodeId, TopicId};
 use tokio::time::Instant;
 
-/// The period after the loss of a leadership in which clients are redirected to the new leader. When the period begins,
-/// all members know the new leader. When it ends, clients have refreshed their metadata anyway.
+/// Clients are redirected to a range's new leader while the time since this node lost the leadership is within these
+/// bounds. By the lower bound, all members know the new leader. By the upper bound, clients have refreshed their
+/// metadata anyway.
 const NOTICE_PERIOD: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(10 * 60);
-/// How long a connection keeps refusing requests after it has refused one to redirect the client. Otherwise a pipelined
-/// request could overtake the refused one. A client that stays connected is served again afterwards.
+/// A connection redirects a client by refusing a request. It then refuses such requests for this long, so that a
+/// pipelined request can't overtake the refused one. A client that stays connected is served again afterwards.
 const NOTICE_TIME: Duration = Duration::from_secs(1);
-/// Maximum number of redirects that a connection remembers. It gets no further redirects until some have expired.
+/// Maximum number of redirects that a connection remembers. At this limit, the client is not redirected again until
+/// some of them have expired.
 const MAX_NOTICES: usize = 256;
 
 /// A kind of request that is safe to refuse: the client repeats it at the leader, and its application sees no error.
@@ -34,14 +36,14 @@ pub(crate) enum Repeatable {
     /// A produce or a fetch for this topic. Each topic is redirected separately, because some clients refresh their
     /// metadata topic by topic.
     Records(TopicId),
-    /// The heartbeat of a group's member.
+    /// A heartbeat from a member of a group.
     Heartbeat,
 }
 
-/// The redirects of one connection.
+/// Tracks which requests of one connection were redirected to a new leader.
 #[derive(Debug, Default)]
 pub(crate) struct Redirects {
-    /// When the redirect of each kind of request to each new leader began.
+    /// For each kind of request and each new leader: when this member began to redirect such requests to that leader.
     notices: Mutex<HashMap<(Repeatable, NodeId), Instant>>,
     /// The correlation id of the last request that has arrived.
     last_request: AtomicI32,
@@ -53,8 +55,9 @@ impl Redirects {
         self.last_request.store(correlation, Relaxed);
     }
 
-    /// Whether to refuse this request in order to redirect the client to `leader`, to which this member lost a
-    /// leadership at `lost`. Each loss causes one redirect, which lasts `NOTICE_TIME`.
+    /// Whether to refuse this request in order to redirect the client to `leader`. `lost` is the time at which this
+    /// member lost a leadership to `leader`. Each such loss causes one redirect, during which requests are refused for
+    /// `NOTICE_TIME`.
     fn should_redirect(&self, request: Repeatable, leader: NodeId, lost: Instant) -> bool {
         let mut notices = self.notices.lock();
         match notices.get(&(request, leader)) {
@@ -73,9 +76,9 @@ impl Redirects {
 }
 
 impl KafkaCall {
-    /// Whether the client must send a request to `leader` directly, instead of having it forwarded. `request` is the
-    /// kind of request, or `None` if it is not safe to refuse. With `None`, the client is redirected only if this
-    /// member is leaving the store.
+    /// Whether the client must send a request to `leader` directly, instead of having it forwarded. A redirect refuses
+    /// the request. `request` is the kind of request, or `None` for a request that is not safe to refuse. Such a
+    /// request is redirected only if this member is leaving the store.
     pub(crate) fn must_redirect(&self, leader: NodeId, request: Option<Repeatable>) -> bool {
         if !self.can_reach(leader) {
             return false;
@@ -87,7 +90,8 @@ impl KafkaCall {
         {
             return true;
         }
-        // Do not redirect a client that skipped ApiVersions: such a simple program may not look for leaders either.
+        // Do not redirect a client that skipped ApiVersions. Such a simple client may be unable to look up the new
+        // leader.
         let Some(request) = request.filter(|_| self.peer.library.get().is_some()) else {
             return false;
         };
@@ -95,9 +99,9 @@ impl KafkaCall {
         lost.is_some_and(|lost| self.peer.redirects.should_redirect(request, leader, lost))
     }
 
-    /// Whether a successful produce response names `leader` as the partition's new leader (KIP-951). This hint
-    /// redirects producers without idempotence: refusing their batches could reorder them. librdkafka follows the hint,
-    /// although Kafka sends it only with errors.
+    /// Whether a successful produce response should name `leader` as the partition's new leader (KIP-951). This hint
+    /// redirects producers without idempotence, whose batches could be reordered by a refusal. librdkafka follows the
+    /// hint even in a successful response, although Kafka sends it only with errors.
     ///
     /// Only the response to the connection's latest request has the hint. Otherwise the producer's next batch would go
     /// to the leader, and overtake batches that still wait here.

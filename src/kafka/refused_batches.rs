@@ -30,11 +30,12 @@ use tokio::time::Instant;
 /// Maximum number of pairs of producer and partition that a connection tracks.
 const MAX_PRODUCERS: usize = 4096;
 
-/// How long a batch that is missing from a producer's sequence is assumed to be on its way to another member. This is
-/// longer than an election and the timeout for an unreachable member.
+/// When a producer's sequence has a gap, the missing batch is assumed for this long to be on its way to another member.
+/// The time exceeds an election, and also the timeout for an unreachable member.
 const IN_FLIGHT_TIME: Duration = Duration::from_secs(30);
-/// How long the batches behind a refused batch get a retriable error. If the client has not resent the refused batch by
-/// then, it is assumed to have given it up: clients pause for at most a second between tries.
+/// After a batch is refused, the producer's following batches get a retriable error for this long. If the client has
+/// not resent the refused batch by then, the batch counts as abandoned, because clients pause for at most a second
+/// between tries.
 const RESEND_TIME: Duration = Duration::from_secs(3);
 
 /// Where a producer wrote before the current topic existed. Such a producer continues with its old sequence numbers.
@@ -42,7 +43,7 @@ const RESEND_TIME: Duration = Duration::from_secs(3);
 pub(crate) enum Predecessor {
     /// A dropped topic of the same name.
     Topic(TopicId),
-    /// A store that this one has replaced at the same address.
+    /// An earlier store that ran at the same address as this store.
     Store,
 }
 
@@ -57,13 +58,13 @@ pub(crate) struct Sequenced {
     next: i32,
 }
 
-/// The state of a producer and partition on one connection.
+/// Tracks which batches of one producer were stored or refused, for one partition and one connection.
 #[derive(Debug, Default)]
 struct ProducerState {
     /// The epoch and the first sequence of the earliest refused batch. Cleared when that batch is stored.
     missing: Option<(i16, i32)>,
-    /// When a batch first failed with a sequence gap because a preceding batch had been refused. Reset whenever a batch
-    /// is recorded as refused or stored.
+    /// When a batch first failed with a sequence gap that was caused by the refusal of an earlier batch. Cleared
+    /// whenever a batch is recorded as refused or stored.
     awaited_since: Option<Instant>,
     /// The newest producer epoch in which this connection has stored a batch, and the sequence number that follows the
     /// last such batch.
@@ -74,13 +75,13 @@ struct ProducerState {
 }
 
 impl ProducerState {
-    /// True if a batch of this epoch or a newer one was stored.
+    /// Whether this connection has stored a batch with this producer epoch or a newer one.
     fn has_stored(&self, epoch: i16) -> bool {
         self.stored.is_some_and(|(newest, _)| newest >= epoch)
     }
 }
 
-/// The refused and stored batches of a connection, by producer and partition.
+/// Tracks which batches of a connection were refused and which were stored, for each producer and partition.
 #[derive(Debug, Default)]
 pub(crate) struct RefusedBatches {
     known: Mutex<HashMap<(PartitionId, i64), ProducerState>>,
@@ -111,15 +112,16 @@ impl Sequenced {
         (self.epoch, self.first)
     }
 
-    /// True if this batch was sent after the batch with the given epoch and first sequence. The epochs must be equal.
+    /// True if this batch was sent after the batch with the given producer epoch and first sequence number. Always
+    /// false if the epochs differ.
     fn is_after(&self, (epoch, first): (i16, i32)) -> bool {
         self.epoch == epoch && (1..i32::MAX / 2).contains(&distance(first, self.first))
     }
 }
 
 impl RefusedBatches {
-    /// Records a refused batch that the client must resend. The sequence gap that it leaves can then be reported as
-    /// retriable for the batches sent after it.
+    /// Records a refused batch that the client must resend. The client's later batches then have a gap in their
+    /// sequence numbers, and can be refused with a retriable error.
     pub(crate) fn refused(&self, batch: Sequenced) {
         self.update_state(batch, |known| {
             known.awaited_since = None;
@@ -140,11 +142,12 @@ impl RefusedBatches {
         });
     }
 
-    /// True if `batch` may be its producer's first in this partition, and so may start at any sequence. Call it for a
-    /// producer that continues its sequence numbers from `predecessor`: a dropped topic of the same name, or a replaced
-    /// store. Once a batch counts as first, this returns false for the batches sent after it.
+    /// True if `batch` may be its producer's first in this partition, and so may start at any sequence number. Once a
+    /// batch counts as first, this returns false for the batches sent after it.
     ///
-    /// `has_peers`: the store has other members, to which preceding batches may be in flight.
+    /// Call this for a producer that continues its sequence numbers from `predecessor`: a dropped topic of the same
+    /// name, or a replaced store. `has_peers` says whether the store has other members. If so, the producer's earlier
+    /// batches may still be on their way to them.
     pub(crate) fn may_begin(&self, batch: Sequenced, predecessor: Predecessor, has_peers: bool) -> bool {
         let continues = || match predecessor {
             Predecessor::Topic(topic) => self.continues_earlier_topic(batch, topic),
@@ -202,7 +205,8 @@ impl RefusedBatches {
         })
     }
 
-    /// True if the batch that should precede `batch` may still be on its way to another member, on another connection.
+    /// True if a sequence gap before `batch` may be temporary: the producer may have sent the preceding batch to
+    /// another member, and that batch may not be stored yet.
     pub(crate) fn may_be_in_flight(&self, batch: Sequenced) -> bool {
         self.update_state(batch, |known| {
             if known.has_stored(batch.epoch) {

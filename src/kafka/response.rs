@@ -17,7 +17,7 @@ pub(crate) enum KafkaResponse {
     /// A framed response in several pieces, so that stored batches are sent without copying. The permit covers the
     /// memory of the pieces.
     Pieces(Vec<Piece>, BytePermit),
-    /// A framed response after which the connection closes, and the reason.
+    /// A framed response after which the connection closes, and the error that causes the close.
     Last(BytesMut, RequestError),
     /// No response: the client did not want one.
     Nothing,
@@ -43,7 +43,7 @@ pub(crate) enum RequestError {
     AuthenticationRequired(ApiKey),
     #[error("the client uses a SASL mechanism other than PLAIN")]
     Mechanism,
-    /// The password is wrong, throttled, or could not be checked.
+    /// The password is wrong or could not be checked, or the client is throttled.
     #[error("authentication failed")]
     AuthenticationRefused,
     #[error("its requests may be stale")]

@@ -1,10 +1,11 @@
-//! Types that describe the layouts of requests. The guard checks a request against its layout before the codec decodes
-//! it.
+//! Types that describe the layouts of requests. `guard.rs` checks a request against its layout before the request is
+//! decoded.
 //!
-//! The codec allocates each array at the length that the frame announces. Nothing in the bytes distinguishes such a
-//! length from another number, so the guard must know where the arrays are.
+//! The decoder allocates each array at the length that the frame announces, so these lengths must be checked first.
+//! Nothing in the bytes distinguishes such a length from another number, so the check needs the layout to find the
+//! arrays.
 
-/// The content of a field. Only lengths matter here.
+/// The wire format of a field, described only as far as is needed to find the field's length.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Shape {
     /// A fixed-size value of this many bytes.
@@ -13,7 +14,7 @@ pub(super) enum Shape {
     Text,
     /// Bytes or records: 32-bit or compact length, nullable.
     Blob,
-    /// An array of values without tagged fields.
+    /// An array whose elements are plain values, which have no tagged fields.
     Values(&'static Shape),
     /// An array of structs, each with its own tagged fields.
     Structs(&'static [Field]),

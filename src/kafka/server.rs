@@ -26,7 +26,7 @@ use tls::ClientStream;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-/// Maximum size of the free frame buffers in bytes.
+/// The maximum total size, in bytes, of the unused frame buffers that are kept for reuse.
 const POOL_BYTES: usize = 64 << 20;
 /// Minimum interval between two log lines about invalid topic names. A misconfigured client repeats its requests.
 const NAME_LOG_INTERVAL: Duration = Duration::from_secs(600);

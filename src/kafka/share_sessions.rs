@@ -1,7 +1,7 @@
-//! Share sessions (KIP-932): the partitions from which a member of a share group fetches.
+//! Share sessions (KIP-932): the partitions from which a consumer of a share group fetches.
 //!
-//! A session belongs to its connection, whichever members lead the partitions. When a session ends, the records that it
-//! has acquired are released.
+//! A session is kept with the consumer's connection, regardless of which nodes lead the partitions. When a session
+//! ends, the records that it has acquired are released.
 
 use broker::queues::{QueuePartition, Queues, Worker};
 use cluster::catalog::Account;
@@ -24,12 +24,12 @@ const MAX_PARTITIONS: usize = 10_000;
 /// The sessions of a connection may have this many partitions in total without a permit. Beyond that, they need a
 /// permit from the node-wide [`SessionCapacity`].
 const FREE_PARTITIONS: usize = 256;
-/// Maximum total number of partitions in the node's large share sessions ([`SessionCapacity`]). A partition takes about
-/// 100 bytes.
+/// Maximum number of partitions in the share sessions of all connections that need a permit from [`SessionCapacity`]. A
+/// partition takes about 100 bytes.
 const SHARED_PARTITIONS: usize = 500_000;
 
 /// The node's limit on the total number of partitions in share sessions. It applies only to connections whose sessions
-/// have more than `FREE_PARTITIONS`.
+/// have more than `FREE_PARTITIONS` partitions in total.
 #[derive(Debug)]
 pub(crate) struct SessionCapacity(SharedLimit);
 
@@ -94,8 +94,8 @@ impl Drop for ShareSession {
 pub(crate) struct ShareSessions(Mutex<Vec<ShareSession>>);
 
 impl ShareSessions {
-    /// Opens a session, or takes the member's existing session out of the list. Fails if `epoch` is not valid for the
-    /// session's next request.
+    /// Removes the session of a share group member from this list and returns it, or opens a new session. Fails if the
+    /// request's session `epoch` is not valid.
     pub fn take(
         &self,
         queues: &Arc<Queues>,
@@ -155,7 +155,8 @@ impl ShareSessions {
         Ok(())
     }
 
-    /// Keeps a session for its next request. If the last request has closed the session, releases its records instead.
+    /// Keeps a share session for its next request. If the request just handled has closed the session, releases the
+    /// records that the session holds instead.
     pub async fn put_back(&self, mut session: ShareSession) {
         if session.epoch == CLOSE_EPOCH {
             session.release().await;

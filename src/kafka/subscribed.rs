@@ -7,10 +7,10 @@ use kafka_protocol::messages::TopicName;
 use parking_lot::Mutex;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// Maximum number of short names that a connection remembers.
+/// Maximum number of short topic names that a connection remembers from its last subscription.
 const MAX_NAMES: usize = 10_000;
 
-/// Sorted hashes of the short names in the connection's last subscription.
+/// Sorted hashes of the short topic names in the connection's last subscription.
 #[derive(Debug, Default)]
 pub(crate) struct SubscribedNames(Mutex<Vec<u64>>);
 

@@ -1,5 +1,5 @@
-//! The API table: the served requests, their versions and their layouts. The ApiVersions response, the guard, the
-//! connections and the tests of every version use it.
+//! The table of the Kafka requests that are served, with their versions and field layouts. It is used by the
+//! ApiVersions response, the check of requests before decoding (`guard`), the connections, and the tests.
 
 use super::schema::{BLOB, Field, I8, I8S, I16, I32, I32S, I64, TEXT, TEXTS, UUID, array, structure};
 use kafka_protocol::messages::ApiKey;
@@ -32,10 +32,10 @@ pub struct Api {
 /// How current this member's catalog must be for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Consistency {
-    /// Clients take the response as final, so the request runs behind a read barrier.
+    /// The request waits for a read barrier, because clients take its response as final and do not retry.
     Confirmed,
-    /// The request runs on this member's catalog, which may be behind. Clients retry if a topic is missing, so a read
-    /// barrier is needed only before permission is denied.
+    /// The request uses this member's catalog, which may be outdated. A missing topic is harmless, because clients
+    /// retry. The request takes a read barrier only if it would otherwise be denied for lack of a permission.
     Local,
     /// For requests with which clients look for a leader or coordinator. Like `Local`, they take no read barrier.
     /// Clients repeat them at the same member until they succeed. So a member without a majority closes the connection

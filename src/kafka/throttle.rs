@@ -43,9 +43,9 @@ impl KafkaCall {
         Ok(())
     }
 
-    /// Returns how many bytes of records the fetch may return: the read quota for one second. If the client has
-    /// exceeded its quota, first waits for at most `MAX_FETCH_DELAY`. Returns `None` if that is too short to pay off
-    /// the excess.
+    /// Returns how many bytes of records the fetch may return, which is one second's worth of the read quota. A client
+    /// that has exceeded its quota first waits out its throttle delay, for at most `MAX_FETCH_DELAY`. Returns `None` if
+    /// the delay is longer than that.
     pub async fn fetch_quota(&self) -> Option<usize> {
         let quotas = &self.shared.auth.quotas;
         let client = self.quota_client(&self.subject);

@@ -49,9 +49,11 @@ pub(crate) fn settings(topic: &Topic) -> TopicSpec {
     }
 }
 
-/// The settings of a topic as they take effect. Writes wait only for a majority of the replicas, so a higher
-/// `min.insync.replicas` is reported as that majority. For example, a value of 3 is valid with one replica (it is
-/// capped at 1), but is reported as 2 once the topic has three replicas.
+/// The settings of a topic as they take effect. A write waits only for a majority of the replicas, so a higher
+/// `min.insync.replicas` is reported as that majority.
+///
+/// For example, a topic with one replica may be given the value 3, because the value is capped at the number of
+/// replicas. Once the topic has three replicas, the value is reported as 2.
 pub(crate) fn effective_settings(state: &CatalogState, topic: &Topic) -> TopicSpec {
     let mut settings = settings(topic);
     let namespace = state.namespace_by_id(topic.namespace);
@@ -80,8 +82,8 @@ fn invalid(why: String) -> AdminError {
     AdminError::new(ResponseError::InvalidConfig, why)
 }
 
-/// Whether a majority of the replicas satisfies `min.insync.replicas`. As in Kafka, the setting is capped at the number
-/// of replicas (KIP-966).
+/// Whether a majority of the replicas is enough to satisfy `min.insync.replicas`. As in Kafka, the setting is capped at
+/// the number of replicas (KIP-966).
 fn waits_for_enough(settings: &TopicSpec, replicas: usize) -> bool {
     settings.min_in_sync.map_or(1, usize::from).min(replicas) <= majority(replicas)
 }
@@ -172,7 +174,7 @@ pub fn topic_setting(topic: &Topic, config: &KafkaConfig, name: &str) -> Option<
     Some(topic_value(&settings(topic), config, find(name).ok()?).0)
 }
 
-/// The value of a topic key, with its source.
+/// The value of the topic config `key`, and the source of that value.
 pub(crate) fn topic_value(settings: &TopicSpec, config: &KafkaConfig, key: &ConfigKey) -> (String, ConfigSource) {
     let field = fields::get(settings, key.name);
     // A setting is stored twice: as a typed field, and as the text that a Kafka client sent. TessariQL changes only the

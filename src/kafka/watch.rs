@@ -37,7 +37,7 @@ impl CatalogWatch {
         authenticated.insert(Arc::as_ptr(peer) as usize, Arc::downgrade(peer));
     }
 
-    /// Ends the connections whose user was dropped or has changed its password.
+    /// Closes each connection whose user was dropped or now has a different password.
     fn sweep(&self, view: &CatalogState) {
         let peers: Vec<Arc<KafkaPeer>> = {
             let mut authenticated = self.authenticated.lock();
@@ -52,7 +52,8 @@ impl CatalogWatch {
     }
 }
 
-/// Watches all changes of the catalog. Returns when the catalog is closed.
+/// Notifies connections when topics, users or grants change, and closes those whose user was dropped or has a new
+/// password. Returns when the catalog is closed.
 pub(crate) async fn watch_catalog(shared: Arc<KafkaContext>) {
     let catalog = shared.broker.catalog();
     let on_any = || shared.watch.changes.send_replace(());

@@ -22,7 +22,8 @@ const SENDFILE_BYTES: usize = 1 << 20;
 
 /// The writing half of a client connection: a TCP socket, or a stream that wraps a socket.
 pub(crate) trait ResponseSink: AsyncWrite + Unpin + Send {
-    /// Sends bytes of a file without copying them through this process; `None` if that is not possible.
+    /// Sends up to `_len` bytes of a file without copying them through this process, and returns how many were sent.
+    /// Returns `None` if they can't be sent that way.
     fn send_file(
         &self,
         _file: &Arc<dyn File>,
@@ -51,7 +52,8 @@ impl ResponseSink for tcp::WriteHalf<'_> {
     }
 }
 
-/// TLS must encrypt each byte in this process, so files are read in pieces of limited size.
+/// With TLS, this process must encrypt each byte, so `sendfile` can't be used. Records in files are instead read into
+/// memory, in pieces of limited size.
 impl ResponseSink for WriteHalf<&mut ClientStream> {}
 
 /// Writes one buffer completely, and flushes the sink.

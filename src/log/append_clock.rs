@@ -17,8 +17,8 @@ use super::partition::PartitionLog;
 /// clock was set back. Smaller steps may be normal skew: members' clocks may differ by up to two minutes.
 const SET_BACK_MS: i64 = 180_000;
 
-/// Maximum number of times that a partition records a clock being set back. After that, its append times no longer
-/// follow a clock backwards. They may then stay in the future, which delays retention.
+/// How many times a partition's append times may jump back because a clock was set back. After that many jumps, the
+/// append times never decrease. They may then stay in the future, which delays retention.
 const MAX_SETBACKS: usize = 256;
 
 /// Assigns append times to the batches of one partition. It is replicated state, and is deleted with the partition.
@@ -27,8 +27,8 @@ const MAX_SETBACKS: usize = 256;
 pub struct AppendClock {
     /// The append time of the last batch, even if that batch was deleted.
     pub last_ms: i64,
-    /// For each time that a clock was set back: the first offset after the setback, and the lowest time that Redis
-    /// entry ids may have from that offset on. Both values ascend.
+    /// One entry for each occasion on which a clock was set back: the first offset after the setback, and the lowest
+    /// time that Redis entry ids may have from that offset on. Offsets and times both ascend along the list.
     pub setbacks: Vec<(Offset, i64)>,
 }
 

@@ -1,10 +1,10 @@
 //! Compaction: removes the records whose key has a newer record.
 //!
-//! ```text
-//!   log start           compacted end                                log end
-//!       |---- one record a key ----|---- dirty ----|---- not yet ----|
-//!                                                    active, too young, or in no checkpoint
-//! ```
+//! A log has three consecutive parts:
+//!
+//! 1. The compacted part, which has one record for each key.
+//! 2. The dirty part, which is ready to be compacted.
+//! 3. The segments that can't be compacted yet, because they are active, too young, or not covered by a checkpoint.
 //!
 //! A pass records the newest offset of each key in the dirty part. Then it rewrites the segments up to the end of that
 //! part, oldest first, and merges small segments. If the table of keys fills up, the pass ends early, and a later pass
@@ -47,8 +47,8 @@ pub struct Compaction {
     /// removed.
     pub delete_horizon_ms: i64,
     /// Tombstones from this offset on are kept, because another replica may still need them to learn of the deletion.
-    /// Below this offset, all replicas are compacted, and the tombstones on the other replicas have expired
-    /// ([`PartitionLog::expired_end`]).
+    /// Below this offset, all replicas are compacted, and the other replicas' tombstones have reached their delete
+    /// horizon ([`PartitionLog::expired_end`]).
     pub compacted_everywhere: Offset,
     /// Segments are merged up to this size in bytes, and never beyond the maximum size of a segment.
     pub merge_bytes: Option<u64>,
@@ -109,8 +109,8 @@ impl PartitionLogState {
         let mut end = Offset(0);
         for (number, segment) in self.segments.iter().enumerate().skip(self.held_segments()) {
             end = segment.marks.compacted_end.max(end);
-            // Stop at the first segment that is not fully compacted, even if later segments are. Such a segment results
-            // from a repair that has brought obsolete records back.
+            // Stop at the first segment that is not fully compacted, even if later segments are. That order can arise
+            // when a repair brings obsolete records back into a segment.
             if end < self.segment_end(number) {
                 break;
             }
@@ -138,7 +138,8 @@ impl PartitionLogState {
     }
 }
 
-/// Whether dirty segments make up at least `min_ratio` of the bytes in `segments`.
+/// Whether the segments that end after `compacted_end` make up at least `min_ratio` of the bytes in `segments`. False
+/// if those segments have no bytes.
 fn is_dirty_enough(segments: &[Candidate], compacted_end: Offset, min_ratio: f64) -> bool {
     let bytes = |from| segments.iter().filter(|s| s.end > from).map(|s| s.bytes).sum::<u64>() as f64;
     let dirty = bytes(compacted_end);
@@ -184,10 +185,10 @@ impl PartitionLog {
         if let Some(dirty_end) = dirty_end {
             pass.read_keys(dirty_end)?;
             // A repair can bring obsolete records back into a segment, while later segments stay marked as compacted.
-            // If this pass ends before those later segments, it does not see their keys, so some obsolete records
-            // remain. The old marks must then no longer count. So mark the last segment of the pass as only partly
-            // compacted, and rewrite it first. In any other order, a crash could leave a log that wrongly counts as
-            // compacted.
+            // If this pass ends before those later segments, it does not see their keys, and some obsolete records
+            // remain. The marks of the later segments must then no longer count, so this pass marks its last segment as
+            // only partly compacted. It rewrites that segment first: in any other order, a crash could leave a log that
+            // wrongly counts as compacted.
             let is_overtaken = self
                 .state
                 .lock()
@@ -341,9 +342,9 @@ impl<'a> CompactionPass<'a> {
     fn rewrite(&self, segments: &[Candidate]) -> RewriteResult<u64> {
         let ids: Vec<SegmentId> = segments.iter().map(|segment| segment.id).collect();
         let end = segments[segments.len() - 1].end;
-        // Verify the old segments first. Otherwise the new index would hide the damage of an old index, and its lost
-        // append times would never be repaired. Recording the damage lets the caller's `throttle` callback interrupt
-        // the compaction, so that a repair runs first.
+        // Verify the old segments first. If an old index is damaged, the new index would hide that, and the append
+        // times lost with the old index would never be repaired. Once the damage is recorded, the caller's `throttle`
+        // callback can interrupt the compaction, so that a repair runs first.
         for id in &ids {
             if let Err(damage) = self.log.verify_files(*id) {
                 self.log.note_damage(id.base.max(self.log.log_start()), &damage);
@@ -365,8 +366,8 @@ impl<'a> CompactionPass<'a> {
         draft.commit(times.at(end - 1), marks)
     }
 
-    /// Returns the batch with only the records that are kept, or `None` if there are none. Records its tombstones in
-    /// `marks`.
+    /// Returns the batch with only the records that are kept, or `None` if there are none. Notes in `marks` if the
+    /// batch still has a tombstone.
     fn filter(&self, header: &BatchHeader, batch: &Bytes, marks: &mut CompactionMarks) -> io::Result<Option<Bytes>> {
         if header.base_offset >= self.end {
             return Ok(Some(batch.clone()));
@@ -406,7 +407,8 @@ impl<'a> CompactionPass<'a> {
         if has_expired {
             self.log.note_purge(record.offset + 1);
         }
-        // As in Kafka, records without a key are removed. They are from before the topic was compacted.
+        // As in Kafka, records without a key are removed. They were written before compaction was enabled for the
+        // topic.
         !has_expired && record.key.is_some_and(|key| self.keys.is_newest(key, record.offset))
     }
 

@@ -9,7 +9,8 @@ pub(super) struct Epochs {
 }
 
 impl Epochs {
-    /// Records an append of `epoch` at `offset`. Filler batches have the epoch -1, and begin no epoch.
+    /// Records that a batch with the leader epoch `epoch` was appended at `offset`. Filler batches have the epoch -1,
+    /// and are ignored.
     pub fn note(&mut self, epoch: i32, offset: Offset) {
         if epoch > self.latest().unwrap_or(-1) {
             self.list.push((epoch, offset));
@@ -25,7 +26,8 @@ impl Epochs {
         }
     }
 
-    /// Epoch of the batch that begins at `offset`. The first batch may begin before the log start.
+    /// The leader epoch of the batch that begins at `offset`. `offset` may be below the log start, because the log's
+    /// first batch may begin there.
     pub fn at(&self, offset: Offset) -> Option<i32> {
         let begun = self.list.partition_point(|(_, first)| *first <= offset);
         self.list.get(begun.saturating_sub(1)).map(|(epoch, _)| *epoch)

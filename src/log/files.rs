@@ -62,7 +62,7 @@ impl FileCache {
         Ok(file)
     }
 
-    /// Opens a file by its name and checks its header, even if it is open already.
+    /// Opens a file by its name and checks its header. It opens the file anew even if the cache already has it open.
     pub fn open_again(&self, id: FileId) -> io::Result<Arc<dyn File>> {
         let path = self.path(id);
         let file = self.with_descriptor(|| self.fs.open(&path))?;
@@ -104,7 +104,7 @@ impl FileCache {
         }
     }
 
-    /// Truncates a file, whatever its header says.
+    /// Truncates a file to `len` bytes, without checking its header.
     pub fn cut(&self, id: FileId, len: u64) -> io::Result<()> {
         self.with_descriptor(|| self.fs.open(&self.path(id)))?.set_len(len)
     }
@@ -157,7 +157,7 @@ impl FileCache {
     }
 }
 
-/// Number of files to keep open: a third of the process's limit.
+/// The maximum number of files to keep open: a third of the process's limit on open files, but between 64 and 16,384.
 pub(super) fn open_limit() -> usize {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     (limit.unwrap_or(u64::MAX) / 3).clamp(64, 16_384) as usize

@@ -41,7 +41,7 @@ impl FileKind {
 pub(super) struct SegmentId {
     /// The segment's first offset.
     pub base: Offset,
-    /// Set if compaction wrote the segment.
+    /// Set if compaction or a repair wrote the segment.
     pub rewrite: Option<Rewrite>,
 }
 
@@ -65,7 +65,7 @@ impl SegmentId {
 /// `generation`) in its offset range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Rewrite {
-    /// The offset after the segment.
+    /// The first offset after the segment's last offset.
     pub end: Offset,
     /// Orders successive rewrites of the same offsets: the higher generation is newer. It starts at 1, and segments
     /// that were never rewritten count as 0.
@@ -77,7 +77,7 @@ pub(super) struct Rewrite {
 pub(super) struct CompactionMarks {
     /// Below this offset, the log has at most one record of each key.
     pub compacted_end: Offset,
-    /// Delete horizon and offset of the segment's tombstone that expires first.
+    /// For the segment's tombstone that expires first: its expiry time (delete horizon) and its offset.
     pub tombstone: Option<(i64, Offset)>,
 }
 

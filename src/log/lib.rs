@@ -181,7 +181,7 @@ pub struct LogCheckpoint {
     pub log_start: Offset,
     /// Next offset to be assigned.
     pub log_end: Offset,
-    /// Base offset of the active segment, if there is any file.
+    /// Base offset of the active segment. `None` if the partition has no segment file.
     pub segment: Option<Offset>,
     /// Length of the active segment in bytes.
     pub segment_len: u64,

@@ -126,8 +126,8 @@ impl Logs {
         all
     }
 
-    /// The log and one offset of each segment that is known to be damaged. Reads and [`PartitionLog::scrub`] find the
-    /// damage.
+    /// For each segment that is known to be damaged, returns its partition log and one of its offsets. Damage becomes
+    /// known through reads and [`PartitionLog::scrub`].
     pub fn damaged(&self) -> Vec<(Arc<PartitionLog>, Offset)> {
         let known = self.shared.damaged.lock().clone();
         let still_stored = |((id, segment), offset)| {
@@ -246,7 +246,8 @@ impl Logs {
             if let Some(extents) = shared.config.extents.as_ref() {
                 retry_while_full(&shared, || sync_extents(&shared, extents))?;
             }
-            // Take the lock only now: a job that waits for disk space must not block other sync jobs.
+            // Take the lock only after the flushes above. They may wait for disk space, which must not block other sync
+            // jobs.
             let _one = shared.syncing.lock();
             shared.check()?;
             let done = sync(&shared, &logs);
@@ -280,9 +281,10 @@ impl Drop for Logs {
     }
 }
 
-/// Syncs the changed files of `logs`. If there are many, syncs the whole file system instead, if possible. Otherwise
-/// starts write-back for all files before it syncs any. Each sync then has little left to do, and the file system can
-/// combine their journal commits.
+/// Syncs the changed files of `logs`. If there are many, tries to sync the whole file system in one call instead.
+///
+/// When it syncs the files individually, it first starts write-back for all of them. Each sync then has little left to
+/// do, and the file system can combine their journal commits.
 fn sync(shared: &LogContext, logs: &[Arc<PartitionLog>]) -> io::Result<()> {
     let work: Vec<_> = logs
         .iter()
@@ -329,7 +331,7 @@ pub(super) fn sync_extents(shared: &LogContext, extents: &Extents) -> io::Result
     })
 }
 
-/// The offset below which a partition needs no extents.
+/// The offset below which a partition needs no extents; `Offset::MAX` if the partition does not exist.
 pub(super) fn first_needed_extent(partitions: &Partitions, id: PartitionId) -> Offset {
     let partitions = partitions.read();
     partitions.get(&id).map_or(Offset::MAX, |log| log.first_needed_extent())

@@ -19,7 +19,7 @@ use storage::ids::PartitionId;
 const MAX_CURSORS: usize = 8;
 
 /// Counts what clients wrote to a partition and read from it while this node led it. The broker updates the counters.
-/// They are kept in the log, because appends and reads already have the log and need no further lookup.
+/// They are part of the in-memory `PartitionLog`, which appends and reads already hold, so an update needs no lookup.
 #[derive(Debug, Default)]
 pub struct ClientTraffic {
     pub appended_records: AtomicU64,
@@ -58,13 +58,15 @@ pub(super) struct PartitionLogState {
     pub log_end: Offset,
     /// The first offset of each active [hold](super::LogHold), in ascending order.
     pub holds: Vec<Offset>,
-    /// The first offset that holds can still read. Set only while they keep records below the log start on disk.
+    /// The first offset that is still readable through a hold. `None` unless a hold keeps records below the log start
+    /// on disk.
     pub held_start: Option<Offset>,
     /// The log end of the last durable checkpoint. Recovery keeps everything below it.
     pub checkpoint_end: Offset,
     /// How often compaction has replaced segments.
     pub rewrites: u32,
-    /// All tombstones that compaction or repairs have removed since the log was opened had offsets below this one.
+    /// An upper bound (exclusive) on the offsets of the tombstones that compaction or repairs have removed since the
+    /// log was opened.
     pub purged_end: Offset,
     /// Records below this offset were written before the log was opened, or were copied from another member.
     pub inherited_end: Offset,
@@ -113,7 +115,7 @@ impl PartitionLogState {
         self.segments.partition_point(|s| s.base <= offset).checked_sub(1)
     }
 
-    /// A segment, unless it was removed or replaced.
+    /// Returns the segment `id`, or `None` if it was removed or replaced.
     pub fn segment(&mut self, id: SegmentId) -> Option<&mut Segment> {
         let at = self.segments.binary_search_by_key(&id, Segment::id).ok()?;
         Some(&mut self.segments[at])
@@ -210,7 +212,7 @@ impl PartitionLog {
         self.shared.appended(queue.then(|| self.clone()));
     }
 
-    /// Whether a segment may have this size.
+    /// Whether `bytes` is within the size limit of this partition's segments.
     pub(super) fn fits_into_segment(&self, bytes: u64) -> bool {
         let is_compacted = || self.shared.compacted.load().contains(&self.id.topic);
         bytes <= self.shared.config.segment_bytes && (bytes <= COMPACTED_SEGMENT_BYTES || !is_compacted())
@@ -320,8 +322,9 @@ impl PartitionLog {
         }
     }
 
-    /// The log start that retention by append time and by size would set at `now_ms`. It deletes whole segments. The
-    /// active segment can expire by time, if its newest batch is old enough, but not by size.
+    /// The log start that would result from applying retention by append time and by size at `now_ms`. Retention
+    /// removes only whole segments. The active segment is never removed because of size, but expires once its newest
+    /// batch is old enough.
     pub fn retention_start(&self, now_ms: i64, retain_ms: Option<u64>, retain_bytes: Option<u64>) -> Offset {
         let segments = self.segments();
         let mut point = self.log_start();
@@ -398,14 +401,14 @@ impl PartitionLog {
         }
     }
 
-    /// Reports that a checkpoint with this log end is durable. Compaction may replace the segments below it.
+    /// Reports that a checkpoint with this log end is durable. Compaction may now replace the segments below `log_end`.
     pub fn checkpointed(&self, log_end: Offset) {
         let mut state = self.state.lock();
         assert!(log_end <= state.log_end, "a checkpoint at {log_end} is beyond the log");
         state.checkpoint_end = log_end;
     }
 
-    /// Runs a lookup in files, and repeats it if compaction has replaced segments meanwhile.
+    /// Runs `lookup`, which reads segment files. Runs it again if compaction has replaced segments meanwhile.
     pub fn between_rewrites<T>(&self, lookup: impl Fn() -> T) -> T {
         loop {
             let before = self.state.lock().rewrites;

@@ -35,7 +35,7 @@ impl Piece {
         }
     }
 
-    /// The bytes of memory that the holder of this piece must reserve.
+    /// How many bytes of the memory budget the holder of this piece must reserve for it.
     pub fn memory(&self) -> usize {
         match self {
             Self::Memory(bytes) => bytes.len(),
@@ -87,15 +87,15 @@ pub enum DiskAccess {
     Avoid,
 }
 
-/// The result of a read.
+/// The record batches that a read of a partition's log returns.
 #[derive(Clone, Default)]
 pub struct Slice {
     /// Whole batches. Empty if the read began at the high watermark.
     pub pieces: Vec<Piece>,
     /// Total bytes of all pieces.
     pub bytes: usize,
-    /// The offset at which the next read begins: after the last returned batch, and after any offsets directly behind
-    /// it that compaction has removed.
+    /// The offset at which the next read begins. It follows the last returned batch. If compaction has removed the
+    /// offsets that come next, it skips them too.
     pub next: Offset,
     /// Whether the caller should prefetch for its next reads. True if the next batch is not in the page cache. Also
     /// true if the reader has consumed enough of the last prefetch that the next one should start.

@@ -15,7 +15,7 @@ use storage::fs::File;
 use storage::ids::PartitionId;
 use storage::wal::Extent;
 
-/// For a sequential reader, one prefetch covers the bytes of this many reads.
+/// When a partition is read sequentially, each prefetch loads enough bytes for this many reads.
 const READS_AHEAD: usize = 16;
 
 /// Maximum bytes of batches that one prefetch requests for one partition.
@@ -47,8 +47,8 @@ pub struct PlannedRead {
 pub(super) struct Prefetched(Range<Offset>);
 
 impl Prefetched {
-    /// Whether the next prefetch should start: true if `read` passes the end of the first quarter of the prefetched
-    /// offsets.
+    /// Whether the next prefetch should start. It should when `read` contains the offset that lies a quarter of the way
+    /// into the prefetched offsets.
     pub fn is_due(&self, read: Range<Offset>) -> bool {
         let Range { start, end } = self.0;
         start < end && read.contains(&(start + (end.0 - start.0) / 4))
@@ -91,8 +91,8 @@ impl Logs {
         }
     }
 
-    /// Collects the extents of all reads, and merges neighbouring extents into spans. `find` is called for each read
-    /// with the read's byte limit, and adds its extents to the vector.
+    /// Collects the extents that `reads` need, and merges neighbouring extents into larger byte spans. `find` is called
+    /// for each read with the read's byte limit, and must add the read's extents to the vector.
     fn spans(
         &self,
         reads: &[PlannedRead],
@@ -136,8 +136,8 @@ impl PartitionLog {
         load(FileKind::Segment, self.segment_range(&view, max_bytes));
     }
 
-    /// Prefetches the extents of a read that begins at `start`, the file position and base offset of a batch. Returns
-    /// the offset after the last batch that was scanned.
+    /// Prefetches the extents that a read from `start` will need. `start` has a batch's position in the segment file,
+    /// and its base offset. Returns the offset after the last batch that was scanned.
     pub(super) fn prefetch_from(&self, view: &SegmentView, start: (u64, Offset), max_bytes: usize) -> Offset {
         let mut extents = Vec::new();
         let end = self.find_extents(view, start, bytes_ahead(view, max_bytes), view.at, &mut extents);
@@ -145,8 +145,9 @@ impl PartitionLog {
         end
     }
 
-    /// Scans the next `bytes` of batches, and adds their extents to `extents`, except for batches below the offset
-    /// `first`. Returns the offset after the last batch that was scanned.
+    /// Scans about `bytes` bytes of batches, and adds their extents to `extents`. `start` is the file position and base
+    /// offset of the batch to begin with. The extents of batches below the offset `first` are left out. Returns the
+    /// offset after the last scanned batch.
     fn find_extents(
         &self,
         view: &SegmentView,
@@ -185,8 +186,8 @@ impl PartitionLog {
     }
 }
 
-/// Calls `action` with the file, the position and the length of each span. Skips missing files, because the read
-/// reports them later.
+/// Calls `action` with the file, the position and the length of each of `spans`. Skips missing files: the actual read,
+/// which follows the prefetch, reports them.
 fn each_span(context: &LogContext, spans: &[Extent], action: fn(&(dyn File + 'static), u64, u64)) {
     for span in spans {
         if let Some(extents) = &context.config.extents

@@ -1,4 +1,5 @@
-//! Reads whole batches from segment files and the tail. No lock is held during file access.
+//! Reads whole batches from segment files, and from the tail of the log that is still in memory. No lock is held during
+//! file access.
 //!
 //! Each read of a file verifies the checksums of the batches that it returns, because many clients do not. An earlier
 //! check is not enough: the operating system may since have evicted the pages and loaded them from the disk again.
@@ -12,7 +13,7 @@ use super::{DiskAccess, Offset, Piece, ReadError, ReadLimit, Slice};
 use std::sync::Arc;
 use storage::fs::File;
 
-/// Maximal number of batches that a read takes from a file, so that it ends soon even if they are tiny.
+/// The maximum number of batches that one read takes from a file. It keeps a read short even if the batches are tiny.
 const MAX_BATCHES: usize = 10_000;
 
 /// A copy of a segment's in-memory state, taken for one read, so that the read can access files without the log's lock.
@@ -63,8 +64,8 @@ impl PartitionLogState {
             is_closed: segment.closed,
             indexed: if segment.index_damaged { 0 } else { segment.indexed },
             pending: segment.pending.clone(),
-            // A hold can read below the log start, but the leader epochs of those records are no longer known. Use an
-            // empty list, so that their epochs are not checked.
+            // A backup upload with a hold can read below the log start, but the leader epochs of those records are no
+            // longer known. Use an empty list, so that their epochs are not checked.
             epochs: if at < self.log_start {
                 Epochs::default()
             } else {
@@ -92,8 +93,8 @@ impl SegmentView {
 }
 
 impl PartitionLog {
-    /// Whole batches from the one that contains `from` up to the high watermark: at most `max_bytes`, but at least one
-    /// batch. May block on the disk.
+    /// Reads whole batches, from the one that contains `from` up to the high watermark. Returns at most `max_bytes`,
+    /// but always at least one batch if there is any. May block on the disk.
     pub fn read(&self, from: Offset, max_bytes: usize) -> Result<Slice, ReadError> {
         let slice = self.read_within(from, ReadLimit::at_least_one(max_bytes), DiskAccess::Wait)?;
         Ok(slice.unwrap_or_default())
@@ -274,8 +275,8 @@ impl PartitionLog {
             return Ok(true);
         }
         scanner.verify(batch).map_err(damaged)?;
-        // Copy the small batches of a compacted segment into memory. Fillers lie between them and are not sent, so
-        // sending from the file would take one system call for each batch.
+        // Copy the small batches of a compacted segment into memory. Fillers, which are not sent, lie between these
+        // batches. Sending from the file would therefore take one system call for each batch.
         slice.push(if view.id.rewrite.is_some() && batch.size < WINDOW {
             Piece::Memory(scanner.load(batch).map_err(damaged)?)
         } else {
@@ -288,7 +289,8 @@ impl PartitionLog {
         Ok(true)
     }
 
-    /// Whether `bytes` of a segment from the requested offset on are likely in memory.
+    /// Whether a read of `bytes` bytes from a segment is likely to be served from the page cache. The read begins at
+    /// the offset that `view` was created for.
     fn is_warm(&self, view: &SegmentView, bytes: usize) -> bool {
         let is_cached = |kind, (from, to): (u64, u64)| {
             let file = self.shared.files.opened(self.file(view.id, kind));
@@ -298,7 +300,8 @@ impl PartitionLog {
         index_is_cached && is_cached(FileKind::Segment, self.segment_range(view, bytes))
     }
 
-    /// The part of the segment file that a read of `bytes` from the requested offset on may touch: (from, to).
+    /// The start and end byte positions in the segment file that a read of `bytes` bytes may touch. The read begins at
+    /// the offset that `view` was created for.
     pub(super) fn segment_range(&self, view: &SegmentView, bytes: usize) -> (u64, u64) {
         let (start, _) = self.seek(view);
         (start, view.reach(start, bytes))

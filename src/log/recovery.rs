@@ -109,9 +109,9 @@ impl Listing {
             let is_active = rewrite.is_none() && Some(base) == checkpoint.segment;
             let is_needed = match rewrite {
                 Some(rewrite) => rewrite.end > log_start,
-                // The checkpoint names no active segment. If it says that the log has records, the segment files were
-                // missing when it was taken, and have been put back since. Keep the segments that overlap the log's
-                // offsets.
+                // The checkpoint names no active segment. If it nevertheless says that the log has records, the segment
+                // files were missing when the checkpoint was taken, and have been put back since. Keep the segments
+                // that overlap the log's offsets.
                 None if checkpoint.segment.is_none() => log_start < log_end && base < log_end && next > log_start,
                 None => is_active || Some(base) < checkpoint.segment && next > log_start,
             };

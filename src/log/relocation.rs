@@ -24,8 +24,8 @@ const MIN_GAIN_RATIO: u64 = 4;
 const SMALL_SEGMENT: u64 = 4 << 20;
 
 impl Logs {
-    /// Returns, for each partition, the offsets whose extents are worth copying into segments now. Closes the segments
-    /// with these offsets. Blocks.
+    /// Returns, for each partition, the offsets whose extents are worth copying into segment files now. Closes the
+    /// segments that contain these offsets. May block on the disk.
     pub fn plan_relocations(&self) -> Vec<(Arc<PartitionLog>, Range<Offset>)> {
         let Some(extents) = &self.shared.config.extents else {
             return Vec::new();
@@ -83,8 +83,9 @@ impl Logs {
 }
 
 impl PartitionLog {
-    /// Selects and closes the segments that must be rewritten to free all extents up to the offset `last`, and returns
-    /// their offsets. `None` if these segments have more than `max_bytes` in total, or if one of them is compacted.
+    /// Selects the segments that must be rewritten to free all extents up to the offset `last`. Closes them for
+    /// appends, and returns the offsets that they cover. `None` if they have more than `max_bytes` in total, or if one
+    /// of them is compacted.
     fn plan_relocation(&self, last: Offset, max_bytes: u64) -> Option<Range<Offset>> {
         let needed = self.first_needed_extent();
         let state = &mut *self.state.lock();
@@ -129,8 +130,8 @@ impl PartitionLog {
         self.copy_segments(offsets.start, &rules, throttle)
     }
 
-    /// Finds the extents that this partition's segments refer to. Adds each to the list of its extent file in `lists`,
-    /// or skips it if that file has no list there.
+    /// Finds the extents that this partition's segments refer to, and adds each to the entry for its file in `lists`.
+    /// Skips extents whose file has no entry in `lists`.
     fn collect_claims(&self, lists: &mut BTreeMap<u64, Vec<Claim>>) -> RewriteResult<()> {
         let mut at = self.first_needed_extent();
         loop {

@@ -23,13 +23,13 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Bytes per read from the local replica.
+/// How many bytes a repair reads at a time when it copies intact batches from the local log.
 const READ_BYTES: usize = 1 << 20;
 
 /// The result of [`PartitionLog::begin_repair`].
 pub enum RepairStart {
-    /// The segment is now closed, but a checkpoint must cover it before the repair can begin. Otherwise recovery would
-    /// truncate its replacement.
+    /// The damaged segment is now closed, but a checkpoint must include it before the repair can begin. Otherwise
+    /// recovery after a crash would truncate the repaired segment.
     NeedsCheckpoint,
     Begun(Box<Repair>),
 }
@@ -118,8 +118,8 @@ impl Repair {
             for batch in split_batches(slice.load()?) {
                 let (header, batch) = batch.map_err(malformed)?;
                 if header.base_offset < self.rest.end {
-                    // Verify the checksum again. The log has verified the batch, but `load` has then read it from the
-                    // file a second time.
+                    // Verify the checksum again, because `load` has reread the batch from the file since it was first
+                    // verified.
                     check_crc(&batch).map_err(malformed)?;
                     self.push(&StampedBatch::stored(&header, &batch, times.at(header.base_offset)))?;
                 }
@@ -254,8 +254,8 @@ impl Repair {
                 .segments
                 .push_front(Segment::found(missing_first_segment().base, FILE_HEADER, 0));
         }
-        // Record that tombstones below `end` may be gone: the replica that supplied the batches may have removed some
-        // that this replica still had.
+        // Record that tombstones below `end` may be missing now. The repair's batches came from another replica, which
+        // may already have removed tombstones that this replica still had.
         log.note_purge(end);
         self.draft.commit(self.append_ms, self.marks)?;
         let repaired = self.old.unwrap_or_else(missing_first_segment).base..end;

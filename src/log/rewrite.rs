@@ -16,7 +16,7 @@ use std::io;
 use std::sync::Arc;
 use storage::fs::File;
 
-/// Bytes per write.
+/// A rewrite writes its buffer to the new segment file once the buffer has this many bytes.
 const WRITE_BYTES: usize = 256 << 10;
 
 /// Why a compaction, a relocation or a repair has ended early. No record is lost.
@@ -130,10 +130,11 @@ impl SegmentDraft {
     }
 
     /// Makes the new segment durable, and replaces the old segments with it. `append_ms` is the append time of the last
-    /// offset. Returns the bytes saved.
+    /// offset. Returns by how many bytes the log has shrunk.
     ///
     /// # Errors
-    /// `Interrupted` if a trim has removed one of the old segments. A failed sync ends all writing.
+    /// `Interrupted` if a trim has removed one of the old segments. After a failed sync, the node writes to no
+    /// partition log again.
     pub fn commit(mut self, append_ms: i64, marks: CompactionMarks) -> RewriteResult<u64> {
         self.fill(self.end, append_ms);
         self.segment.close(self.end);
@@ -185,8 +186,8 @@ impl SegmentDraft {
         if self.first.base < state.log_start && state.held_start.is_some() {
             state.held_start = Some(state.log_start);
         }
-        // Queue the removal under the state's lock, so that the old files are deleted before a trim deletes the new
-        // file.
+        // Queue the removal of the replaced segments while the state is still locked. Their files are then deleted
+        // before any trim of the log can delete the new segment's file.
         self.log.shared.remove(Removal {
             log: self.log.clone(),
             segments: old.iter().map(Segment::id).collect(),

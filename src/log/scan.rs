@@ -145,7 +145,7 @@ impl<'a> BatchScanner<'a> {
 
     /// Verifies the checksum of a batch that [`Self::next`] returned.
     pub fn verify(&mut self, batch: &BatchLocation) -> Result<(), Damage> {
-        // The next batches will probably be verified, too.
+        // Read ahead, because the next batches will probably be verified, too.
         self.ahead = CHECK_WINDOW;
         let position = batch.position;
         let len = batch.len as usize;

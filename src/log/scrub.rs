@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 /// Bytes of batches that one call of `scrub` verifies.
 const STEP_BYTES: usize = 1 << 20;
 
-/// Index entries per read.
+/// The number of index entries that the scrubber reads at a time.
 const ENTRIES_PER_READ: u64 = 4096;
 
 /// The result of [`PartitionLog::scrub`].
@@ -25,8 +25,8 @@ pub struct Scrubbed {
 }
 
 impl PartitionLog {
-    /// Verifies about a megabyte of one segment from `from` on. At the segment's end, also verifies its index and the
-    /// headers of its files. Blocks.
+    /// Verifies about a megabyte of one segment, starting at the offset `from`. If it reaches the segment's end, it
+    /// also verifies the segment's index and file headers. Blocks.
     pub fn scrub(&self, from: Offset) -> Scrubbed {
         let (segment, end) = self.segment_around(from);
         let (next, bytes, damage) = match self.read(from, STEP_BYTES) {

@@ -34,7 +34,7 @@ pub(super) struct Segment {
     pub last_entry: u64,
     /// The index file can't be read; batches are found by their headers.
     pub index_damaged: bool,
-    /// Whether a reader has asked for an append time that this segment's index has lost. The first such request
+    /// Whether a reader has asked for an append time that is missing from this segment's index. The first such request
     /// triggers a check of the index for damage.
     pub has_lost_time: bool,
     /// The segment takes no more batches.
@@ -83,7 +83,7 @@ impl Segment {
         }
     }
 
-    /// Bytes of batches, including their extents.
+    /// The total size of the segment's batches in bytes, including the records that are stored as extents.
     pub fn data_len(&self) -> u64 {
         self.len - FILE_HEADER + self.extent_bytes
     }

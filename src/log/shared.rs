@@ -18,8 +18,8 @@ use storage::ids::{PartitionId, TopicId};
 use storage::threads::WakeSignal;
 use tokio::sync::watch;
 
-/// The writer thread wakes up once this many appended bytes wait to be written. `PARTITION_BYTES` raises this threshold
-/// if the bytes are spread over many partitions.
+/// The writer thread wakes up once this many appended bytes wait to be written. If they are spread over many
+/// partitions, it waits for more: see `PARTITION_BYTES`.
 const ROUND_BYTES: usize = 4 << 20;
 
 /// The writer thread lets appends accumulate until the partitions with unwritten batches have this many bytes each, on
@@ -68,7 +68,7 @@ pub(super) struct LogContext {
     /// Read-locked while a rewrite touches files. Closing the logs takes the write lock, and so waits for the rewrite.
     compacting: RwLock<()>,
     unwritten: AtomicUsize,
-    /// The current number of unwritten bytes at which the writer thread is woken.
+    /// The writer thread is woken when this many bytes are unwritten. The threshold changes at run time.
     round_bytes: AtomicUsize,
     closing: AtomicBool,
     space: Mutex<()>,
@@ -91,7 +91,7 @@ struct Queue {
 pub(super) struct Removal {
     pub log: Arc<PartitionLog>,
     pub segments: Vec<SegmentId>,
-    /// Whether this is the partition's last removal, because the partition was dropped.
+    /// Whether the partition was dropped, so that no further `Removal` follows for it.
     pub last: bool,
 }
 
@@ -103,8 +103,8 @@ struct Removals {
     closed: bool,
 }
 
-/// The number of unwritten bytes at which the writer thread is woken, if `partitions` partitions have unwritten
-/// batches.
+/// The total of unwritten bytes at which the writer thread is woken. `partitions` is the number of partitions that have
+/// unwritten batches.
 fn round_bytes(partitions: usize, config: &LogConfig) -> usize {
     partitions
         .saturating_mul(PARTITION_BYTES)
@@ -234,7 +234,7 @@ impl LogContext {
         self.space_made.notify_all();
     }
 
-    /// Reports whether the disk is full. Has no effect after a failure.
+    /// Sets the health of the logs to `Full` or `Good`. Has no effect once the health is `Failed`.
     pub fn set_full(&self, full: bool) {
         self.health.send_if_modified(|health| {
             let now = if full { LogHealth::Full } else { LogHealth::Good };

@@ -21,7 +21,7 @@ pub(super) struct TailBatch {
 }
 
 impl TailBatch {
-    /// Bytes charged against the limit on unwritten bytes.
+    /// The bytes that this batch counts towards the limit on data that is not yet written to segment files.
     pub fn cost(&self) -> usize {
         self.batch.len() + OVERHEAD_BYTES
     }

@@ -1,4 +1,4 @@
-//! Lookups by time: the batch with a timestamp, and the append time of a batch.
+//! Lookups by time: finds a batch by its timestamp or append time, and returns the append time of a given batch.
 
 use super::format::{FILE_HEADER, FileKind, IndexEntry, SegmentId};
 use super::index;
@@ -39,8 +39,8 @@ impl<'a> AppendTimes<'a> {
 }
 
 impl PartitionLog {
-    /// Base offset of the first batch whose largest timestamp is at least `timestamp`. The caller finds the record in
-    /// it.
+    /// The base offset of the first batch whose largest timestamp is at least `timestamp`. The caller must search that
+    /// batch for the exact record.
     pub fn batch_by_timestamp(&self, timestamp: i64) -> Result<Option<Offset>, ReadError> {
         self.between_rewrites(|| self.find_timestamp(timestamp))
     }
@@ -108,7 +108,8 @@ impl PartitionLog {
                 continue;
             }
             let view = self.state.lock().view(id.base);
-            // Each batch with a new append time has an index entry, so the index alone gives the result.
+            // Every batch whose append time differs from the previous batch's has an index entry, so searching the
+            // index is enough.
             let first = view.and_then(|view| self.search(&view, |entry| entry.append_ms < append_ms).1);
             return Ok(Some(first.map_or(id.base, |entry| entry.offset).max(self.log_start())));
         }
@@ -124,8 +125,8 @@ impl PartitionLog {
         self.append_time(offset).map(|(append_ms, _)| append_ms)
     }
 
-    /// Like [`Self::append_ms`], but also works for deleted records that a hold keeps readable. The second value is an
-    /// offset: all batches from `offset` up to there (exclusive) have the same append time.
+    /// Like [`Self::append_ms`], but also works for deleted records that a hold keeps readable. Also returns an
+    /// exclusive end offset: all batches from `offset` to that end have the same append time.
     fn append_time(&self, offset: Offset) -> Option<(i64, Offset)> {
         self.between_rewrites(|| self.indexed_time(offset))
     }
@@ -147,8 +148,8 @@ impl PartitionLog {
             state.view(offset)
         };
         let Some(view) = view else { return Some(unknown) };
-        // The final index entry of a closed segment only marks its end, and describes no batch. The search returns that
-        // entry if `offset` is in the next segment, and that segment is lost.
+        // The final index entry of a closed segment only marks the segment's end, and describes no batch. The search
+        // returns that entry if `offset` belongs to the next segment, but the next segment is lost.
         let describes_batch = |entry: IndexEntry| entry.offset == offset && entry.position < view.end.0;
         Some(match self.search(&view, |entry| entry.offset <= offset) {
             (Some(entry), Some(next)) => (entry.append_ms, next.offset),
@@ -157,9 +158,8 @@ impl PartitionLog {
         })
     }
 
-    /// Whether all records of a segment are certainly older than `age_ms`. The segment's append time may be unknown, or
-    /// lie in the future because a leader's clock was ahead. The segment then takes the age of the next segment with a
-    /// valid time.
+    /// Whether all records of a segment are certainly older than `age_ms`. If the segment's append time is unknown, or
+    /// lies in the future because a leader's clock was ahead, the next segment with a valid time decides.
     pub(super) fn is_segment_older(&self, mut id: SegmentId, now_ms: i64, age_ms: u64) -> bool {
         while let Some(newest) = self.last_append_ms(id) {
             if newest <= now_ms {
@@ -183,7 +183,7 @@ impl PartitionLog {
         }
     }
 
-    /// Fails if the file with the first records is missing.
+    /// Fails if the segment file that should contain the log start is missing.
     fn check_start(&self) -> Result<(), ReadError> {
         let state = self.state.lock();
         if state.log_start < state.log_end && state.segment_of(state.log_start).is_none() {
@@ -226,7 +226,8 @@ impl PartitionLog {
         }
     }
 
-    /// Append times and timestamps of a segment; `None` if it was removed. Reads a closed segment's index once.
+    /// The append times and timestamps of a segment; `None` if the segment was removed. For a closed segment, the first
+    /// call reads its index, and the result is cached.
     pub(super) fn times(&self, id: SegmentId) -> Result<Option<SegmentTimes>, ReadError> {
         let (view, end) = {
             let state = self.state.lock();

@@ -10,7 +10,7 @@ use super::rewrite::{OnRead, RewriteError, RewriteResult};
 use record::split_batches;
 use std::io;
 
-/// Bytes per read.
+/// How many bytes the search for expired tombstones reads at a time.
 const READ_BYTES: usize = 256 << 10;
 
 /// The progress of the search for expired tombstones. It is not stored: after a restart, the search reads the delete
@@ -42,7 +42,7 @@ impl PartitionLog {
         self.state.lock().expired_end()
     }
 
-    /// Whether [`Self::find_expired`] has work. Reads no file.
+    /// Whether [`Self::find_expired`] needs to search for expired tombstones. Reads no file.
     pub fn may_have_expired(&self, now_ms: i64) -> bool {
         let state = &mut *self.state.lock();
         let compacted_end = state.compacted_end();

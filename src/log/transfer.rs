@@ -32,9 +32,9 @@ impl PartitionLog {
         }
     }
 
-    /// Whether compaction has overtaken a transfer to another member, which began at `mark`. That is the case if it has
-    /// removed tombstones from the part of the log that was not yet compacted at `mark`. The receiver may then have got
-    /// a record, but not the tombstone that deletes it.
+    /// Whether compaction has overtaken a transfer of this log to another member. `mark` was taken when the transfer
+    /// began. Compaction has overtaken it if it has since removed tombstones from the part of the log that was then
+    /// still uncompacted. The receiver may then have got a record, but not the tombstone that deletes it.
     pub fn has_overtaken(&self, mark: TransferMark) -> bool {
         let state = self.state.lock();
         state.rewrites != mark.rewrites && state.purged_end > mark.compacted_end
@@ -47,7 +47,7 @@ impl PartitionLog {
         state.purged_end.max(state.inherited_end)
     }
 
-    /// Notes that a rewrite is about to remove tombstones below `end`.
+    /// Records that compaction or a repair is about to remove tombstones below the offset `end`.
     pub(super) fn note_purge(&self, end: Offset) {
         let mut state = self.state.lock();
         state.purged_end = state.purged_end.max(end);
@@ -63,8 +63,8 @@ impl PartitionLog {
         self.read_chunk_for(None, from, to, max_bytes)
     }
 
-    /// Like [`Self::read_chunk`]. If the reader has a [hold](super::LogHold), `hold` is its first offset, and the chunk
-    /// may begin below the log start.
+    /// Like [`Self::read_chunk`], but can also read deleted records that a [hold](super::LogHold) keeps readable.
+    /// `hold` is the first offset that the caller's hold keeps, and may be below the log start.
     pub(super) fn read_chunk_for(
         &self,
         hold: Option<Offset>,
@@ -87,7 +87,7 @@ impl PartitionLog {
                 break Slice::default();
             }
             match self.read_for(hold, from.max(log_start), limit, DiskAccess::Wait) {
-                // A trim removed the first batches meanwhile.
+                // The first batches were deleted meanwhile, so retry from the new log start.
                 Err(ReadError::OutOfRange { log_start: now, .. }) => log_start = now,
                 read => break read.map_err(io::Error::other)?.unwrap_or_default(),
             }
@@ -110,8 +110,8 @@ impl PartitionLog {
         Ok(encode(log_start, batches))
     }
 
-    /// Builds a chunk without batches, as the response to a member that requests the batches up to `to`. It is sent if
-    /// the partition's topic has been dropped on this member.
+    /// Builds the response to a member that requests the batches up to `to` of a topic that this member has dropped.
+    /// The response has no batches, and says that the log starts at `to`.
     pub fn empty_chunk(to: Offset) -> Bytes {
         encode(to, Vec::new())
     }
@@ -163,7 +163,8 @@ impl PartitionLog {
     }
 }
 
-/// Decodes a chunk into its sender's log start and its batches. Each batch is verified, and has at least one offset.
+/// Decodes a chunk, which is a piece of a partition's log that another replica has sent. Returns the sender's log start
+/// and the batches. Each batch is verified, and has at least one offset.
 ///
 /// The concatenation of consecutive chunks decodes as one chunk.
 ///

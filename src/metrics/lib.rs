@@ -1,4 +1,4 @@
-//! All metrics of a node. A field is a metric: its doc comment is the help text.
+//! All metrics of a node. Each struct field defines one metric, and its doc comment is that metric's help text.
 //!
 //! Each module has its own group of metrics. `/metrics` calls the [`Collector`]s, which register the groups and read
 //! values that are kept in other modules. Every name gets the prefix `tessaridb_`, and counters also get the suffix
@@ -74,7 +74,7 @@ metrics! {
         disk_full: Gauge,
         /// Segments of this member that are known to be damaged, and not yet repaired.
         damaged_segments: Gauge,
-        /// 1 while the node could not start from its write-ahead log or its checkpoint.
+        /// 1 while the node is unable to start from its write-ahead log or its checkpoint.
         damaged_data_dir: Gauge,
         /// 1 while the disk hangs, or takes very long for each write.
         disk_slow: Gauge,
@@ -112,7 +112,7 @@ metrics! {
         partitions_led: Gauge,
         /// Elections in which this member became the leader of a range.
         elections_won: Counter,
-        /// Partitions of the store without a leader that clients can reach.
+        /// Partitions of the store that have no leader, or whose leader clients can't reach.
         leaderless_partitions: Gauge,
         /// Partitions that this member leads and that have an unreachable or lagging replica.
         under_replicated_partitions: Gauge,
@@ -152,7 +152,7 @@ metrics! {
         scrub_rounds: Counter,
         /// Times that the scrubber has verified the write-ahead log and the checkpoint of this member.
         data_dir_scrub_rounds: Counter,
-        /// Damaged segments of this member that were repaired from other replicas.
+        /// Damaged segments of partition logs on this member that were repaired from other replicas.
         repaired_segments: Counter,
         /// Bytes that repairs fetched from other replicas.
         repair_fetched_bytes: Counter,
@@ -226,7 +226,7 @@ metrics! {
         connections_accepted: Counter,
         /// Connections refused or closed by the node, by reason.
         connections_closed: ByLabel<Counter> = counters("reason", CloseReason::VARIANTS),
-        /// Bytes of requests.
+        /// Bytes of requests received.
         received_bytes: Counter,
         /// Bytes of responses.
         sent_bytes: Counter,
@@ -313,13 +313,13 @@ pub enum CloseReason {
     Address,
     /// Too many connections of one tenant.
     Share,
-    /// Too many connections that have not authenticated.
+    /// The port had too many connections that had not authenticated yet.
     Unauthenticated,
     /// The client did not authenticate in time.
     AuthenticationTimeout,
     /// A load balancer that is configured to use the PROXY protocol sent no valid PROXY header.
     ProxyHeader,
-    /// A client without TLS on a port with TLS.
+    /// A client connected without TLS to a port that requires it.
     NoTls,
     /// A TLS client on an HTTP port without TLS. On other ports, its first bytes count as an invalid frame.
     #[strum(serialize = "tls_unasked")]
@@ -334,7 +334,8 @@ pub enum CloseReason {
     HalfFrame,
     /// The client does not read its responses.
     SlowReader,
-    /// The client keeps large requests waiting, while other clients need the memory that these requests hold.
+    /// The client's requests hold much memory for a long time, through a long poll or an unread response, while other
+    /// clients wait for that memory.
     HeldMemory,
     /// The client sent no request for a long time.
     Idle,

@@ -161,8 +161,9 @@ struct AclTrial<'r> {
     state: CatalogState,
     names: &'r TopicNames,
     database: Scope,
-    /// The full names of the store's topics that do not come from the Kafka cluster being migrated. Only these count:
-    /// the destination database's topics, and the hidden topics of running restores.
+    /// The full names of existing topics that a migrated ACL could open by accident. These are the destination
+    /// database's topics and the hidden topics of running restores, except those that come from the Kafka cluster being
+    /// migrated.
     other_topics: Vec<String>,
 }
 
@@ -179,8 +180,8 @@ impl AclTrial<'_> {
         }
     }
 
-    /// Converts an ACL into a grant, and adds the grant to the review. An error says why the ACL blocks the migration,
-    /// and how to fix that.
+    /// Converts an ACL into a grant, and adds it to the grants that the migration will make. An error says why the ACL
+    /// blocks the migration, and how to fix that.
     fn add(&mut self, acl: &SourceAcl) -> Result<(), String> {
         let user = self.user(&acl.principal)?;
         let names = self.review.destination.names();

@@ -102,8 +102,8 @@ impl MigrationService {
     }
 }
 
-/// The changes that turn each reader's `present` offsets into the `wanted` offsets. They apply only while the reader
-/// still has its `present` offsets.
+/// The changes that turn each reader's `present` offsets into the `wanted` offsets. The changes are conditional: they
+/// fail if the reader's offsets no longer equal `present`.
 fn changes(mut present: ReaderOffsets, wanted: ReaderOffsets) -> BTreeMap<String, Vec<ReaderChange>> {
     let mut changes = BTreeMap::<String, Vec<ReaderChange>>::new();
     for (key, committed) in wanted {

@@ -1,10 +1,13 @@
 //! The store's side of a migration from Kafka. It works like a restore, but the connector supplies the records.
 //! docs/internals/move-in.md has the design.
 //!
+//! The table shows each request, its steps and its effect. The review tries the migration on a copy of the catalog.
+//!
 //! ```text
 //!   Plan      review                                     changes nothing
-//!   Declare   review --> catalog --> log starts          hidden topics, with the offsets of this round
-//!   Write     validate --> ranges                        up to those offsets
+//!   Declare   review --> catalog --> log starts          creates topics that clients can't see yet,
+//!                                                        and announces the offsets to copy
+//!   Write     validate --> ranges                        stores records up to those offsets
 //!   Finish    review --> committed offsets --> catalog   grants and topics appear at once
 //! ```
 //!

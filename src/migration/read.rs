@@ -143,7 +143,8 @@ impl MigrationService {
     }
 }
 
-/// A batch with only the last record of `run`. `None` if the run has no record, or its last record lies before `start`.
+/// A batch that contains only the last record of the batches in `run`. `None` if they have no record, or if that record
+/// lies before `start`.
 fn last_record(run: &BatchRun, start: Offset) -> Result<Option<Bytes>> {
     for batch in run.batches.iter().rev() {
         let limit = BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES;

@@ -1,5 +1,5 @@
-//! Tries a migration on a copy of the catalog. `Plan`, `Declare` and `Finish` all run this review, so they report the
-//! same problems.
+//! Tries a migration on a copy of the catalog. The migration requests `Plan`, `Declare` and `Finish` all run this
+//! trial, so they report the same problems.
 
 use crate::{MigrationService, Result, acls, blocking, ended};
 use auth::group_names::{full_name, is_full_name};
@@ -89,7 +89,7 @@ impl MigrationService {
 }
 
 /// The group scope for the consumer groups that are migrated with the topics of `database`. With plain names, it is
-/// that database.
+/// `database`. Otherwise it is the default database, or the store if there is none.
 pub(crate) fn group_scope_for(state: &CatalogState, names: &TopicNames, database: DatabaseId) -> Scope {
     match names.plain_database() {
         Some(_) => Scope::Database(database),

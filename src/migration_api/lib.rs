@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 pub use uuid::Uuid;
 
-/// The route on the HTTP port.
+/// The URL path of migration requests on the HTTP port.
 pub const PATH: &str = "/move";
 /// The maximum size of a request in bytes. The Kafka port has the same limit.
 pub const MAX_REQUEST_BYTES: usize = 100 << 20;
@@ -30,8 +30,8 @@ pub enum MigrationRequest {
     /// Stores the record batches in the request's body. Responds with one offset for each `WritePart`: the log end of
     /// its partition after the write.
     Write(Vec<WritePart>),
-    /// Records that the migrator has completed a round of copying some topics, by raising their
-    /// [`MigratedTopic::round_ms`].
+    /// Records that the migrator has completed a round of copying some topics. This raises the
+    /// [`MigratedTopic::round_ms`] of these topics.
     NoteRound {
         /// The ids of the topics that the migrator has copied completely in this round of copying.
         topics: Vec<u64>,
@@ -189,7 +189,8 @@ pub struct Findings {
     pub differs: Vec<String>,
 }
 
-/// Why a request has failed. As on other routes, the response is JSON with the text in `error`.
+/// Why a request has failed. As for the other HTTP endpoints, the response is a JSON object with the message in its
+/// field `error`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MigrationError {
     /// Status 400: the request fails until an operator changes something.

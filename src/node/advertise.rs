@@ -35,8 +35,8 @@ pub(super) fn announced(config: &Config, http: Option<SocketAddr>, kafka: &[Sock
     announced
 }
 
-/// Waits until the store has other members. Then logs a warning if they know no address for this node's Kafka
-/// `listener`: neither from `announced` nor from the catalog. Run it in its own task.
+/// Warns if the other members know no address for this node's Kafka `listener`, because it is neither in `announced`
+/// nor in the catalog. Waits until the store has other members, so run it in its own task.
 pub(super) async fn warn(catalog: Catalog, node: NodeId, announced: ReportedAddresses, listener: Option<String>) {
     let (flag, clause) = match &listener {
         None if announced.kafka.is_none() => (String::new(), String::new()),

@@ -114,8 +114,8 @@ pub struct Listen {
     #[arg(long, value_name = "HOST:PORT", env = "TESSARIDB_SERVE", value_parser = address)]
     pub serve: Option<String>,
 
-    /// Host names under which browsers open the console of a store without users. Addresses, names without a dot and
-    /// the names in DEFINE REPLICA always work.
+    /// Host names that browsers may use for the console while the store has no users. IP addresses, names without a dot
+    /// and the names in DEFINE REPLICA are always allowed.
     #[arg(long, value_name = "NAME,..", env = "TESSARIDB_SERVE_NAMES", value_delimiter = ',')]
     pub serve_names: Vec<String>,
 
@@ -237,7 +237,7 @@ pub struct Kafka {
 /// How to validate produced batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Validate {
-    /// Header, checksum and all records.
+    /// Check the header, the checksum and all records.
     Records,
     /// Only header and checksum. For trusted producers.
     Header,
@@ -341,7 +341,7 @@ pub struct Storage {
     pub catch_up_bytes_per_second: u64,
 }
 
-/// TessariQL from the command line.
+/// Options for running TessariQL from the command line.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "TessariQL")]
 pub struct Script {

@@ -150,15 +150,15 @@ fn read_node(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<[NodeId; 2]> 
     Ok(ids)
 }
 
-/// The id of a damaged data directory's node, from the checkpoint or else from the `node` file.
+/// The node id of a damaged data directory. It is read from the metadata store, or else from the `node` file.
 pub fn former_node_id(files: &dyn FileSystem, dir: &Path, meta: Option<&MetaStore>) -> Option<NodeId> {
     let stored = meta.and_then(|meta| meta.get(NODE, b"id").ok()??.try_into().ok());
     let stored = stored.map(|bytes| NodeId(u128::from_be_bytes(bytes)));
     stored.or_else(|| Some(NodeFile::read(files, dir).ok()?.ids[0]))
 }
 
-/// Writes `id` as the node id of an empty data directory. Also stores `configured`, the value of `--node-id`, which may
-/// differ from `id`. Later starts then still accept that flag.
+/// Writes `id` as the node id of an empty data directory. `configured` is the value of `--node-id`, and may differ from
+/// `id`. It is stored too, so that later starts still accept the flag with that value.
 pub fn replace_node_id(files: &dyn FileSystem, dir: &Path, id: NodeId, configured: Option<NodeId>) -> io::Result<()> {
     NodeFile::new([id, configured.unwrap_or(id)]).write(files, dir)
 }

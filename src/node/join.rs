@@ -1,4 +1,4 @@
-//! The steps of a start that wait for the catalog.
+//! The steps of a node's startup that must wait for the catalog.
 
 use anyhow::Context;
 use cluster::catalog::{Catalog, CatalogCommand, CatalogError, CatalogFailure, CatalogReply};
@@ -14,7 +14,7 @@ use uuid::Uuid;
 pub(super) const CATALOG_WAIT: Duration = Duration::from_secs(10);
 /// Interval between requests to the catalog's leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// The reason that a node without a catalog reports after [`CATALOG_WAIT`].
+/// Why a node is not ready if it has received no catalog within [`CATALOG_WAIT`].
 pub(super) const NO_CATALOG: &str = "no catalog received yet. Its leader sends it, which needs a majority of the \
                                      store's members. A node that was dropped from the store gets none: start it \
                                      with an empty data directory";

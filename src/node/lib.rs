@@ -67,8 +67,8 @@ struct Node {
 }
 
 impl Node {
-    /// Opens the store, and connects to the other members if `port` is given. While the start waits, it reports why in
-    /// `reason`.
+    /// Opens the store, and connects to the other members if `port` is given. Whenever opening has to wait, it reports
+    /// the cause in `reason`.
     async fn open(
         config: &Config,
         data_dir: &DataDir,
@@ -111,8 +111,8 @@ impl Node {
         }
         let engine = Engine::new(broker.clone(), auth.clone(), groups.clone(), settings)
             .with_backup(store.backup.clone())
-            // Only half of the HTTP connections may wait in a read. The rest stays free for other scripts and health
-            // checks.
+            // At most half of the HTTP connections may be blocked in a read that waits for new messages. The rest stay
+            // free for other scripts and health checks.
             .with_max_waiting_reads(config.limits.max_http_connections.div_ceil(2));
         Ok(Self {
             store,

@@ -36,7 +36,7 @@ use tokio::task::JoinSet;
 /// The settings of a [`LocalStore`].
 #[derive(Clone, Debug)]
 pub struct StoreSettings {
-    /// The id that a new data directory gets, and that an existing one must have. `None`: any.
+    /// The node id that a new data directory gets, and that an existing one must have. `None` allows any id.
     pub node_id: Option<NodeId>,
     /// Settings of the ranges and the write-ahead log.
     pub host: HostConfig,
@@ -103,7 +103,8 @@ impl LocalStore {
         reason: &NotReadyReason,
     ) -> anyhow::Result<Self> {
         let DataDir { files, dir, .. } = data_dir;
-        // A node empties its data directory to join another store. If a crash interrupted that, finish it first.
+        // A node empties its data directory when it joins another store. If a crash interrupted the emptying, finish it
+        // first.
         let adopted = adoption::adopted(&**files, dir)?;
         let id = identify(&**files, dir, settings.node_id).map_err(mark_damage)?;
         let node_file = NodeFile::read(&**files, dir).map_err(mark_damage)?;

@@ -20,8 +20,8 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
-/// When members of another store begin to call this node, it waits this long for them to ask it to join. If they don't
-/// ask, the node concludes that it is already a member of that store, and has lost its data.
+/// How long this node waits for a request to join, after members of another store have begun to call it. If no request
+/// comes, the node concludes that it is already a member of that store, and has lost its data.
 const ADOPTION_GRACE: Duration = Duration::from_secs(1);
 
 /// A node with a damaged data directory reports the damage to the other members, and waits this long before it discards
@@ -64,7 +64,7 @@ pub struct PeerPort {
 }
 
 impl PeerPort {
-    /// Listens as configured; `None` if no cluster address is given.
+    /// Listens on the cluster address in `config`. Returns `None` if there is no such address.
     pub(super) async fn bind(
         config: &Cluster,
         announcement: ReportedAddresses,
@@ -129,7 +129,7 @@ pub(super) struct Peering {
 pub(super) struct UnjoinedNode {
     pub peers: Peers,
     pub membership: Membership,
-    /// Receives the id of a store once its members call this node as if it were already their member.
+    /// Receives the id of a store when members of that store contact this node as if it were already one of them.
     pub claimed: watch::Receiver<Option<Uuid>>,
     pub serving: Serving,
 }
@@ -202,9 +202,9 @@ impl ClusterLinks {
         self.running = Some(self.membership.start(self.store.clone()));
     }
 
-    /// Resolves when the node must restart, for one of three reasons: another store asks it to join; another store
-    /// already treats it as a member; or it should discard its damaged data directory. Fails when the node was dropped
-    /// from its store.
+    /// Resolves when the node must restart, for one of three reasons: another store asks the node to join; another
+    /// store already treats the node as a member; or the node should discard its damaged data directory. Fails when the
+    /// node was dropped from its store.
     pub async fn stop_reason(&self, damage: DataDirDamage) -> anyhow::Result<StopReason> {
         tokio::select! {
             () = self.must_rejoin(damage) => Ok(StopReason::Damaged),
@@ -214,8 +214,8 @@ impl ClusterLinks {
         }
     }
 
-    /// Resolves when the data directory is damaged, and the node may discard it because the other members can restore
-    /// its data.
+    /// Resolves once the data directory is damaged and may be discarded, which requires that the other members can
+    /// restore its data.
     async fn must_rejoin(&self, mut damage: DataDirDamage) {
         let mut logged = String::new();
         while damage.wait_for(Option::is_some).await.is_ok() {
@@ -236,12 +236,12 @@ impl ClusterLinks {
         std::future::pending().await
     }
 
-    /// Resolves when members of another store treat this node as their own, and this node's own store has no
-    /// declarations.
+    /// Resolves to the id of another store when that store's members treat this node as one of them. Never resolves if
+    /// this node's own store has declarations.
     async fn claimed(&self) -> Uuid {
         let store = wait_for_store(self.claimed.clone()).await;
-        // The callers may be adding this node as a new member. Their first calls then arrive shortly before their
-        // request to join, so give that request time to arrive.
+        // The other store may be adding this node as a new member. In that case, its request to join arrives shortly
+        // after its first calls, so wait for that request.
         tokio::time::sleep(ADOPTION_GRACE).await;
         if has_declarations(&self.store.catalog.view(), self.store.peers.node()) {
             std::future::pending().await

@@ -10,7 +10,8 @@ const BACKLOG: u32 = 1024;
 
 /// Listens at an address.
 pub(super) async fn bind(address: &str) -> anyhow::Result<TcpListener> {
-    // The default backlog is so short that a burst of connections delays a health check by seconds.
+    // Do not use `TcpListener::bind`: its accept backlog is so short that a burst of connections delays a health check
+    // by seconds.
     listen(reserve(address).await?)
 }
 

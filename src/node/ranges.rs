@@ -122,8 +122,8 @@ type LastEntry = Option<(u64, u64)>;
 /// Ranges that are being reassigned from this node to other members.
 #[derive(Default)]
 struct ReassignedRanges {
-    /// Ranges whose reassignment to other members is complete. For each: when this node noticed that, and the last
-    /// entry of the local replica at that time.
+    /// The ranges that have been completely reassigned to other members. Each value holds the time at which this node
+    /// noticed that, and the last Raft log entry that its replica had then.
     settled: BTreeMap<RangeId, (Instant, LastEntry)>,
     /// The reassigned ranges whose local data is kept because the other replicas still need it. The set ensures that
     /// the warning is logged only once.
@@ -131,8 +131,8 @@ struct ReassignedRanges {
     /// Stopped ranges whose local data is being removed. This process can't start them again, because their partition
     /// logs are ahead of their last checkpoint.
     removing: BTreeSet<RangeId>,
-    /// Ranges that received an entry while they were being stopped for removal. The entry shows that a leader may still
-    /// count on this replica. These ranges stay stopped, and keep their data until the node restarts.
+    /// Ranges that received a Raft log entry while they were being stopped for removal. The entry shows that a leader
+    /// may still count on this replica. These ranges stay stopped, and keep their data until the node restarts.
     kept: BTreeSet<RangeId>,
 }
 

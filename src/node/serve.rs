@@ -138,7 +138,7 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
     }
     node.engine.stop_waiting();
     if !config.listen.kafka.is_empty() {
-        // Close the groups first: members that wait for a rebalance would delay the stop.
+        // Close the consumer groups first: consumers that wait for a rebalance would delay the stop.
         node.groups.close();
     }
     join_all(servers.into_iter().map(Port::stop)).await;
@@ -308,7 +308,8 @@ impl LocalStore {
     /// Builds the check behind `/ready`. `serving` is true while all ports are open.
     ///
     /// A node with a full or slow disk reports "not ready" if most members have healthy disks, so that clients use
-    /// those members. If they don't, the node stays ready: it can still serve consumers, and requests that free space.
+    /// those members. If too few members have healthy disks, the node stays ready: it can still serve consumers, and
+    /// requests that free space.
     pub fn readiness(&self, serving: watch::Receiver<bool>) -> http_api::ReadinessCheck {
         let broker = self.broker.clone();
         let host = self.host.clone();

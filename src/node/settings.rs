@@ -181,8 +181,8 @@ pub fn http(config: &Config, shared: &PortLimits) -> PortLimits {
     }
 }
 
-/// The limits of a port with this many connections. One address gets at most three quarters of them, so that a single
-/// client can't block all others.
+/// The limits of a port that allows at most `connections` connections. One address gets at most three quarters of them,
+/// so that a single client can't block all others.
 fn port(shared: &PortLimits, connections: usize) -> PortLimits {
     PortLimits {
         connections,

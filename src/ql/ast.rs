@@ -243,13 +243,13 @@ pub enum ResetTarget {
     Earliest,
     /// After the newest message.
     Latest,
-    /// Before the first message that was appended at this time or later.
+    /// Resets to just before the first message that was appended at this time or later.
     Time(PointInTime),
     /// After this position of a single partition.
     Position(MessagePosition),
 }
 
-/// `INFO FOR`.
+/// What an `INFO FOR` statement asks about.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Info {
     Store,

@@ -12,7 +12,7 @@ pub struct Span {
     pub end: usize,
 }
 
-/// The class of an error, as seen by HTTP clients. Responses have its name in lower case.
+/// The class of an error. HTTP responses carry the variant's name in lower case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
 #[strum(serialize_all = "lowercase")]
 pub enum Code {

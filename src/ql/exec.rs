@@ -74,7 +74,7 @@ use storage::ids::NodeId;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Maximum size in bytes of the results in the response to one script: messages and the output of INFO.
+/// Maximum total size in bytes of the messages and INFO output in the response to one script.
 pub const RESPONSE_BYTES: usize = 16 * 1024 * 1024;
 
 /// Approximate memory of one object in a response, including the temporary memory to build it.
@@ -109,8 +109,9 @@ pub trait Scripts: Send + Sync + 'static {
     fn execute(&self, caller: Caller, script: Bytes, parameters: Parameters) -> Execution<'_>;
 }
 
-/// Parses a script, and reserves memory for its statements. If memory is short, waits for other responses to free
-/// theirs. A response does so once it is sent, or its slow client is disconnected.
+/// Parses a script, and reserves memory for its statements in the response pool. If the pool is short of memory, waits
+/// until other responses are sent or their slow clients are disconnected. A script that needs more than
+/// `MAX_AWAITED_SCRIPT_MEMORY` fails instead of waiting.
 async fn parse_within(
     reservation: &ResponseReservation,
     script: &Bytes,
@@ -188,7 +189,7 @@ pub struct Engine {
     members: MemberDirectory,
     backup: Option<Arc<Backup>>,
     response_bytes: usize,
-    /// Limits the number of partitions that waiting READs watch.
+    /// Limits the total number of partitions in which `READ .. WAIT` statements are waiting for messages.
     waits: SharedLimit,
     /// Limits the number of READs that wait at the same time.
     waiting_reads: SharedLimit,
@@ -260,7 +261,7 @@ impl Engine {
         self
     }
 
-    /// Enables the statements about the backup.
+    /// Enables the TessariQL statements that use the backup.
     pub fn with_backup(mut self, backup: Arc<Backup>) -> Self {
         self.backup = Some(backup);
         self
@@ -461,7 +462,7 @@ impl ScriptRun<'_> {
         let entries: Vec<_> = audit_lines.into_iter().map(|line| self.begin_audit(line)).collect();
         let proposed = retry_without_leader(broker, || async {
             let done = match &dropped {
-                // Drop the topic through the deleter, so that its records are deleted as well.
+                // Drop the topic through `broker.deleter`, which also deletes its records.
                 Some(topic) => with_commit_timeout(broker.deleter.drop_topic(topic.clone(), by)).await?,
                 None => with_commit_timeout(broker.declarations.declare(command.clone()))
                     .await?

@@ -79,7 +79,8 @@ impl Document {
         })
     }
 
-    /// Decodes a message; `None` if it is not JSON. A type that does not match its value is ignored.
+    /// Decodes a stored message; `None` if it is not JSON. `types` gives the TessariQL types of values that JSON can't
+    /// express. An entry of `types` that does not fit its value is ignored.
     pub fn decode(json: &[u8], types: Option<&[u8]>) -> Option<Value> {
         let mut value = from_json(json_tree::parse(json).ok()?);
         if let Some(kinds) = types.and_then(|types| serde_json::from_slice::<Kinds>(types).ok()) {
@@ -105,7 +106,7 @@ pub fn byte_name(name: &[u8]) -> String {
     format!("0x{:x}", Bytes::copy_from_slice(name))
 }
 
-/// The fields of a message whose value or name is a byte string.
+/// The names of those top-level fields of a message that have a byte string as their value or as their name.
 #[derive(Debug, Default)]
 pub struct ByteFields {
     values: BTreeSet<String>,
@@ -113,7 +114,7 @@ pub struct ByteFields {
 }
 
 impl ByteFields {
-    /// Parses [`Document::types`]. Invalid types yield no fields.
+    /// Parses `types`, which has the format of [`Document::types`]. If it is invalid, no field counts as a byte string.
     pub fn new(types: &[u8]) -> Self {
         let mut kinds = serde_json::from_slice::<Kinds>(types).unwrap_or_default();
         let mut fields = |kind: &str| {
@@ -164,7 +165,7 @@ impl TypePaths {
     }
 
     /// Finds the values within `value` that have a type unknown to JSON, and records their paths. The path of `value`
-    /// itself is `self.path` followed by `step`.
+    /// itself is `self.path` followed by `step`. Returns `None` if the paths exceed their size limit.
     fn collect(&mut self, step: &str, value: &Value) -> Option<()> {
         let length = self.path.len();
         self.path.push('/');

@@ -100,7 +100,7 @@ impl<'s> Lexer<'s> {
         ErrorKind::InvalidValue(message.to_owned()).at(self.span(start))
     }
 
-    /// Takes ASCII bytes while they match.
+    /// Consumes and returns the next ASCII bytes, up to the first one that `matches` rejects.
     fn take_while(&mut self, matches: impl Fn(u8) -> bool) -> &'s str {
         let start = self.at;
         self.at += self.rest().bytes().take_while(|b| b.is_ascii() && matches(*b)).count();

@@ -4,7 +4,7 @@
 const MAX_LENGTH: usize = 64;
 /// Maximum edit distance between a name and its suggestion.
 const MAX_TYPOS: usize = 3;
-/// Maximum number of names to compare.
+/// The maximum number of names that are compared with a misspelled name to find a suggestion.
 pub(super) const MAX_CANDIDATES: usize = 10_000;
 
 /// The candidate with the smallest edit distance to `name`, ignoring case. `None` if that distance exceeds a third of

@@ -51,8 +51,8 @@ pub fn parse(script: &str, parameters: &Parameters) -> Result<Vec<LocatedStateme
     parse_measured(script.as_bytes(), parameters).map(|(statements, _)| statements)
 }
 
-/// Parses a script from bytes. Also returns the approximate bytes of memory that the parsed statements take. This
-/// includes room for results that repeat the statements' values.
+/// Parses a script from bytes. Also returns the approximate memory of the parsed statements, in bytes. The estimate
+/// includes room for the copies of their values that their results may contain.
 pub(crate) fn parse_measured(script: &[u8], parameters: &Parameters) -> Result<(Vec<LocatedStatement>, usize), Error> {
     let script = text(script)?;
     if script.len() > MAX_SCRIPT {
@@ -149,7 +149,7 @@ pub fn is_complete(script: &str) -> bool {
     }
 }
 
-/// The approximate bytes that a value takes in memory, plus its printed text.
+/// The approximate memory of a value and of its printed text together, in bytes.
 pub(crate) fn value_memory(value: &Value) -> usize {
     ScriptSize::of(value).memory()
 }
@@ -202,7 +202,7 @@ struct Parser<'s> {
     ahead: Option<(Token<'s>, Span)>,
     /// The span of the last token consumed.
     last: Span,
-    /// The size of the script so far.
+    /// The size of the part of the script that has been parsed so far.
     script_size: ScriptSize,
     parameters: &'s Parameters,
     /// The keywords that the parser has compared with the next token. If none matches, the syntax error suggests the

@@ -53,7 +53,7 @@ impl<'a> CopiedRecord<'a> {
 #[derive(Debug)]
 pub struct CopiedBatch {
     header: BatchHeader,
-    /// Space for the header, then the records.
+    /// The uncompressed batch: zeroed space for the header, followed by the encoded records.
     plain: Vec<u8>,
 }
 

@@ -11,7 +11,7 @@ use super::snappy::Snappy;
 use flate2::bufread::GzDecoder;
 use std::io::Read;
 
-/// Chunk size of streaming codecs.
+/// The number of bytes that a streaming codec decompresses at a time.
 const CHUNK_BYTES: usize = 64 << 10;
 /// Limits the zstd window to 128 MiB, which is zstd's default limit and what its highest level needs. The window uses
 /// memory only as output fills it.
@@ -72,7 +72,8 @@ impl<'a> Decompressor<'a> {
         Ok(&self.chunk[self.at..self.end])
     }
 
-    /// Reads up to `max` bytes of [`Self::chunk`], and at least one. `max` must not be 0.
+    /// Consumes and returns between 1 and `max` of the decompressed bytes that [`Self::chunk`] offers. `max` must not
+    /// be 0.
     #[inline]
     pub(super) fn read(&mut self, max: usize) -> Result<&[u8], RecordFault> {
         let len = self.chunk()?.len().min(max);

@@ -19,7 +19,7 @@ pub enum RecordFault {
     /// Offset deltas must count up from 0.
     #[error("offset delta {found}, expected {expected}")]
     OffsetDelta {
-        /// The record's index in the batch.
+        /// The expected offset delta, which is the record's index in the batch.
         expected: i32,
         /// The record's offset delta.
         found: i32,
@@ -27,7 +27,7 @@ pub enum RecordFault {
     /// Base timestamp plus delta exceeds 64 bits.
     #[error("a timestamp exceeds 64 bits")]
     Timestamp,
-    /// Header keys are UTF-8 strings and never null.
+    /// A header key is not UTF-8. A null header key is reported as `Length`.
     #[error("a header key is not UTF-8")]
     HeaderKey,
     /// Extra bytes after the last record, or after the compressed stream.

@@ -44,11 +44,11 @@ pub struct BatchHeader {
     pub crc: u32,
     pub attributes: i16,
     pub last_offset_delta: i32,
-    /// Milliseconds since the epoch.
+    /// The timestamp to which the records' timestamp deltas are added, in milliseconds since the Unix epoch.
     pub base_timestamp: i64,
     /// Milliseconds since the epoch.
     pub max_timestamp: i64,
-    /// -1: the producer is not idempotent.
+    /// The id of an idempotent producer, or -1 if the producer is not idempotent.
     pub producer_id: i64,
     pub producer_epoch: i16,
     pub base_sequence: i32,
@@ -145,7 +145,7 @@ impl BatchHeader {
     }
 }
 
-/// Splits consecutive batches. Ends after the first error.
+/// Iterates over the consecutive batches in `bytes`. Ends after the first error.
 pub fn split_batches(mut bytes: Bytes) -> impl Iterator<Item = Result<(BatchHeader, Bytes), HeaderError>> {
     std::iter::from_fn(move || {
         let mut rest = std::mem::take(&mut bytes);

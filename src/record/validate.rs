@@ -20,7 +20,7 @@ const MAGIC_END: usize = 17;
 const MIN_LENGTH: i32 = 14;
 /// The timestamp of a record that has none.
 const NO_TIMESTAMP: i64 = -1;
-/// An error names at most this many records, so that a small compressed batch cannot cause a large response.
+/// An error lists at most this many invalid records, so that a small compressed batch cannot cause a large response.
 const MAX_NAMED_RECORDS: usize = 1000;
 
 /// The topic's and the node's settings that a produced batch is validated against.
@@ -30,7 +30,7 @@ pub struct BatchLimits {
     pub max_batch_bytes: usize,
     /// Maximal size of a batch's decompressed records.
     pub max_decompressed_bytes: u64,
-    /// Whether to validate the records, or only the header (`--kafka-validate header`).
+    /// If true, the records are validated too. If false, only the batch header is (`--kafka-validate header`).
     pub walk: bool,
     /// Whether each record must have a key, as in a compacted topic. The records are then always validated.
     pub needs_keys: bool,
@@ -123,16 +123,16 @@ pub enum RecordBatchError {
     /// Only brokers may write control batches.
     #[error("clients can't write control batches")]
     Control,
-    /// Only the store may set this attribute bit.
+    /// The batch has the attribute bit with this number set, which only the store may set.
     #[error("attribute bit {0} is reserved")]
     Reserved(u8),
     /// The attributes name one of the undefined codecs 5 to 7.
     #[error("unknown compression codec {0}")]
     Codec(i16),
-    /// A producer id without a valid sequence.
+    /// The batch has a producer id, but its base sequence is negative.
     #[error("invalid sequence {0} of an idempotent producer")]
     Sequence(i32),
-    /// A record or the compressed payload that some consumer can't read.
+    /// A record, or the batch's compressed payload, is malformed in a way that at least one consumer can't read.
     #[error("record {index}: {fault}")]
     Record {
         /// The record's index in the batch.

@@ -1,4 +1,5 @@
-//! Zigzag varints of records: at most 5 bytes for 32 bits, and 10 for 64. Excess bits are refused.
+//! The zigzag varints inside records. A 32-bit number takes at most 5 bytes, and a 64-bit number at most 10. A varint
+//! with more bits than its type has is refused.
 
 use super::fault::RecordFault;
 

@@ -18,7 +18,7 @@ pub struct RegistryConfig {
     pub url: String,
     /// `user:password` for basic authentication, or a bearer token.
     pub auth: Option<Secret>,
-    /// Certificate authorities in PEM form, instead of the system's.
+    /// A PEM file with the certificate authorities to trust instead of the system's.
     pub ca: Option<PathBuf>,
     /// Whether decoding validates records against their JSON Schema. Default: true.
     pub validate: Option<bool>,

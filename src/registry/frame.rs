@@ -53,12 +53,12 @@ pub struct Frame<'a> {
     /// If the schema id came from a record header: the rest of that header's value. For Protobuf, it holds the message
     /// indexes, which select the message type. If this is `None`, the indexes are at the start of `payload`.
     pub header_rest: Option<&'a [u8]>,
-    /// The key or value, without the identifier.
+    /// The record's key or value, without the schema id.
     pub payload: &'a [u8],
 }
 
 impl<'a> Frame<'a> {
-    /// Reads the identifier from the headers, or else from the start of `bytes`.
+    /// Reads the schema's identifier from the record's headers, or else from the start of `bytes`.
     ///
     /// # Errors
     /// A sentence that says what is wrong with the record.

@@ -41,7 +41,7 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// The budget for decoding `len` bytes.
+    /// Creates the limits on memory and nesting for decoding an input of `len` bytes.
     pub(crate) fn new(len: usize) -> Self {
         let given = len.saturating_mul(MAX_GROWTH).saturating_add(1 << 20).min(MAX_BYTES);
         Self {
@@ -83,7 +83,7 @@ pub fn verbatim(bytes: &[u8]) -> Result<Box<RawValue>, String> {
     if !bytes.contains(&b'\n') && !bytes.contains(&b'\r') {
         return Ok(value.to_owned());
     }
-    // Valid JSON has line breaks only between its tokens.
+    // Valid JSON has line breaks only between its tokens, so spaces can replace them.
     RawValue::from_string(value.get().replace(['\r', '\n'], " ")).map_err(invalid)
 }
 

@@ -55,7 +55,7 @@ impl JsonSchema {
         Ok(value)
     }
 
-    /// Checks a value to publish.
+    /// Checks that a value is fit to be published under this schema.
     pub(crate) fn validate(&self, value: &RawValue) -> Result<(), String> {
         let value = json_tree::parse(value.get()).map_err(|e| format!("not valid JSON: {e}"))?;
         #[cfg(feature = "validation")]

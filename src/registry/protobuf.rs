@@ -1,7 +1,9 @@
-//! Protobuf: schemas compiled to descriptors, and messages decoded along them into canonical JSON.
+//! Compiles Protobuf schemas to descriptors, and uses these to decode messages into canonical JSON.
+//!
+//! A schema's text passes through these modules. `known` adds the built-in `.proto` files that any schema may import.
 //!
 //! ```text
-//!   text -> tokens -> parse -> editions -> symbols, with the known files -> link -> descriptors
+//!   text -> tokens -> parse -> editions -> symbols -> link -> descriptors
 //! ```
 
 mod editions;
@@ -58,8 +60,9 @@ impl<I> ProtobufSchema<I> {
         })
     }
 
-    /// Decodes a Protobuf message. Confluent's message indexes select its type. They are read from `header_rest`, the
-    /// bytes after the schema id in a record header, if given, and otherwise from the start of `bytes`.
+    /// Decodes a Protobuf message. Confluent's message indexes select its type. If the schema id came in a record
+    /// header, `header_rest` has the bytes after that id, and the indexes are read from there. Otherwise they are read
+    /// from the start of `bytes`.
     pub(crate) fn decode(&self, header_rest: Option<&[u8]>, bytes: &[u8]) -> Result<(Value, &I), String> {
         let (path, payload) = match header_rest {
             Some(rest) => (message_indexes(rest)?.0, bytes),
@@ -73,8 +76,8 @@ impl<I> ProtobufSchema<I> {
         Ok((json::canonical(&decoded, payload.len())?, &message.info))
     }
 
-    /// Appends the message indexes and the Protobuf encoding of `value` to `out`. `name` selects the message type, and
-    /// defaults to the first one in the file.
+    /// Appends `value` to `out` in Confluent's format: the indexes that locate the message type in the `.proto` file,
+    /// and then the Protobuf encoding. `name` selects the message type, and defaults to the first one in the file.
     pub(crate) fn encode(&self, value: &RawValue, name: Option<&str>, out: &mut Vec<u8>) -> Result<(), String> {
         let path = name.map_or_else(|| Some(vec![0]), |name| path_of(&self.messages, name));
         let found = path.and_then(|path| Some((self.find(&path)?, path)));

@@ -76,7 +76,8 @@ struct CachedSchema {
     bytes: u32,
 }
 
-/// Expires cached failures after this duration. A compiled schema never changes, so it stays until it is evicted.
+/// The expiry policy of the schema cache: a cached failure expires after this duration. A compiled schema never
+/// changes, so it stays until it is evicted.
 struct RefusalExpiry(Duration);
 
 impl<K> Expiry<K, CachedSchema> for RefusalExpiry {

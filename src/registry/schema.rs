@@ -14,7 +14,7 @@ use std::sync::Arc;
 pub struct Decoded {
     /// The key or value as JSON, on one line.
     pub json: Box<RawValue>,
-    /// The schema that the bytes were written with, if the registry decoded them.
+    /// The schema that the key or value was written with, if it was decoded with a schema from the registry.
     pub schema: Option<Arc<SchemaInfo>>,
 }
 

@@ -1,5 +1,5 @@
-//! Prevents replies that are based on an outdated catalog. Redis clients do not retry if a key or group is reported as
-//! missing.
+//! Prevents replies that are based on an outdated catalog. Such a reply could wrongly report a key or group as missing,
+//! and Redis clients do not retry after that error.
 
 use crate::call::RespCall;
 use crate::decode::Command;
@@ -12,8 +12,8 @@ use auth::Action;
 use futures::FutureExt;
 
 /// Takes a read barrier on the catalog if the command needs one. Frequent commands, such as XREAD and XACK, usually
-/// skip it. They take it only if the local catalog lacks their stream, group or permission, which may just mean that it
-/// is outdated.
+/// skip the barrier. They take it only if their stream, group or permission is missing from the local catalog, because
+/// that catalog may just be outdated.
 pub(crate) async fn before(call: &RespCall<'_>, command: &Command) -> Result<(), RespError> {
     use CommandKind::*;
     let needs_barrier = match call.row.kind {

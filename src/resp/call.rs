@@ -32,13 +32,14 @@ const ANONYMOUS_LIMITS: CommandLimits = CommandLimits {
 pub(crate) struct RespContext {
     pub config: RespConfig,
     pub broker: Arc<Broker>,
-    /// Encodes messages, as CREATE does.
+    /// Encodes entries as records, in the same way as TessariQL's CREATE statement.
     pub writer: Arc<MessageWriter>,
     pub auth: Arc<Auth>,
     pub budget: MemoryBudget,
     pub changes: CatalogChanges,
     pub metrics: RespMetrics,
-    /// Number of connections so far.
+    /// The number of connections since the port was opened, including closed ones. Each connection takes its number
+    /// from this counter.
     pub clients: AtomicU64,
     /// Cancelled when the node stops. Blocked reads then end.
     pub stopping: CancellationToken,
@@ -189,7 +190,8 @@ impl RespCall<'_> {
         self.exec_bytes.unwrap_or(0)
     }
 
-    /// Waits until memory is reserved for `bytes` of this command's reply, and for the replies before it within EXEC.
+    /// Waits until memory is reserved for `bytes` of this command's reply. Within EXEC, the reservation also covers the
+    /// replies to the transaction's earlier commands.
     pub async fn reserve(&self, bytes: usize) {
         let total = self.bytes_before() + bytes;
         let limit = self.shared.config.reply_bytes;

@@ -64,7 +64,7 @@ struct PendingAppend {
     _permit: BytePermit,
 }
 
-/// Start of a command, for its metrics.
+/// Which command is running and when it started, for the metrics.
 struct CommandStart {
     number: usize,
     since: Instant,
@@ -249,7 +249,8 @@ impl RespConnection<'_> {
         }
     }
 
-    /// Starts a command. An XADD is left pending, and any other command is queued for EXEC or run to completion.
+    /// Starts a command. In a transaction, most commands are just queued for EXEC. Otherwise an XADD is started without
+    /// waiting for its result, and any other command runs to completion.
     async fn handle(&mut self, request: Request) -> io::Result<()> {
         let shared = self.shared;
         let peer = self.peer;
@@ -308,8 +309,9 @@ impl RespConnection<'_> {
         if request.is_read() && peer.is_authenticated() {
             self.charge(QuotaKind::Read, self.out.len() - before);
         }
-        // A transaction is still open here only if this command was a refused MULTI, EXEC or DISCARD. Treat its queued
-        // commands like a partly received request again, so that the stall timeout covers the memory that they hold.
+        // A transaction is still open here only if this command was a refused MULTI, EXEC or DISCARD. Its queued
+        // commands hold memory. Report them as a partly received request, so that the stall timeout closes the
+        // connection if the client goes silent.
         if let Some(transaction) = self
             .session
             .transaction

@@ -10,7 +10,7 @@ use ql::ErrorKind;
 use ql::exec::{check_writable, retry_without_leader, with_commit_timeout};
 use uuid::Uuid;
 
-/// Proposes a command on behalf of the caller, and writes it to the audit log.
+/// Proposes a command on behalf of the client's user, and writes `audit_line` to the audit log.
 pub(crate) async fn declare(call: &RespCall<'_>, command: CatalogCommand, audit_line: String) -> Result<(), RespError> {
     let broker = &call.shared.broker;
     let by = permissions_of(&call.shared.view(), &call.peer.subject())?.user().into();

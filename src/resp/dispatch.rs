@@ -18,7 +18,7 @@ use futures::future::{BoxFuture, ready};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CommandDuration {
     Short,
-    /// The command may do much work, but does not block.
+    /// The command may do much work, but does not wait for other clients to append entries.
     Long,
     /// The command may block until another client appends entries.
     MayBlock,
@@ -48,7 +48,7 @@ impl Request {
         self.is(CommandKind::Xadd)
     }
 
-    /// True if the reply may hold entries.
+    /// Whether the command's reply may contain stream entries.
     pub(crate) fn is_read(&self) -> bool {
         use CommandKind::{Exec, Xautoclaim, Xclaim, Xinfo, Xrange, Xread, Xreadgroup, Xrevrange};
         self.row.is_some_and(|row| {
@@ -106,8 +106,8 @@ impl Request {
     }
 }
 
-/// Starts an XADD. On return, its order among the connection's appends is fixed. The future resolves when the entry is
-/// durable.
+/// Starts an XADD. Once this call returns, the entry's order among the connection's appends is fixed. The returned
+/// future resolves when the entry is durable.
 pub(crate) async fn begin(peer: &RespPeer, request: &Request) -> BoxFuture<'static, Reply> {
     if let Err(lags) = peer.shared.auth.wait_for_permissions().await {
         return ready(RespError::from(lags).into()).boxed();

@@ -15,7 +15,8 @@ use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::fmt;
 
-/// Maximum number of fields. A larger object becomes the single field `value`.
+/// The maximum number of fields in a Redis entry. A JSON object with more fields is returned whole, in the single field
+/// `value`.
 const MAX_FIELDS: usize = 65_536;
 
 /// The fields of a JSON object in order, including repeated ones.

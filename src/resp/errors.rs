@@ -75,7 +75,7 @@ impl RespError {
         Self::invalid(format!("{command} is not supported: {why}"))
     }
 
-    /// The command was surely not applied.
+    /// Creates a `TRYAGAIN` error, for a command that was certainly not applied.
     pub(crate) fn try_again(why: impl fmt::Display) -> Self {
         Self::new(ErrorWord::TryAgain, format!("{why}; nothing was done, try again"))
     }

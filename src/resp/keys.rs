@@ -69,8 +69,9 @@ fn is_legal(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"._-".contains(&byte)
 }
 
-/// Writes each byte that Kafka forbids as `_xHH_`. An underscore that would look like the start of such an escape is
-/// escaped itself, so different keys have different names.
+/// Converts a Redis key to a topic name. Each byte that Kafka forbids in topic names becomes `_xHH_`, where `HH` is its
+/// hexadecimal value. An underscore that would look like the start of such an escape is also escaped, so different keys
+/// get different names.
 fn topic_name(key: &[u8]) -> Cow<'_, str> {
     // Truncate the key to bound the memory use. A name of this length is refused anyway.
     let key = &key[..key.len().min(4 * MAX_TOPIC_NAME)];

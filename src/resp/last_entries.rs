@@ -1,5 +1,5 @@
-//! Reads the last entries within a span of offsets, for XREVRANGE. Their start can't simply be computed from the end,
-//! because in a compacted topic not every offset has an entry.
+//! Reads the last N entries within a span of offsets, for XREVRANGE. The first of them is not simply N offsets before
+//! the end, because in a compacted topic not every offset has an entry.
 
 use super::call::RespCall;
 use super::errors::RespError;
@@ -70,8 +70,8 @@ impl StreamPartition {
     }
 }
 
-/// Walks backwards from the offset `end` over up to `count` records in the batches of `run`. Returns the offset
-/// reached, and how many records are still to be passed if `run` had fewer than `count`.
+/// Moves `count` records back from the offset `end`, within the batches of `run`. Returns the offset reached, and the
+/// number of records still to go, which is 0 unless `run` had too few.
 fn step_back(run: &BatchRun, end: Offset, mut count: usize) -> Result<(Offset, usize), BatchDecodeError> {
     for batch in run.batches.iter().rev() {
         let reader = || RecordReader::new(&batch.bytes, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES);

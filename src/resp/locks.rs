@@ -22,7 +22,7 @@ pub(crate) fn not_supported(command: &str) -> RespError {
     RespError::not_supported(command, "all keys are streams, and there are no scripts")
 }
 
-/// SCRIPT EXISTS sha ..
+/// Handles Redis's `SCRIPT EXISTS sha ..`. Only redis-py's script for releasing a lock is reported as existing.
 pub(crate) fn script(command: &Command) -> Result<Reply, RespError> {
     if !command.argument(1).eq_ignore_ascii_case(b"exists") {
         return Err(not_supported("script"));

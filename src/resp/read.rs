@@ -40,8 +40,8 @@ fn key_exists(call: &RespCall<'_>, raw: &[u8]) -> Result<bool, RespError> {
     Ok(topic.is_some_and(|topic| key.partition_of(&topic).is_ok()))
 }
 
-/// XLEN key: the number of entries, including those that compaction removed. If the key names no partition, returns the
-/// sum over all partitions.
+/// `XLEN key`: the number of entries, including those that compaction removed. If the key names a topic without a
+/// partition, returns the sum over all partitions.
 pub(crate) async fn xlen(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
     let raw = command.argument(1);
     let key = Key::parse(raw);

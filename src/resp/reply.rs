@@ -23,7 +23,7 @@ pub(crate) enum Reply {
     Array(Vec<Reply>),
     /// Names and values in order; a flat array in RESP2.
     Map(Vec<(&'static str, Reply)>),
-    /// An encoded reply that is the same in both versions.
+    /// A reply that is already encoded, and is the same in RESP2 and RESP3.
     Written(Vec<u8>),
     #[from]
     Refused(RespError),

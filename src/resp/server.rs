@@ -56,7 +56,7 @@ impl RespServer {
         Self { port, shared }
     }
 
-    /// Registers the port's metrics.
+    /// Returns the collector of the port's metrics.
     pub fn collector(&self) -> Collector {
         let metrics = self.shared.metrics.clone();
         self.port.collector_with("resp", move |to| metrics.register(to))

@@ -36,7 +36,7 @@ async fn authenticate(call: &RespCall<'_>, user: &[u8], password: &[u8]) -> Resu
     }
     let authenticated = match std::str::from_utf8(user) {
         Ok(user) => shared.auth.authenticate(user, password, &peer.origin()).await,
-        // User names are UTF-8.
+        // A name that is not valid UTF-8 can't belong to any user.
         Err(_) => Err(AuthenticationError::Refused),
     };
     if authenticated.is_err() {
@@ -217,7 +217,7 @@ pub(crate) fn info(call: &RespCall<'_>, command: &Command) -> Reply {
     ))
 }
 
-/// COMMAND, COMMAND COUNT, LIST, INFO. COMMAND DOCS is empty.
+/// Handles COMMAND and its subcommands COUNT, LIST, INFO and DOCS. The reply to DOCS is always empty.
 pub(crate) fn command(command: &Command) -> Result<Reply, RespError> {
     const MAX_DESCRIBED: usize = 500;
     let supported = || TABLE.iter().filter(|row| !matches!(row.kind, CommandKind::Refused(_)));

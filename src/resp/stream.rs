@@ -15,12 +15,12 @@ use record::{BatchLimits, RecordReader};
 use std::sync::Arc;
 use storage::ids::PartitionId;
 
-/// Bytes of stored batches per read.
+/// How many bytes of stored batches one read from a stream's partition asks for.
 const RUN_BYTES: usize = 1 << 20;
 /// How many bytes of stored batches the first read for a command requests. If the command wants few entries, all its
 /// reads have this size.
 pub(super) const SMALL_READ_BYTES: usize = SMALL_RESPONSE_BYTES / 2;
-/// A read of up to this many entries counts as small, and uses `SMALL_READ_BYTES` throughout.
+/// If a command wants at most this many entries, each of its reads requests only `SMALL_READ_BYTES`.
 const SMALL_READ_ENTRIES: usize = 16;
 
 #[derive(Clone, Debug)]
@@ -29,7 +29,7 @@ pub(crate) struct StreamPartition {
     pub index: u32,
 }
 
-/// A range of offsets, `to` exclusive, and limits for the entries read.
+/// Which entries to read: those at the offsets `from..to`, within limits on their count and size.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct EntryRange {
     pub from: Offset,
@@ -50,7 +50,7 @@ pub(crate) struct EncodedEntries {
     starts: Vec<usize>,
     /// The id of the first entry.
     pub first_id: Option<EntryId>,
-    /// The offset after the last one read.
+    /// The offset after the last offset that was read.
     pub next: Offset,
     /// True if the byte limit ended the read.
     pub is_cut: bool,

@@ -28,7 +28,7 @@ pub(crate) struct Transaction {
     commands: Vec<Request>,
     /// Memory used by the commands, in bytes.
     bytes: usize,
-    /// Memory permits for the queued commands. Their first [`READ_AHEAD_BYTES`] need none.
+    /// The memory that is reserved for the queued commands. Their first [`READ_AHEAD_BYTES`] need no reservation.
     permit: BytePermit,
     /// True if a command was refused. EXEC then runs no commands.
     is_refused: bool,
@@ -39,7 +39,7 @@ impl Transaction {
         self.bytes
     }
 
-    /// Makes EXEC run nothing.
+    /// Marks the transaction as failed, so that EXEC runs none of its commands.
     pub(crate) fn refuse(&mut self) {
         self.is_refused = true;
     }
@@ -49,7 +49,8 @@ impl Transaction {
         self.bytes > READ_AHEAD_BYTES
     }
 
-    /// Queues a command. Waits while too much memory is in use. After a refusal, EXEC runs nothing.
+    /// Queues a command for EXEC. Waits while the memory budget for incoming requests is used up. If this refuses the
+    /// command, the whole transaction fails, and EXEC runs nothing.
     pub(crate) async fn queue(&mut self, peer: &RespPeer, request: Request) -> Result<(), RespError> {
         let bytes = self.check(peer, &request).inspect_err(|_| {
             *self = Self::default();

@@ -93,7 +93,7 @@ impl Trim {
         }
     }
 
-    /// The count of MAXLEN.
+    /// The number of entries to keep, if the trim uses MAXLEN.
     pub(crate) fn max_length(&self) -> Option<i64> {
         match self.keep {
             TrimThreshold::Newest(count) => Some(count),

@@ -229,8 +229,8 @@ fn object<'a>(mut fields: impl Iterator<Item = &'a [u8]>) -> Result<(Object, Vec
     Ok((object, byte_names))
 }
 
-/// XTRIM key and a [`Trim`]: advances the start of the stream. The trim is exact, even with `~`. Needs the permission
-/// to delete records.
+/// Handles XTRIM, whose arguments are a key and a [`Trim`]. Advances the start of the stream. The trim is exact, even
+/// if the client allows an approximate one with `~`. Needs the permission to delete records.
 pub(crate) async fn xtrim(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
     let raw = command.argument(1);
     let key = Key::parse(raw);

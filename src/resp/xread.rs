@@ -26,7 +26,7 @@ use tokio::time::Instant;
 
 /// Maximum number of keys of an XREAD.
 pub(crate) const MAX_KEYS: usize = 1000;
-/// The longest time that a read blocks, which also stands for "unlimited": about 30 years in milliseconds.
+/// The longest time that a read blocks, in milliseconds: about 30 years. A read without a time limit uses this value.
 const MAX_BLOCK_MS: u64 = 30 * 366 * 24 * 60 * 60 * 1000;
 
 /// The arguments of XREAD and XREADGROUP.
@@ -132,7 +132,7 @@ impl<'c> XreadArguments<'c> {
 struct StreamCursor<'c> {
     key: &'c [u8],
     start: Start,
-    /// The stream and the next offset, if the topic exists.
+    /// The stream's partition and the next offset to read. `None` if the topic does not exist.
     at: Option<(StreamPartition, Offset)>,
 }
 
@@ -144,8 +144,9 @@ pub(crate) async fn xread(call: &RespCall<'_>, command: &Command, protocol: Resp
     let mut cursors: Vec<_> = requested.streams.into_iter().map(cursor).collect();
     let mut changes = shared.changes.any.subscribe();
     let mut first = true;
-    // Without BLOCK, an empty reply tells the client that it has read everything. Before such a reply, ask the
-    // partitions' leaders for their end offsets. A blocking client needs no such check, as it reads again anyway.
+    // Without BLOCK, an empty reply tells the client that it has read everything. Before such a reply, confirm this by
+    // asking the partitions' leaders for their end offsets. A blocking client needs no such check, as it reads again
+    // anyway.
     let mut must_confirm = requested.block.is_none();
     loop {
         changes.mark_unchanged();

@@ -5,7 +5,8 @@ use super::store::StoreError;
 use ql::ast::{Declaration, Info, Statement};
 
 impl Shell {
-    /// A question for each topic that the script drops, unless the topic is missing or empty.
+    /// Returns a confirmation question for each topic that the script drops. Topics that are missing or empty need
+    /// none.
     pub(super) fn questions(&self, script: &str) -> Vec<String> {
         let parameters = ql::parse_parameters((*self.parameters).clone());
         let statements = parameters.and_then(|parameters| ql::parse(script, &parameters));
@@ -34,7 +35,7 @@ impl Shell {
     }
 }
 
-/// The number of messages in the result of INFO FOR TOPIC, or `None` if a partition has no leader.
+/// The topic's message count, computed from the result of INFO FOR TOPIC. `None` if a partition has no leader.
 fn messages(info: &ql::Value) -> Option<i64> {
     let counts =
         info.field("each")

@@ -11,7 +11,7 @@ use rustyline::hint::{Hint, Hinter};
 use rustyline::{Context, Helper, Validator};
 use std::borrow::Cow;
 
-/// How many words a hint has at most.
+/// The maximum number of words that the editor shows as a hint.
 const MAX_HINTS: usize = 6;
 
 #[derive(Helper, Validator)]
@@ -37,7 +37,7 @@ impl Hint for NextWords {
 }
 
 impl Assistant {
-    /// What may follow the text of the current statement: keywords, kinds of names and examples.
+    /// Suggests what the user may type next in the current statement: keywords, kinds of names, and examples.
     fn expected(&self, line: &str) -> Vec<&'static str> {
         if let Some(kind) = command::argument(line).filter(|_| self.before.is_empty()) {
             return kind.into_iter().collect();

@@ -39,9 +39,11 @@ pub(super) struct Follow {
     /// The `READ` statement without `FOR CONSUMER`, and without the clauses that say where to begin. The reads that
     /// wait for new messages are built from it.
     next: String,
-    /// If the statement has `FOR CONSUMER`: the read that fetches the messages and advances the reader's committed
-    /// offsets. A separate read, without the reader, does the waiting. If this read waited, the node could keep waiting
-    /// after Ctrl-C, and advance the reader past a message that the user never sees.
+    /// The READ that fetches messages and advances the reader's committed offsets. Set only if the statement has `FOR
+    /// CONSUMER`.
+    ///
+    /// This READ never waits: if it did, the node could keep waiting after Ctrl-C, and advance the reader past a
+    /// message that the user never sees. A separate READ without `FOR CONSUMER` does the waiting.
     take: Option<String>,
 }
 

@@ -17,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 enum NotFormed {
     /// The reason is transient, so the command keeps trying.
     Waiting(String),
-    /// The operator must change the command.
+    /// Retrying does not help: the operator must change the command line.
     Refused(String),
     /// The store has users, and the command has no valid credentials. Credentials are needed only to declare members.
     NotAuthenticated(String),
@@ -36,8 +36,8 @@ impl From<StoreError> for NotFormed {
 
 impl Shell {
     /// Declares members, each given by its name and peer address. Then waits until all have joined or `timeout` has
-    /// passed, and prints what it is waiting for. If all members had joined before this call, it succeeds even if the
-    /// store is unhealthy now.
+    /// passed, and prints what it is waiting for. If all members had already joined before this call, the call succeeds
+    /// even if the store is unhealthy now.
     pub fn form(self, members: &[(String, String)], timeout: Duration) -> ShellOutcome {
         let deadline = Instant::now() + timeout;
         let mut printed = String::new();
@@ -72,8 +72,8 @@ impl Shell {
         ShellOutcome::Failed
     }
 
-    /// Asks the node at `--at` whether the members have joined. That node may be down. If it gives no definite
-    /// response, asks each member's host in turn, on the same port as in `--at`.
+    /// Asks the node at `--at` whether the members have joined. If that node is down or gives no definite response,
+    /// asks each member's host in turn, on the same port as in `--at`.
     fn formation(&self, members: &[(String, String)]) -> Formation {
         let ScriptTarget::Remote(remote) = &self.store else {
             return Formation::Unknown;

@@ -1,4 +1,4 @@
-//! Waits that end early: because of Ctrl-C, or after some time.
+//! Helpers for waiting until something finishes, the user presses Ctrl-C, or a time limit passes.
 
 use signal_hook::consts::SIGINT;
 use signal_hook::flag;
@@ -26,7 +26,8 @@ static FLAGS: LazyLock<Flags> = LazyLock::new(|| {
     flags
 });
 
-/// While this guard exists, Ctrl-C ends waits instead of the process. Only one guard may exist at a time.
+/// While this guard exists, Ctrl-C interrupts the current wait, and does not end the process. Only one guard may exist
+/// at a time.
 pub(super) struct Interrupts(());
 
 impl Interrupts {

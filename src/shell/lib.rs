@@ -49,10 +49,10 @@ use view::View;
 
 /// How many times the shell asks for a password before it gives up.
 const MAX_AUTHENTICATION_ATTEMPTS: usize = 3;
-/// How long the first response may take. A frozen node accepts connections, but never responds.
+/// How long the shell waits for the node's first response. A frozen node accepts connections, but never responds.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The result of a run, as the exit status of the process.
+/// The result of running the shell. Each value is the exit status of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShellOutcome {
     Done = 0,
@@ -67,8 +67,8 @@ pub struct Shell {
     store: ScriptTarget,
     parameters: Arc<ParameterSources>,
     selected: Selection,
-    /// The database of plain names, in which the node begins each script. The prompt shows it until `USE` selects
-    /// another.
+    /// With plain names: the default database, in which the node starts each script. The prompt shows it until `USE`
+    /// selects another database.
     plain_database: Option<String>,
     view: View,
     /// Catches Ctrl-C. Set only while the interactive shell runs an input.

@@ -38,7 +38,7 @@ fn ask(question: &str, echo: Echo) -> Option<Zeroizing<String>> {
     let mut terminal = &File::options().read(true).write(true).open("/dev/tty").ok()?;
     let _raw = RawTerminal::enter(terminal)?;
     terminal.write_all(question.as_bytes()).ok()?;
-    // With this capacity the vector never reallocates, which would leave a copy of the password in memory.
+    // Allocate the full capacity now. A reallocation would leave a copy of the password in memory.
     let mut typed = Zeroizing::new(Vec::with_capacity(MAX_PASSWORD));
     let mut byte = [0];
     let is_submitted = loop {

@@ -13,12 +13,12 @@ use tls::CertificateError;
 use ureq::tls::{RootCerts, TlsConfig};
 use zeroize::Zeroizing;
 
-/// Deadline for the readiness check, and for the end of a session.
+/// The timeout of the requests that check the node's readiness, ask whether the members have joined, or end a session.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of a script's response, in bytes. A response may be larger than its messages, because each byte of
 /// binary data is written as two hex digits.
 const MAX_RESPONSE_BYTES: u64 = 1 << 30;
-/// The start of a node's response to a client without TLS.
+/// The text that a node's TLS port puts at the start of its response to a client without TLS.
 const NEEDS_TLS: &str = "this port needs TLS";
 
 /// A node at an HTTP address.
@@ -113,7 +113,7 @@ impl Remote {
         self.user.lock().name.clone()
     }
 
-    /// Sends this name and password from now on.
+    /// Authenticates all later requests with this user name and password.
     pub fn authenticate(&self, name: &str, password: &str) {
         let pair = Zeroizing::new(format!("{name}:{password}"));
         *self.user.lock() = Credentials {
@@ -191,7 +191,7 @@ impl Remote {
         })
     }
 
-    /// Runs a script and returns its results in this media type.
+    /// Runs a script and returns its results in the media type `accept`.
     pub(super) fn execute(
         &self,
         script: &str,

@@ -9,7 +9,7 @@ use serde_json::Value as Json;
 pub(super) enum Part<'a> {
     /// A message: `0:120: { .. }`.
     Message(Object),
-    /// `-- text`.
+    /// A note, which is a line of the form `-- text`.
     Note(&'a str),
     /// The result of an `INFO` statement.
     Value(Value),
@@ -83,7 +83,8 @@ fn list(json: Option<&Json>) -> &[Json] {
     json.and_then(Json::as_array).map(Vec::as_slice).unwrap_or_default()
 }
 
-/// Converts a message from JSON. Restores its datetimes, and the byte strings of a Kafka client's record.
+/// Converts a message from JSON to a TessariQL value. Restores the types that JSON lacks: datetimes and, for a record
+/// from a Kafka client, byte strings.
 fn message(json: &Json) -> Option<Value> {
     let mut times = vec!["/appended".to_owned()];
     let mut bytes = Vec::new();

@@ -92,7 +92,7 @@ fn text(value: &Value, name: &str) -> String {
 /// Builds a member's row of the status table.
 fn member(member: &Value) -> Row {
     let load = member.field("load");
-    // A member without a name, such as a single node, is shown by the start of its node id.
+    // A member without a name, such as a single node, is shown as the first characters of its node id.
     let name = match text(member, "name") {
         name if name.is_empty() => text(member, "node").chars().take(8).collect(),
         name => name,
@@ -168,7 +168,7 @@ fn bytes(load: &Value, name: &str) -> Option<String> {
         number /= 1000.0;
         unit = larger;
     }
-    // Three significant digits.
+    // Round to three significant digits.
     let scale = match number {
         ..10.0 => 100.0,
         ..100.0 => 10.0,

@@ -27,7 +27,7 @@ pub enum ScriptTarget {
     Remote(Arc<Remote>),
 }
 
-/// Why a script has no results.
+/// An error from running a script in the store.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
     /// The script was refused, or one of its statements failed.

@@ -19,7 +19,7 @@ const MIN_LAST_COLUMN_WIDTH: usize = 20;
 pub(super) struct Layout {
     /// Width of the terminal in columns.
     pub(super) width: usize,
-    /// Whether to show lists in place of tables.
+    /// Whether to show each row as a list of its fields, instead of in a table.
     pub(super) expanded: bool,
 }
 
@@ -194,8 +194,8 @@ fn is_table(value: &Value) -> bool {
     !items.is_empty() && items.iter().all(|item| matches!(item, Value::Object(_)))
 }
 
-/// Converts a list of objects to rows. An object with a list `each`, such as a topic with its partitions, gives one row
-/// for each item of that list.
+/// Converts a list of objects to rows. If an object has a list in a field named `each`, it gives one row for each item
+/// of that list. An example is a topic with its partitions.
 fn rows(items: Vec<Value>) -> Vec<Row> {
     let mut rows = Vec::new();
     for item in items {

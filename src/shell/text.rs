@@ -86,7 +86,7 @@ fn printable(bytes: &[u8]) -> Option<&str> {
     (!text.contains(is_binary)).then_some(text)
 }
 
-/// A copy in which the byte strings that are text have become strings.
+/// Copies `value`, and converts each byte string in it that is printable UTF-8 to a string.
 fn with_texts(value: &Value) -> Value {
     match value {
         Value::Bytes(bytes) => printable(bytes).map_or_else(|| value.clone(), Value::from),

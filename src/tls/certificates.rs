@@ -89,7 +89,7 @@ impl FromFiles for PeerCredentials {
     }
 }
 
-/// The certificates in use, and what the last reads of their files found.
+/// The certificates in use, and the state needed to detect changes of their files.
 #[derive(Debug)]
 pub(super) struct Certificates<T> {
     paths: Vec<PathBuf>,
@@ -100,7 +100,7 @@ pub(super) struct Certificates<T> {
     hasher: RandomState,
 }
 
-/// Hashes of the files' contents.
+/// Hashes of the contents of the certificate files, to detect changes.
 #[derive(Debug, Default)]
 struct FileHashes {
     /// The hash of the files in use.
@@ -108,18 +108,18 @@ struct FileHashes {
     /// The hash of files that the latest read found unusable for the first time. An operator may be halfway through
     /// replacing them, so the error is logged only if the next read finds the same contents.
     suspect: Option<u64>,
-    /// The hash of unusable files whose error is already logged.
+    /// The hash of the unusable certificate files for which an error was already logged.
     reported: Option<u64>,
 }
 
-/// What a read of the files found.
+/// The outcome of reading the certificate files again.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Reload {
     Unchanged,
     Replaced,
-    /// The files are unusable, and should be read again soon.
+    /// The files are unusable, perhaps only briefly, and should be read again soon.
     Suspect,
-    /// The files are still unusable, and this read has logged the error.
+    /// The files were unusable at the previous read and still are. This read has logged the error.
     Refused,
 }
 

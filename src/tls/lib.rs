@@ -38,8 +38,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// How often the certificate and key files are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// The delay before the files are read again if they were unusable at a SIGHUP. Their replacement may still be in
-/// progress.
+/// How long to wait before reading the certificate files again, if they were unusable at a SIGHUP. An operator may
+/// still be replacing them.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Certificates that are reloaded when their files change. Dropping this stops the reloading.

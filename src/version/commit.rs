@@ -1,5 +1,5 @@
-//! Finds the commit of a source tree, and reports it as unknown if in doubt. The tests are in `tests/it`, as they need
-//! git.
+//! Finds the git commit of a source tree. If in doubt, reports the commit as unknown. The tests are in `tests/it`,
+//! because they need git.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

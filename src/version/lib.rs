@@ -10,10 +10,10 @@ use commit::Commit;
 use proc_macro::TokenStream;
 use std::path::PathBuf;
 
-/// The environment variable that names the commit of sources without a repository, as in `docker build`.
+/// The environment variable that gives the Git commit when the build has no Git repository, as in `docker build`.
 const VARIABLE: &str = "TESSARIDB_COMMIT";
 
-/// Expands to a `&'static str` such as `0.1.0 (0123456789ab)`.
+/// Expands to the version and the commit, as a `&'static str` such as `0.1.0 (0123456789ab)`.
 #[proc_macro]
 pub fn version(_: TokenStream) -> TokenStream {
     let package = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo runs the compiler"));

@@ -11,8 +11,8 @@ use serde::Serialize;
 pub const MAX_DECLARED_BYTES: u64 = 128 << 20;
 /// The estimated bytes that one catalog row takes in the in-memory indexes.
 const ROW_BYTES: u64 = 64;
-/// The bytes of catalog capacity that are charged for each partition. The charge covers the partition's entry in
-/// responses that list its topic.
+/// The bytes of catalog capacity that a tenant is charged for each partition. They account for the space that the
+/// partition takes in responses that list its topic.
 const PARTITION_BYTES: u64 = 256;
 /// The bytes of catalog capacity that a namespace, a database or a user is charged. This is far more than the size of
 /// its row, to limit their number: some requests iterate over all of them.
@@ -20,7 +20,7 @@ const CONTAINER_BYTES: u64 = 8 << 10;
 
 /// The size of a row in a snapshot, plus the row's memory in the indexes.
 pub fn row_bytes(row: &impl Serialize) -> u64 {
-    // Rows have only strings and numbers, which always have an encoding.
+    // Serializing can't fail, because rows have only strings and numbers.
     ROW_BYTES + serde_json::to_vec(row).map_or(0, |json| json.len() as u64)
 }
 
@@ -40,18 +40,19 @@ impl CatalogState {
         (account, row + PARTITION_BYTES * topic.partitions.len() as u64)
     }
 
-    /// The charge for a user with its grants.
+    /// The account that pays for a user, and the bytes of catalog capacity that the user and its grants take.
     pub fn user_charge(&self, user: &User) -> Charge {
         let grants: u64 = user.grants.iter().map(|grant| row_bytes(&grant)).sum();
         (self.scope_account(user.scope), CONTAINER_BYTES + grants)
     }
 
-    /// Adds the charge for a declaration, if the account has enough capacity left.
+    /// Charges the size of a declaration to a tenant's account. Fails if the account has too little capacity left.
     pub fn admit(&mut self, charge: Charge) -> Result<(), CatalogError> {
         self.charges.admit(charge, MAX_DECLARED_BYTES)
     }
 
-    /// Refuses a new or changed topic that grows by more than the remaining capacity of its database.
+    /// Refuses a new or changed topic if the additional bytes that it takes in the catalog exceed what its database may
+    /// still use.
     pub(super) fn check_capacity_for(&self, topic: &Topic) -> Result<(), CatalogError> {
         let before = self
             .topic_by_id(topic.id)

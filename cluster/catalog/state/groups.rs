@@ -51,8 +51,8 @@ impl CatalogState {
         }
     }
 
-    /// Whether the group scope with this scope key was dropped. False for a new scope that this state has not seen
-    /// yet.
+    /// Whether the group scope that `scope_key` identifies was dropped. False for a scope that is too new to be in this
+    /// state of the catalog.
     pub fn was_scope_dropped(&self, scope_key: ScopeKey) -> bool {
         let group_scope = scope_key.scope();
         let was_declared = match group_scope {

@@ -2,7 +2,8 @@
 
 use super::CatalogState;
 
-/// Only this many of the newest topics are checked, so that a command does not slow down with the size of the catalog.
+/// The invariants are checked for only this many of the newest topics, so that commands do not get slower as the
+/// catalog grows.
 const CHECKED_TOPICS: usize = 8;
 
 impl CatalogState {

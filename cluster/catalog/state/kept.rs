@@ -1,8 +1,8 @@
 //! Dropped topics whose logs are kept until the backup has saved them.
 //!
-//! A kept topic has no name any more, and no request finds it. But its partitions still count in their ranges, so these
-//! ranges are reassigned and split as before, and are not retired. The tenant is charged for the topic's rows until the
-//! topic is released.
+//! A kept topic has no name any more, and no request finds it. But its partitions still belong to their ranges, so
+//! these ranges are reassigned and split as before, and are not removed as empty. The tenant is charged for the topic's
+//! catalog rows until the topic is finally deleted.
 
 use super::CatalogState;
 use super::charges::row_bytes;

@@ -86,7 +86,7 @@ impl CatalogState {
                 if member.broker != broker || member.phase == MemberPhase::Leaving {
                     return Err(unknown(ObjectKind::Replica, node));
                 }
-                // The row keeps its broker id, name, addresses and roles.
+                // The member keeps its broker id, name, addresses and roles.
                 member.node = None;
                 member.phase = MemberPhase::Declared;
                 member.is_lost = false;
@@ -211,8 +211,9 @@ impl CatalogState {
         Ok(())
     }
 
-    /// Returns the row of `node` if that row has no name yet, as for the first node of a store. The caller reuses the
-    /// row, so that the node keeps its broker id.
+    /// Returns the catalog's member row for `node` if it has no name yet, as with the first node of a store. The caller
+    /// reuses the row, so that the node keeps its broker id. Fails if the row already has a name, or the node is
+    /// banned.
     fn unnamed_row(&self, node: NodeId) -> Result<Option<Member>, CatalogError> {
         self.check_ban(node)?;
         match self.member(node).map(|member| (**member).clone()) {

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use storage::ids::TopicId;
 
 impl CatalogState {
-    /// The topics that come from Kafka, hidden or served.
+    /// The topics that are migrated from Kafka, including those that are still hidden from clients because their
+    /// migration is not finished.
     pub fn migrated_topics(&self) -> impl Iterator<Item = (&Arc<Topic>, &KafkaSource)> {
         let topics = self.topics.values();
         topics.filter_map(|topic| Some((topic, topic.migrated_from.as_deref()?)))

@@ -151,7 +151,7 @@ impl CatalogState {
         spare
     }
 
-    /// The ranges that may get new partitions.
+    /// The ranges with this replication factor that may get new partitions.
     fn pool(&self, replication: Option<u8>) -> impl Iterator<Item = &Arc<RangeRow>> {
         self.ranges()
             .filter(move |row| row.replication == replication && !row.lost && !self.awaits_split(row))
@@ -225,9 +225,9 @@ impl CatalogState {
         let mut successors = BTreeSet::new();
         while (partitions.len() as u32) < wanted {
             let earlier = earlier.get(partitions.len());
-            // A recreated topic normally reuses the dropped topic's ranges, so that leader epochs don't fall. A
-            // restored topic skips such a range if it is down: the restore raises the terms anyway, and the outage may
-            // be the reason for the restore.
+            // A recreated topic normally reuses the dropped topic's ranges, so that its leader epochs don't go down. A
+            // restored topic skips such a range if the range is unavailable: that outage may be the reason for the
+            // restore. Skipping is safe, because a restore raises the Raft terms, and thus the leader epochs, anyway.
             let is_usable = |drawbacks: &Drawbacks| !topic.is_restoring || !drawbacks.is_down;
             let target = match load
                 .iter()

@@ -35,7 +35,7 @@ pub(super) struct DeclaredQueues {
     by_id: OrdMap<(TopicId, QueueId), Arc<Queue>>,
     by_name: OrdMap<NameKey, Arc<Queue>>,
     charges: Charges,
-    /// The hashes of the names of each topic's dropped message groups, the oldest first.
+    /// For each topic: the name hashes of its dropped message groups, oldest first.
     dropped: OrdMap<TopicId, Vec<u64>>,
     last_id: QueueId,
 }

@@ -25,8 +25,7 @@ impl CatalogState {
         nodes.iter().filter(is_near).count()
     }
 
-    /// Finds a rack that holds several of these voters, and so many that the range would lose its quorum if the rack
-    /// failed.
+    /// Finds a rack whose failure would cost the range its quorum. Only racks with at least two of `voters` count.
     pub fn crowded_rack(&self, voters: &[NodeId]) -> Option<&str> {
         let is_crowded = |count: usize| count > 1 && count * 2 >= voters.len();
         self.rack(*voters.iter().find(|node| is_crowded(self.in_rack_of(**node, voters)))?)

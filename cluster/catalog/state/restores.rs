@@ -261,7 +261,7 @@ impl CatalogState {
         let Self {
             default_retain_ms,
             quotas,
-            // Other steps of the restore use these fields.
+            // These fields are handled by other steps of the restore.
             store: _,
             namespaces: _,
             databases: _,

@@ -23,10 +23,12 @@ impl CatalogState {
         parent.is_some_and(|parent| parent.split.as_ref().is_some_and(|split| split.child == row.id))
     }
 
-    /// Requires the term of a range to exceed `term`. Also raises the minimum term of the ranges that were split from
-    /// it, to keep each child above its parent. A member that has missed the split still reports the parent's term as
-    /// the leader epoch of the child's partitions. Clients that have seen that epoch would ignore a child with a lower
-    /// term.
+    /// Requires the term of a range to exceed `term`. Also raises the minimum terms of the ranges that were split from
+    /// it, so that each child's term stays above its parent's.
+    ///
+    /// That is needed because a member that has missed a split still reports the parent's term as the leader epoch of
+    /// the child's partitions. Clients that have seen this epoch would ignore the child's leader if its term were
+    /// lower.
     pub(super) fn raise_min_term(&mut self, range: RangeId, term: u64) {
         if self.range(range).is_none_or(|row| row.min_term >= term) {
             return;

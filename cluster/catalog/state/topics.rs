@@ -149,8 +149,8 @@ impl CatalogState {
     }
 }
 
-/// Whether a change would alter the topic. A change may have no effect: a member proposes it even if it looks
-/// redundant, because the member's view of the catalog may be outdated.
+/// Whether `change` would alter the topic. A member proposes even a change that looks redundant, because its own view
+/// of the catalog may be outdated.
 fn differs(topic: &Topic, change: &TopicChange) -> bool {
     match change {
         TopicChange::Partitions(count) => topic.partitions.len() != *count as usize,

@@ -19,7 +19,8 @@ const PERMISSIONS_TIMEOUT: Duration = Duration::from_secs(5);
 #[error("this member's catalog lags behind, so it does not know the current permissions; use another member")]
 pub struct CatalogLags;
 
-/// The versions that the catalog's leader has reported to this node.
+/// The catalog version and the permissions version that the catalog's leader has reported. They show whether this
+/// node's catalog lags behind.
 #[derive(Default)]
 pub(super) struct CatalogLag {
     permissions_version: AtomicU64,
@@ -29,7 +30,7 @@ pub(super) struct CatalogLag {
 }
 
 impl Catalog {
-    /// Records the versions that the catalog's leader has reported.
+    /// Records how far the catalog has advanced on its leader, so that this node can tell whether its own copy lags.
     pub fn hear(&self, leader: CatalogProgress) {
         let lag = &self.shared.lag;
         let own = self.view().version();

@@ -1,10 +1,11 @@
-//! A forwarding stream: the commands of one range on their way to one leader, in order.
+//! A forwarding stream sends the commands of one range to one leader, in order.
 //!
 //! ```text
 //!   submit --> waiting --sent--> in flight ---> responses, in order
-//!                 |                  |
-//!                 +--> Rejected      +--> Rejected if the leader closed the stream, else Unknown        when the stream ends
 //! ```
+//!
+//! When the stream ends, the waiting commands fail as Rejected. The commands in flight fail as Rejected if the leader
+//! closed the stream, and as Unknown otherwise.
 
 use super::{MAX_MESSAGE, PendingOutcome, STREAM_BYTES};
 use crate::lease::{Leases, Ticket};
@@ -107,7 +108,8 @@ impl ForwardStream {
         }
     }
 
-    /// Appends a command once there is capacity for it. Returns the command if the stream has ended.
+    /// Queues a command for the leader once the stream has capacity for it. If the stream has ended, gives the command
+    /// back as the error.
     pub async fn submit(&self, command: Payload, ticket: Ticket) -> Result<PendingOutcome, Payload> {
         match self.enqueue(command, ticket.id()).await {
             Ok(receiver) => Ok(Box::pin(async move {

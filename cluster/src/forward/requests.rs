@@ -182,8 +182,8 @@ impl Forward {
         Ok(part)
     }
 
-    /// Sends a request, and returns its response as a stream. The whole response must arrive `within` this time, and
-    /// before the lease from `to` expires.
+    /// Sends a request, and returns its response as a stream. The whole response must arrive in the time `within`, and
+    /// before the lease that this node holds from the member `to` expires.
     pub async fn request_stream(
         &self,
         to: NodeId,

@@ -22,7 +22,8 @@ use uuid::Uuid;
 /// store. The function may block.
 pub type SalvageSource = Arc<dyn Fn(Uuid, ChunkQuery) -> io::Result<Bytes> + Send + Sync>;
 
-/// Registers the service that serves [`Forward::salvage`].
+/// Registers the service through which other members read records from this node's damaged data directory. They call it
+/// with [`Forward::salvage`].
 pub fn serve_salvage(server: PeerServer, source: SalvageSource) -> PeerServer {
     let service = SalvageServer::new(Service(source)).max_encoding_message_size(MAX_MESSAGE);
     server.for_other_stores(|server| server.with(service))
@@ -46,7 +47,8 @@ impl Salvage for Service {
 }
 
 impl Forward {
-    /// Reads a chunk from the damaged data directory at the address of `node`.
+    /// Reads a chunk of a partition's batches from the damaged data directory of the node that runs at `node`'s
+    /// address.
     ///
     /// # Errors
     /// No node at that address has a damaged data directory of `store`, or the chunk can't be read from that directory.

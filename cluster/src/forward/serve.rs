@@ -157,7 +157,7 @@ impl Forward {
             last.stop.cancel();
         }
         let session = ForwardSession {
-            // Copy the bytes, so that the received message can be freed.
+            // Copy the bytes, because a shared slice would keep the whole received message in memory.
             run: Bytes::copy_from_slice(&open.run),
             number: open.number,
             stop: CancellationToken::new(),

@@ -72,8 +72,8 @@ impl AcquiredLease {
         origin.note_receiver(&self, None);
         let mut state = self.state.lock();
         let last = state.last.filter(|last| last.sent.elapsed() < self.duration)?;
-        // Check under the lock whether the requester has given up. Otherwise a request could pass the check, stall, and
-        // then get a ticket of a newer lease.
+        // Check under the lock whether the requester has given up. Without the lock, a request could pass the check,
+        // stall while its requester gives up, and then still get a valid ticket from a newer lease.
         if origin.is_late() {
             return None;
         }

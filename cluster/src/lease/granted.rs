@@ -1,4 +1,5 @@
-//! The receiver's side: the leases that this node has granted, and which of their tickets may be executed.
+//! The leases that this node has granted to other members, and which of their tickets are still valid. This node
+//! executes a forwarded change only if its ticket is valid.
 
 use parking_lot::RwLock;
 use proto::{RenewRequest, Ticket};

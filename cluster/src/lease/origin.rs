@@ -17,17 +17,16 @@ tokio::task_local! {
     static ORIGIN: Origin;
 }
 
-/// The client connection or member that has requested the work of a task. It tells whether the requester has given up,
-/// in which case the work must change nothing. The default is the node itself, which never gives up. Cheap to clone.
+/// The requester of a task's work: a client connection or a member. It tells whether the requester has given up, in
+/// which case the work must change nothing. The default is the node itself, which never gives up. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Origin(Option<Arc<OriginState>>);
 
 struct OriginState {
     source: RequestSource,
     is_abandoned: AtomicBool,
-    /// One entry for each member to which this origin's changes were forwarded: the lease from that member, and an
-    /// optional fence. The fence is set if a change was abandoned. The client's next response waits until that fence
-    /// has passed.
+    /// One entry for each member to which changes were forwarded for this requester: the lease from that member, and a
+    /// fence if one of the changes was abandoned. The client's next response waits until the fence has passed.
     receivers: Mutex<Vec<(Arc<AcquiredLease>, Option<Fence>)>>,
 }
 
@@ -115,9 +114,9 @@ impl Origin {
         }
     }
 
-    /// Waits until the forwarded changes that this origin has abandoned can no longer be proposed by their receivers.
-    /// Call this before each response and before closing the connection. The client then goes on to newer changes,
-    /// which an abandoned change must not overwrite.
+    /// Waits until no receiver can still propose a forwarded change that this origin has stopped waiting for. Call this
+    /// before each response to the client, and before closing the connection. After either, the client goes on to newer
+    /// changes, which an abandoned change must not overwrite.
     ///
     /// Returns at once if all changes got an outcome, and otherwise within a little more than a lease's duration.
     /// Cancel safe.

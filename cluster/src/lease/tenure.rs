@@ -1,7 +1,7 @@
 //! Tenures: the periods in which a member was neither frozen nor cut off for as long as a lease.
 //!
-//! When a member loses contact with a majority of the catalog's voters, its tenure ends and a new one begins without
-//! that majority. This lets the member keep serving the partitions whose own ranges still have a quorum.
+//! When a member loses contact with a majority of the catalog's voters, its tenure ends. It begins a new tenure without
+//! waiting to regain that contact, so that it can keep serving the partitions whose own ranges still have a quorum.
 
 use arc_swap::ArcSwap;
 use parking_lot::RwLock;
@@ -61,8 +61,8 @@ impl Tenure {
         self.0.ended.cancelled().await;
     }
 
-    /// Whether a disconnect means that the client continues at another member. `waited` is how long the client had
-    /// waited for a response.
+    /// Whether a client that has disconnected has probably given up on this member, and will retry at another one.
+    /// `waited` is how long the client had waited for a response.
     pub(super) fn is_failover(&self, waited: Duration) -> bool {
         let not_ready_at = *self.0.not_ready_at.read();
         self.0.limit.read().is_some_and(|TenureLimit { lease, .. }| {
@@ -71,7 +71,8 @@ impl Tenure {
     }
 }
 
-/// Keeps this node's tenure up to date: extends it as leases are renewed, and begins a new tenure when it has expired.
+/// Keeps this node's tenure up to date: extends it as leases are renewed, and begins a new tenure when the old one has
+/// expired.
 pub(super) struct TenureKeeper {
     /// The voters of the catalog.
     pub voters: Vec<NodeId>,
@@ -99,8 +100,8 @@ impl TenureKeeper {
         *self.tenures.current().0.limit.write() = None;
     }
 
-    /// Extends the tenure if a majority of the voters has confirmed recent renewals. `renewed_at` returns when this
-    /// node sent the last renewal that a voter has confirmed.
+    /// Extends the tenure if a majority of the voters has confirmed recent lease renewals. For a given voter,
+    /// `renewed_at` returns the time at which this node sent the last renewal that the voter has confirmed.
     pub fn update(&mut self, renewed_at: impl Fn(NodeId) -> Option<Instant>) {
         if planted::has(Bug::KeepsTenure) {
             return;
@@ -114,14 +115,14 @@ impl TenureKeeper {
                 self.lacks_majority = false;
                 self.extend_from(at);
             }
-            // This node has had no majority since the tenure began, so there is none to lose: keep extending the
-            // tenure. It ends only if this node freezes, or when another member becomes reachable again.
+            // This node has not reached a majority since the tenure began, so it can't lose one: keep extending the
+            // tenure. The tenure then ends only if this node freezes, or when another member becomes reachable again.
             None if self.lacks_majority => self.extend_from(Instant::now()),
             None => {}
         }
     }
 
-    /// Reports that another member responds again. If this node has had no majority during the current tenure, the
+    /// Reports that another member responds again. If this node has had no majority since the current tenure began, the
     /// tenure ends now. The network fault that isolated this node may also have delayed client requests, and those
     /// stale requests must not be executed.
     pub fn note_return(&mut self) {

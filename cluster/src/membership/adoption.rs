@@ -26,7 +26,7 @@ use storage::planted::{self, Bug};
 use storage::tasks;
 use uuid::Uuid;
 
-/// Pause before a node is contacted again.
+/// The pause after contacting a member's address, before that address is contacted again.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Tracks which declared members were contacted at their addresses, and why some of them can't join. Cheap to clone;
@@ -49,9 +49,9 @@ struct AdoptionState {
 /// What to do with the node that was found at a member's address.
 #[derive(Debug, PartialEq, Eq)]
 enum Finding {
-    /// The node belongs to this store, and is the node that the member's row names.
+    /// The node belongs to this store, and the member's entry in the catalog already names it.
     Met(NodeId),
-    /// The node belongs to this store, and the member's row names no node yet.
+    /// The node belongs to this store, and the member's entry in the catalog names no node yet.
     Bind(NodeId),
     /// The node has no declarations of its own, so the store can adopt it.
     Adopt(NodeId),
@@ -71,9 +71,9 @@ fn judge(
     may_replace: impl Fn(NodeId, Loss) -> Result<(), String>,
 ) -> Result<Finding, String> {
     let node = greeting.node;
-    // A banned node is normally told to empty its data directory. That would be harmful after a recovery drill: the
-    // recovered copy of the store bans the original store's nodes, which are still in use. So check whether the node
-    // belongs to another store.
+    // A banned node is normally told to empty its data directory, but not if it belongs to another store. After a
+    // rehearsal of a forced recovery, the recovered copy of the store bans the original store's nodes, which are still
+    // in use.
     let is_in_other_store = greeting.data_dir == DataDirState::Occupied && greeting.store != state.incarnation();
     if state.is_banned(node) && !is_in_other_store {
         return Err(format!(
@@ -123,8 +123,8 @@ fn judge(
     }
     let may_replace = |old| may_replace(old, loss).map_err(|why| format!("{} and can't replace it: {why}", stranger()));
     match (member.node, greeting.data_dir.former_ids()) {
-        // The member's catalog row no longer names its previous node. So take that node's id from the damaged
-        // directory, and check that the store can do without its data.
+        // The member's catalog row no longer names its previous node. Read that node's id from the damaged data
+        // directory, and check that the store can do without that node's data.
         (None, Some(ids)) => may_replace(ids.node.unwrap_or(node)).map(|()| Finding::Adopt(node)),
         (None, None) => Ok(Finding::Adopt(node)),
         (Some(wanted), _) if wanted == node => Ok(Finding::Adopt(node)),
@@ -155,10 +155,12 @@ fn check_owner(member: &Member, ids: FormerIds, state: &CatalogState) -> Result<
     ))
 }
 
-/// After a forced recovery, checks that the store may adopt the node at an address that it inherited from the original
-/// store. The recovery may be a drill on a copy. The original store then still runs at that address, and must not lose
-/// its node. A drill is assumed if the surviving member now runs at a different address than before. The operator must
-/// then declare each address again.
+/// After a forced recovery, checks that the store may adopt the node at `member`'s address, if that address was
+/// inherited from the original store.
+///
+/// The recovery may be only a drill on a copy of the data. The original store then still runs at that address, and must
+/// not lose its node. If the surviving member's address has changed, this function assumes a drill, and fails until the
+/// operator declares `member`'s address again.
 async fn check_inherited_address(store: &StoreHandles, state: &CatalogState, member: &Member) -> Result<(), String> {
     if member.inherited_at != member.at {
         return Ok(());
@@ -186,7 +188,7 @@ impl Adoptions {
         Self { gossip, known }
     }
 
-    /// Contacted nodes that belong to this store.
+    /// The nodes that were contacted at a member's address, and were found to belong to this store.
     pub fn met(&self) -> BTreeSet<NodeId> {
         self.known.lock().met.clone()
     }

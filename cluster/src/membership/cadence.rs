@@ -7,7 +7,7 @@ use tokio::time::Instant;
 /// The control loop slows down once nothing has changed for this long.
 const SETTLED_AFTER: Duration = Duration::from_secs(5);
 
-/// Decides at which ticks the control loop runs a round.
+/// Decides which timer ticks run the membership control loop, and which are skipped because nothing has changed.
 pub(super) struct Cadence {
     last_change: Instant,
     has_skipped: bool,
@@ -27,7 +27,8 @@ impl Cadence {
         self.last_change = Instant::now();
     }
 
-    /// Whether to skip the round at this tick. Two consecutive ticks are never skipped.
+    /// Whether the control loop should skip this timer tick. When nothing has changed for `SETTLED_AFTER`, it skips
+    /// every second tick.
     pub fn skips_tick(&mut self) -> bool {
         self.has_skipped = !self.has_skipped && self.last_change.elapsed() >= SETTLED_AFTER;
         self.has_skipped

@@ -18,8 +18,9 @@ pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause before the next change of a range, after a change was refused or has failed.
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(2);
 /// The pause before a range's leader transfer is tried again after a failure. Each failed transfer costs an election.
-/// `HoldDowns` normally steers transfers away from the failed target. But a leader that must step down still picks that
-/// target if no other voter is ready, so the pause is needed too.
+///
+/// `HoldDowns` normally prevents another transfer to the same member for a while. That is not enough, because a leader
+/// that must step down still picks that member if no other voter is ready.
 const TRANSFER_BACKOFF: Duration = Duration::from_secs(15);
 
 #[derive(Default)]

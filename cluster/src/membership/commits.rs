@@ -1,6 +1,8 @@
-//! The recent commit indexes of the ranges that this node leads. They show for how long a replica has lacked a
-//! committed entry. The number of missing entries would not reveal a stuck replica that responds to every heartbeat,
-//! but never receives the last few entries.
+//! Records the recent commit indexes of the ranges that this node leads, to tell for how long a replica has lacked a
+//! committed entry.
+//!
+//! Counting the missing entries would not be enough. A stuck replica may respond to every heartbeat, and lack only the
+//! last few entries for ever.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -26,8 +28,8 @@ pub struct EarlierCommits {
 pub(super) struct CommitHistory(BTreeMap<RangeId, VecDeque<(Instant, Option<u64>)>>);
 
 impl CommitHistory {
-    /// Records a range's current commit index for a new status report. Returns its commit indexes at the previous
-    /// report and `MAX_LAG_TIME` ago.
+    /// Records a range's current commit index for a new status report. Returns two earlier commit indexes of the range:
+    /// the one at the previous report, and the one from `MAX_LAG_TIME` ago.
     pub fn record(&mut self, range: RangeId, committed: Option<u64>) -> EarlierCommits {
         let samples = self.0.entry(range).or_default();
         let previous = samples.back().map_or(committed, |(_, index)| *index);

@@ -11,7 +11,7 @@ fn lacks_path(seen: &ClusterView, from: NodeId, to: NodeId) -> bool {
         .is_some_and(|report| report.broken_links.cut_off.contains(&to))
 }
 
-/// Whether two members can call each other, as far as they report.
+/// Whether two members can call each other. This is assumed unless one of them has recently reported that it can't.
 pub(super) fn are_connected(seen: &ClusterView, one: NodeId, other: NodeId) -> bool {
     !lacks_path(seen, one, other) && !lacks_path(seen, other, one)
 }

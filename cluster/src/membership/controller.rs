@@ -157,8 +157,8 @@ fn commands(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
             }
         }
         // Remove a leaving member once it holds no replica. The leader of each range that the member may have held must
-        // confirm that. A lost range has no leader, so a member that may have its data stays for as long as that range
-        // exists.
+        // confirm that. A lost range has no leader to confirm it, so a member that may have its data stays for as long
+        // as that range exists.
         let is_empty = || holds_no_range(state, seen, node) && is_without(seen, SYSTEM_RANGE, node);
         if member.phase == MemberPhase::Leaving && is_empty() {
             commands.push(MemberCommand::Left { node });
@@ -201,7 +201,7 @@ fn useless(state: &CatalogState, seen: &ClusterView) -> impl Iterator<Item = Ran
     let one_is_gone = leaving.any(|member| member.node.is_some_and(|node| !may_return(node)));
     let is_stranded = move |row: &RangeRow| match seen.range(row.id) {
         // A leader keeps reporting for a while after it has lost its majority, so a report does not prove that the
-        // range works. Check whether a majority of the reported voters can still return.
+        // range works. Check whether a majority of the reported voters are running, or can still come back.
         Some(report) => {
             let voters = report.members.iter().filter(|(_, member)| member.voter);
             let (back, gone): (Vec<_>, Vec<_>) = voters.partition(|(node, _)| may_return(**node));

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
-/// Interval between searches for silent members.
+/// How often this node checks whether silent members have moved to another address.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Looks for silent members at the configured seed addresses and at their declared addresses, for ever.

@@ -40,16 +40,16 @@ pub(super) fn lacks_space(seen: &ClusterView, range: RangeId) -> bool {
     report.voters().any(|node| is_full(&node)) && writable.count() * 2 <= report.voters().count()
 }
 
-/// For a range whose full disks leave it without a writable majority ([`lacks_space`]): the free bytes on the fullest
-/// disk among the majority of voters with the most free space. `None` for any other range.
+/// Returns `None` unless full disks leave the range without a writable majority ([`lacks_space`]). Otherwise picks the
+/// majority of voters that has the most free disk space, and returns the lowest free bytes among them.
 pub(super) fn shortage(seen: &ClusterView, range: RangeId) -> Option<u64> {
     if !lacks_space(seen, range) {
         return None;
     }
     let report = seen.range(range)?;
     let heard = report.voters().filter(|node| report.members[node].heard);
-    // A member that has not reported its free disk space yet counts as having unlimited space. Until it does, only the
-    // leader's check of its own free space limits the writes.
+    // A member that has not reported its free disk space yet counts as having unlimited space. Until that member
+    // reports, writes are limited only by the leader's check of the leader's own disk.
     let mut free: Vec<u64> = heard
         .map(|node| seen.load(node).map_or(u64::MAX, |load| load.disk_free))
         .collect();
@@ -85,8 +85,8 @@ pub(super) fn avoids_clients(state: &CatalogState, seen: &ClusterView, me: NodeI
     seen.disk(me) != DiskState::Healthy && members.iter().filter(|node| is_healthy(**node)).count() * 2 > members.len()
 }
 
-/// The replicas whose state has diverged: their hash of the state is not shared by a majority of the replicas that
-/// report a hash for the same log index.
+/// The replicas whose state has diverged. Each replica reports a hash of its range's state at some log index. It has
+/// diverged unless a majority of the replicas that report for that index have the same hash.
 pub(super) fn diverged(seen: &ClusterView) -> BTreeSet<(NodeId, RangeId)> {
     let mut hashes: BTreeMap<_, Vec<(NodeId, u64)>> = BTreeMap::new();
     for (node, report) in seen.live.iter().filter_map(|node| Some((*node, seen.recent(*node)?))) {

@@ -19,7 +19,7 @@ pub(super) const SILENT_AFTER: Duration = Duration::from_secs(3);
 /// A member that is silent for this long is hidden from clients. The time is longer than an election takes, so that a
 /// leader that is merely busy is not hidden while it still leads.
 pub(super) const HIDDEN_AFTER: Duration = Duration::from_secs(6);
-/// The interval between a member's status reports. It doubles while nothing changes.
+/// The interval between a member's status reports. It is twice as long once nothing has changed for a while.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Replication status of a range's member, as the range's leader reports it.
@@ -53,7 +53,7 @@ impl ReplicaReport {
 pub struct RangeReport {
     /// The leader's term.
     pub term: u64,
-    /// All members, including the leader.
+    /// The state of each replica of the range, including the leader's.
     pub members: BTreeMap<NodeId, ReplicaReport>,
     /// The stored bytes and the traffic of the leader's replica.
     pub usage: RangeUsage,
@@ -207,7 +207,7 @@ impl Gossip {
         lately.map(|(node, _)| *node).collect()
     }
 
-    /// Removes reports of former members.
+    /// Removes the status reports of the nodes for which `members` returns false.
     pub fn retain(&self, members: impl Fn(NodeId) -> bool) {
         self.reported.lock().retain(|node, _| members(*node));
         self.ended.lock().retain(|node| members(*node));
@@ -278,13 +278,13 @@ impl ClusterView {
         self.reports.get(&self.leading(SYSTEM_RANGE)?)?.join_errors.get(&member)
     }
 
-    /// The leader of a range: the live member whose report [`Self::range`] returns.
+    /// The latest leader of a range, if that member has sent a status report recently.
     pub fn leading(&self, range: RangeId) -> Option<NodeId> {
         self.leaders.get(&range).map(|(_, node)| *node)
     }
 
-    /// The members that this node or the leader of any range has heard from recently. Including the leaders' view keeps
-    /// one broken link from making a member seem down.
+    /// The members that this node or the leader of any range has heard from recently. The leaders are included so that
+    /// a member does not seem down just because its link to this node is broken.
     pub fn heard(&self) -> BTreeSet<NodeId> {
         let live = self.live.iter().filter_map(|node| self.reports.get(node));
         let reports = live.flat_map(|report| report.led.values());

@@ -21,8 +21,8 @@ const MAX_PERIOD: Duration = Duration::from_secs(8 * 60);
 /// loss. Once the member has had no fault for this long, the doubling starts over.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(30 * 60);
 
-/// Tracks the members that get no leaderships for a while (a hold-down), because they have lost one unexpectedly.
-/// Derived from the status reports. There is at most one entry per range and per member.
+/// Tracks hold-downs: a member that has unexpectedly lost the leadership of a range is given no leaderships for a
+/// while. The state is derived from the status reports, and has at most one entry per range and one per member.
 #[derive(Default)]
 pub(super) struct HoldDowns {
     expected: BTreeMap<RangeId, ExpectedLeader>,
@@ -123,8 +123,8 @@ impl HoldDowns {
         self.members.insert(node, hold_down);
     }
 
-    /// Whether leaderships should be kept away from a member, because it has recently lost one or has not started its
-    /// ranges yet.
+    /// Whether a member should not be made the leader of any range for now. That is so if it has recently lost a
+    /// leadership, or has not started its ranges yet.
     pub fn applies_to(&self, node: NodeId) -> bool {
         let hold_down = self.members.get(&node);
         self.starting.contains(&node)

@@ -1,4 +1,4 @@
-//! Publishes this node's status and the other members' addresses from the catalog to the `peer` module.
+//! Keeps the `peer` module supplied with this node's status, and with the other members' addresses from the catalog.
 
 use super::discovery;
 use super::gossip::Gossip;
@@ -35,7 +35,7 @@ pub struct Identity {
     pub(super) gossip: Gossip,
     /// Addresses at which to search for members, in addition to the declared addresses.
     pub(super) seeds: Arc<[String]>,
-    /// The addresses according to the catalog.
+    /// The members' peer addresses, as declared in the catalog.
     pub(super) declared: Arc<Mutex<BTreeMap<NodeId, String>>>,
     /// The members that were found at an address other than their declared one, with the address where they were found.
     pub(super) moved: watch::Sender<BTreeMap<NodeId, String>>,
@@ -158,9 +158,9 @@ impl Identity {
 
     /// Publishes this node's status and the members' addresses, as the catalog `state` has them.
     ///
-    /// After a restart, log entries that are not applied yet may give some members new addresses. Returns these members
-    /// and addresses, for the caller to try. The caller passes those that have responded back in `found`, and their new
-    /// addresses are then published.
+    /// After a restart, log entries that are not applied yet may give some members new addresses. The result lists
+    /// these members with their new addresses. The caller tries each address, and passes the ones that respond to the
+    /// next call in `found`. Only then are they published.
     fn publish(&self, state: &CatalogState, found: &BTreeMap<NodeId, String>) -> BTreeMap<NodeId, String> {
         let mut now = node_status(state, self.node, self.adopted);
         let mut addresses = addresses(state, self.node);

@@ -22,16 +22,19 @@ pub enum NotInSync {
     Behind(RangeId),
 }
 
-/// Tracks whether this member is in sync. The control loop updates the verdict in each round.
+/// Tracks whether this member has caught up with the other members. Each round of the membership control loop updates
+/// `verdict`.
 pub(super) struct SyncWatch {
     pub verdict: Result<(), NotInSync>,
     /// Whether the member has caught up since it started, or since it last lacked a majority. Once this is set, the
     /// member stays in sync during elections, while it copies new replicas, and when other members lag as well. Such
     /// events affect many members, and could otherwise make all of them unready at once.
     has_caught_up: bool,
-    /// Whether the member started without replicas, for example after losing its disk. Its old replicas may have been
-    /// assigned to other members, which still count as in sync while they copy them. A rolling restart must not
-    /// continue until those copies are complete. So this member waits for all ranges, not only for its own.
+    /// Whether the member started without replicas, for example after losing its disk. Such a member is in sync only
+    /// once all ranges have caught up, not just its own.
+    ///
+    /// The reason is that its old replicas may have been assigned to other members, which still count as in sync while
+    /// they copy them. A rolling restart must not continue until those copies are complete.
     began_empty: bool,
 }
 
@@ -45,7 +48,7 @@ impl SyncWatch {
     }
 
     /// Reports that this member can't reach a majority. The other members may continue without it, so it must catch up
-    /// again.
+    /// before it counts as in sync again.
     pub fn note_no_majority(&mut self) {
         self.verdict = Err(NotInSync::NoReport(SYSTEM_RANGE));
         self.has_caught_up = false;

@@ -1,4 +1,4 @@
-//! Subscriptions to the other members: the leaders of their ranges, and their status.
+//! Subscribes to updates from each other member: who leads that member's ranges, and that member's status.
 
 use super::gossip::{Gossip, SILENT_AFTER};
 use super::identity::Identity;
@@ -102,8 +102,8 @@ async fn follow_leaders(store: StoreHandles, gossip: Gossip, node: NodeId) {
 }
 
 /// Marks the member `node` as down whenever it fails to renew the lease that this node granted it, and as up when it
-/// renews again. This alone does not start an election in the ranges that it leads: a majority of a range's voters must
-/// see it as down.
+/// renews again. This mark alone does not start an election in the ranges that `node` leads: a majority of a range's
+/// voters must see `node` as down.
 async fn follow_lease(store: StoreHandles, node: NodeId) {
     let mut silent = store.leases.silent();
     while silent.wait_for(|silent| silent.contains(&node)).await.is_ok() {

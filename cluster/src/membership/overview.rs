@@ -16,7 +16,8 @@ pub enum MemberState {
     Joining(Option<String>),
     /// The member is copying missing data. The value is the number of bytes left, as far as the leaders know.
     CatchingUp(u64),
-    /// The member votes in every range that it should hold, and also on the catalog if it should be a voter there.
+    /// The member is a voter in every range that it should hold. That includes the system range, if it should vote
+    /// there.
     Voting,
     /// The member holds the catalog without a vote, because it lacks the role `coordinating`.
     Following,
@@ -40,8 +41,8 @@ pub struct Overview {
     pub led_partitions: u64,
     /// The number of data ranges of which the member has a complete replica.
     pub replicas: usize,
-    /// The bytes of records in the member's complete replicas, as measured by their leaders. `None` for a store's only
-    /// member, which sends no reports.
+    /// The bytes of records in the member's complete replicas, as measured by the leaders of these ranges. `None` if
+    /// the store has only this member, because a sole member sends no status reports.
     pub bytes: Option<u64>,
     /// The member's activity and resource usage from its last report; `None` if the member is silent.
     pub load: Option<MemberLoad>,

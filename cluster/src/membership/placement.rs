@@ -106,8 +106,9 @@ fn balanced(mut layout: Layout<'_>) -> Layout<'_> {
     layout
 }
 
-/// The index of the range whose split improves the balance most, and the number of partitions for its child. `best` is
-/// the most balanced placement that is possible without a split. `None` if no split improves on it.
+/// Finds the split that improves the balance most. Returns the index of the range to split, and the number of
+/// partitions for its child. Returns `None` if no split improves on `best`, the most balanced placement without a
+/// split.
 fn best_split(seen: &ClusterView, best: &Layout, required: &Layout) -> Option<(usize, u64)> {
     if best.replicas_per_member() >= MAX_REPLICAS_PER_MEMBER {
         return None;

@@ -16,13 +16,13 @@ use std::time::Duration;
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use tokio::time::Instant;
 
-/// An operation without progress for this long is stuck.
+/// A long-running operation, such as a reassignment, counts as stuck after this long without progress.
 const STUCK_AFTER: Duration = Duration::from_secs(5 * 60);
 /// The minimum time between two checks of the operations' progress, because a check visits all partitions.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// The progress of an operation, such as a reassignment, is forgotten once the operation has not been seen for this
-/// long. An election can hide an operation for a moment. This delay keeps that from resetting the timer that detects a
-/// stuck operation.
+/// long. It is not forgotten at once, because an election can hide an operation for a moment. That must not reset the
+/// timer that detects a stuck operation.
 const FORGET_AFTER: Duration = Duration::from_secs(30);
 
 /// Two counters that measure the progress of a long-running operation, in any unit. The operation makes progress if
@@ -35,7 +35,8 @@ struct Progress {
 }
 
 impl Progress {
-    /// Adds the bytes that the replica on `node` has copied to `done`, and the log entries that it lacks to `left`.
+    /// Adds the progress of the replica on `node`: `done` grows by the bytes that it has copied, and `left` by the log
+    /// entries that it lacks.
     fn add_replica(&mut self, seen: &ClusterView, range: RangeId, node: NodeId) {
         let copied = seen.reports.get(&node).and_then(|report| report.copied.get(&range));
         // Skip a replica that has caught up: its numbers change with each write, which would look like progress.
@@ -106,8 +107,8 @@ fn operations(state: &CatalogState, me: NodeId, seen: &ClusterView) -> BTreeMap<
     operations
 }
 
-/// Remembers when each operation last made progress. There are at most two entries for each range, and four for each
-/// member.
+/// Remembers when each long-running operation of the store last made progress. There are at most two entries for each
+/// range, and four for each member.
 #[derive(Default)]
 pub(super) struct ProgressWatch(Mutex<Samples>);
 

@@ -1,5 +1,5 @@
-//! Proposes the controller's commands. Failed commands are not retried here, because each round derives the commands
-//! anew from the catalog.
+//! Proposes the controller's commands. Failed commands are not retried here, because the controller derives its
+//! commands anew from the catalog each time it runs.
 
 use super::changes::CHANGE_TIMEOUT;
 use super::gossip::REPORT_INTERVAL;
@@ -7,7 +7,7 @@ use crate::catalog::{Catalog, CatalogCommand, CatalogFailure, MemberCommand};
 use crate::raft::ProposeError;
 use tokio::time::{sleep, timeout};
 
-/// Proposes the commands of one round, in order. Pauses at the end if any command has failed.
+/// Proposes membership commands to the catalog, in order. If any has failed, pauses before it returns.
 pub(super) async fn propose(catalog: Catalog, commands: Vec<MemberCommand>) {
     let mut has_failed = false;
     for command in commands {

@@ -8,11 +8,13 @@ use std::collections::BTreeMap;
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use storage::planted::{self, Bug};
 
-/// A member of a range, as the range's leader and the member's own reports show it.
+/// The state of one replica of a range, combined from the reports of the range's leader and of the member that holds
+/// the replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Replica {
     pub voter: bool,
-    /// Whether the replica is close to the end of the log.
+    /// Whether the replica is close enough to the end of the leader's Raft log to become a voter or the leader. False
+    /// if it lacks entries that were already committed at the leader's previous report.
     pub is_caught_up: bool,
     /// Whether the replica has responded to the leader recently.
     pub heard: bool,
@@ -52,12 +54,12 @@ pub enum Loss {
     DataDir {
         /// Whether the member is still serving from the damaged data directory.
         is_serving: bool,
-        /// Whether new replicas can be made now.
+        /// Whether replicas can be created now to replace the discarded ones.
         can_replicate: bool,
     },
 }
 
-/// Why a replica must stay.
+/// Why a member may not give up its replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Obstacle {
     /// Too few of the other replicas respond and have all of the range's data.
@@ -73,8 +75,10 @@ pub enum Obstacle {
 /// Checks whether `node` may give up its replica of a range with these members.
 ///
 /// Normally the remaining replicas must form a majority that has all the data, accepts writes, and is not known to be
-/// damaged. In two cases it is enough that they have all the data, because keeping the replica would not help: its data
-/// is already gone, or it is unreachable and gives up only its vote.
+/// damaged. In two cases, keeping the replica would not help, so it is enough that this majority has all the data:
+///
+/// - The data of `node` is already gone.
+/// - `node` is unreachable, and gives up only its vote.
 pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>) -> Result<(), Obstacle> {
     if planted::has(Bug::IgnoresRemainingReplicas) {
         return Ok(());
@@ -89,8 +93,8 @@ pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>
         // Count this node's own vote when computing the majority, because it remains a voter until the other voters
         // have removed it.
         Loss::Id | Loss::DataDir { .. } => (others.len() + usize::from(own.voter)) / 2 + 1,
-        // Before the files are deleted, require all remaining voters to have all the data, not just a majority. Waiting
-        // for that costs only disk space.
+        // Before this replica's files are deleted, all remaining voters must have all the data. A majority would do,
+        // but waiting for all costs only disk space.
         Loss::Files => others.len().max(1),
     };
     let complete: Vec<_> = others
@@ -106,9 +110,9 @@ pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>
     if let Some((other, _)) = others.iter().find(|(_, replica)| replica.has_damaged_records) {
         return Err(Obstacle::Damaged(**other));
     }
-    // Whether this node's damaged data directory is still useful as a fallback. If the node still serves from it, it
-    // keeps the directory while the majority depends on another member whose directory is damaged too. If the node
-    // can't even open the directory, waiting would help nobody and only delay the repair.
+    // Whether this node's damaged data directory is still useful as a fallback. If so, the node keeps it while the
+    // majority depends on another member whose directory is damaged too. A directory that the node can't even open is
+    // no fallback: keeping it would only delay the repair.
     let can_stand_in = !matches!(loss, Loss::DataDir { is_serving: false, .. });
     let mut unhealthy = complete.iter().filter_map(|(other, replica)| {
         if replica.is_ineligible {
@@ -129,7 +133,7 @@ pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>
     }
 }
 
-/// The members of a range, from its leader's report.
+/// The state of each replica of a range, based on the `report` of its leader.
 pub fn replicas(
     state: &CatalogState,
     seen: &ClusterView,
@@ -206,9 +210,9 @@ pub fn check_range(
     })
 }
 
-/// Applies [`check_range`] to every range that a node may hold. That includes every range that was ever reassigned,
-/// even if it is not assigned to this node now: a move away from the node may be unfinished, leaving it with the only
-/// replica.
+/// Applies [`check_range`] to every range that `node` may hold. That includes every range that was ever reassigned,
+/// even if it is not assigned to `node` now. The reason is that a move away from `node` may be unfinished, and `node`
+/// may then have the only replica.
 pub fn check_node(state: &CatalogState, seen: &ClusterView, node: NodeId, loss: Loss) -> Result<(), String> {
     let in_use = state.ranges().filter(|row| !row.lost && !row.is_empty());
     let ranges_at_risk = in_use.filter(|row| row.moved || row.voters.contains(&node));

@@ -70,7 +70,7 @@ pub(super) struct Inner {
 /// Measures a node's activity and resource usage for its status reports.
 pub type LoadSource = Arc<dyn Fn() -> MemberLoad + Send + Sync>;
 
-/// The inputs of the control loop.
+/// The parts of the node that the membership control loop works with.
 #[derive(Clone)]
 pub struct StoreHandles {
     pub catalog: Catalog,
@@ -259,8 +259,8 @@ impl Membership {
         }
     }
 
-    /// Adds this node's own state to the partial status report `of_store`, and publishes the result to the other
-    /// members.
+    /// Publishes this node's status report to the other members. `of_store` is an incomplete report, to which this adds
+    /// the node's own state, such as its addresses, clock and load.
     fn publish_status(&self, of_store: StatusReport) {
         let inner = &*self.inner;
         let status_report = StatusReport {

@@ -38,8 +38,8 @@ pub(super) fn status(
         in_sync.retain(|node| seen.disk(*node) == DiskState::Healthy || leads(*node));
         Some((range, in_sync))
     });
-    // Just after this node has restarted, the other members still report that they can't call it. Ignore that while
-    // starting.
+    // While this node is starting, ignore reports that other members can't reach it. They may date from before its
+    // restart.
     let is_connected = |node: &NodeId| alive(node) && (starting || are_connected(seen, me, *node));
     // A member that is cut off from the catalog's majority counts as unreachable. Its status reports may still arrive,
     // but it can serve no client.
@@ -68,8 +68,8 @@ pub(super) fn status(
     }
 }
 
-/// Marks the majority as lost as soon as the leases of too many voters have expired. The status reports show the loss
-/// only seconds later.
+/// Notes in `status` that the catalog has no majority, if too many of its voters are `silent` (their leases have
+/// expired). The members' status reports would show this only seconds later.
 pub(super) fn note_silent(status: &mut MemberStatus, state: &CatalogState, silent: &BTreeSet<NodeId>) {
     if status.no_majority.is_none() {
         status.no_majority = no_majority(state, &status.catalog_voters, |node| !silent.contains(node));

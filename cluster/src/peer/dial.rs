@@ -18,7 +18,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
-/// Time limit for a TCP connection and for a TLS handshake.
+/// The time limit for opening a TCP connection. A TLS handshake has a separate limit of the same length.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time without a message after which a connection sends a ping.
 const PING_INTERVAL: Duration = Duration::from_secs(3);
@@ -31,8 +31,8 @@ const END_CHECK_DELAYS: [Duration; 4] = [
     Duration::from_millis(30),
     Duration::from_millis(100),
 ];
-/// The HTTP/2 flow-control windows of a stream and of a connection, in bytes. A gigabit link with 100 ms latency has 12
-/// MiB in flight.
+/// The HTTP/2 flow-control windows of a stream and of a connection, in bytes. The stream's window is large enough to
+/// fill a gigabit link with 100 ms latency, which has 12 MiB in flight.
 pub(super) const WINDOW_BYTES: (u32, u32) = (16 << 20, 64 << 20);
 /// Largest HTTP/2 frame accepted.
 pub(super) const MAX_FRAME_BYTES: u32 = 256 << 10;
@@ -89,7 +89,8 @@ pub enum PeerError {
     /// The connection failed or broke, or no response arrived in time.
     #[error("the peer can't be reached: {0}")]
     Unreachable(String),
-    /// Certainly not executed: the peer refuses this node, because the peer expects another store, node or version.
+    /// The call was certainly not executed: the peer refused it, because the peer expects another store, node or
+    /// version.
     #[error("the peer refused the call: {0}")]
     Refused(String),
     /// Certainly not executed, and a retry will fail, too: this node was dropped from the peer's store.
@@ -182,8 +183,8 @@ impl Peers {
         self.inner.node
     }
 
-    /// This node's address in the catalog, while it is unproven that the address leads to this process. `None` once a
-    /// call from the node's store has arrived. See [`NodeStatus::unconfirmed_address`].
+    /// This node's address in the catalog, as long as nothing proves that the address leads to this process. `None`
+    /// once a member of this node's store has called it. See [`NodeStatus::unconfirmed_address`].
     pub(crate) fn unconfirmed_address(&self) -> Option<String> {
         self.inner.node_status.borrow().unconfirmed_address.clone()
     }

@@ -84,8 +84,8 @@ impl Link {
         std::mem::take(&mut self.calls).cancel();
     }
 
-    /// Whether calls may return from the relayed path `detour` to this direct link. The link must have worked again for
-    /// as long as it was broken, or for `MAX_TRIAL_TIME` if that is shorter.
+    /// Whether calls may switch back from the relayed path `detour` to this direct link. Since its recovery, the link
+    /// must have been up for as long as the outage lasted, or for `MAX_TRIAL_TIME` if that is shorter.
     fn has_passed_trial(&self, detour: &Detour) -> bool {
         let trial_time = |up: Instant| MAX_TRIAL_TIME.min(up - detour.since);
         self.state != LinkState::Down && self.up_since.is_none_or(|up| up.elapsed() >= trial_time(up))
@@ -163,8 +163,8 @@ impl LinkTable {
         self.choose_paths();
     }
 
-    /// Records whether `class` is blocked: no connection of that class to `node` can be opened, although the urgent
-    /// connection works. Returns whether this is a change.
+    /// Records whether the traffic class `class` is blocked: no connection of that class to `node` can be opened,
+    /// although the connection of `Class::Urgent` works. Returns whether the recorded state has changed.
     pub fn set_blocked(&mut self, node: NodeId, class: Class, is_blocked: bool) -> bool {
         let link = self.links.entry(node).or_default();
         if is_blocked {
@@ -172,8 +172,8 @@ impl LinkTable {
         }
         let was_blocked = link.blocked.remove(&class);
         if was_blocked {
-            // The class has its own connection again, so end the running calls. Otherwise long-lived streams that fell
-            // back to the urgent connection would stay there for ever.
+            // The traffic class has its own connection again, so end the running calls. Otherwise long-lived streams
+            // that fell back to the connection of `Class::Urgent` would stay there for ever.
             link.end_calls();
             self.choose_paths();
         }

@@ -14,10 +14,10 @@ use storage::version::SUPPORTED_STORE_VERSION;
 use tonic::{Request, Response, Status};
 use uuid::Uuid;
 
-/// Time limit for a response to Hello.
+/// The time limit for the `Hello` call, which asks a peer for its identity.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The response to Hello.
+/// A node's response to the `Hello` call, in which it identifies itself to a peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Greeting {
     /// The store version in the node's catalog; 0 if it has none yet.
@@ -58,7 +58,7 @@ impl Peers {
 }
 
 pub(super) struct Service {
-    /// Admits members of the store only.
+    /// Checks that a caller is a member of this store.
     pub caller_check: CallerCheck,
     pub feed: LeadershipFeed,
 }

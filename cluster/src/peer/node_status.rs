@@ -22,8 +22,8 @@ pub struct NodeStatus {
     /// A random number that identifies this process. If a second process is started on a copy of the data directory, it
     /// has the same node id, but a different number.
     pub process: u64,
-    /// The node's address in the catalog, while it is unproven that the address leads to this process. It is cleared
-    /// when a call from the node's store arrives. Until then, the node requests no votes.
+    /// The node's address in the catalog. It is set until a call from the node's store arrives, which proves that the
+    /// address leads to this process. While it is set, the node requests no votes.
     ///
     /// This guards against a second process that is started on a copy of a member's data directory. Calls to the
     /// address reach only the original, so the copy never requests votes.
@@ -48,7 +48,8 @@ pub enum DataDirState {
     Damaged(FormerIds),
 }
 
-/// The owner of a damaged data directory. A field is `None` if that id can't be read.
+/// The ids of the store and the node that a damaged data directory belonged to. A field is `None` if that id can't be
+/// read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FormerIds {
     /// The incarnation of the store that the directory belonged to.
@@ -76,7 +77,7 @@ impl NodeStatus {
         Ok(())
     }
 
-    /// Refuses a second process with the id of a running member.
+    /// Refuses a call from `process` if the node `caller` is known to be running in a different process.
     pub(super) fn admits_process(&self, caller: NodeId, process: Option<u64>) -> Result<(), Status> {
         let running = self.observed.get(&caller).and_then(|peer| peer.process);
         if running.is_some() && running != process {
@@ -89,7 +90,7 @@ impl NodeStatus {
 }
 
 impl DataDirState {
-    /// The former owner's ids, if the data directory is damaged.
+    /// If the data directory is damaged, the ids of the store and the node that it belonged to.
     pub fn former_ids(self) -> Option<FormerIds> {
         match self {
             Self::Damaged(ids) => Some(ids),

@@ -1,7 +1,7 @@
-//! Decides how large the probes of a link are.
+//! Decides how much padding is added to the probes that test the network link to another member.
 //!
-//! A link may drop only large packets. Full-size probes detect such a link, but they would make up nine tenths of an
-//! idle store's traffic. So probes have full size only while large packets are being sent, or may have been lost.
+//! A faulty link may drop only large packets. Fully padded probes detect that, but they would make up nine tenths of an
+//! idle store's traffic. So probes are fully padded mainly while large packets are being sent, or may have been lost.
 
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
@@ -19,9 +19,10 @@ use tonic::body::Body;
 pub(super) static FULL: [u8; 9000] = [0; 9000];
 /// This many bytes fill an ordinary Ethernet frame.
 const ETHERNET_BYTES: usize = 1500;
-/// On a link without large messages, every n-th probe is padded to fill an ordinary Ethernet frame.
+/// On a link that has carried no large messages recently, one in this many probes is padded to fill an ordinary
+/// Ethernet frame.
 const ETHERNET_EVERY: u64 = 3;
-/// On a link without large messages, every n-th probe is padded to fill a jumbo frame.
+/// On a link without large messages, one in this many probes is padded to fill a jumbo frame.
 const FULL_EVERY: u64 = 120;
 /// The size from which a message counts as large. Some faulty links drop only large packets. To detect that, a link's
 /// probes are padded for a while after a large message was sent on it.
@@ -37,7 +38,8 @@ pub(super) struct Padding {
 }
 
 impl Padding {
-    /// Pads the link's probes to a jumbo frame for the next `FULL_FOR`, to detect whether the link drops large packets.
+    /// Pads the link's probes to the size of a jumbo frame, to detect whether the link drops large packets. The padding
+    /// lasts for the duration `FULL_FOR`.
     pub fn enlarge(&self) {
         *self.full_until.lock() = Some(Instant::now() + FULL_FOR);
     }
@@ -59,9 +61,14 @@ impl Padding {
         }
     }
 
-    /// The padding of the response to another member's probe. The response fills a jumbo frame if the probe did. It
-    /// also does while this node's own probes are enlarged, so that the other member notices if large packets from this
-    /// node get lost. The response to a probe without padding is never padded.
+    /// The padding for the response to another member's probe. The response is padded to the size of a jumbo frame in
+    /// two cases:
+    ///
+    /// - The probe had that size.
+    /// - This node's own probes are currently enlarged. The other member then notices if large packets from this node
+    ///   get lost.
+    ///
+    /// The response to a probe without padding is never padded.
     pub fn of_reply(&self, probe: &[u8]) -> &'static [u8] {
         if probe.len() >= FULL.len() || (!probe.is_empty() && self.is_enlarged()) {
             &FULL
@@ -70,8 +77,8 @@ impl Padding {
         }
     }
 
-    /// Wraps the body of a call to watch for large messages. After each one, the link's probes are padded for a while,
-    /// to detect whether the link drops large packets.
+    /// Wraps the body of a call to watch for large messages. After each large message, the link's probes are padded for
+    /// a while, to detect whether the link drops large packets.
     pub fn observe(&self, body: Body) -> Body {
         let padding = self.clone();
         Body::new(ObservedBody { body, padding })

@@ -22,7 +22,8 @@ use tonic::{Request, Response, Status};
 
 /// Interval between the probes of a link.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The interval between the probes of a link after a failure, and while paths change.
+/// The interval between the probes of a link after a failure, and shortly after the link has recovered or its relay has
+/// changed.
 const SHORT_INTERVAL: Duration = Duration::from_millis(250);
 /// After a link has broken or recovered, or its relay has changed, probes are sent at `SHORT_INTERVAL` for this long.
 const SETTLING_TIME: Duration = Duration::from_secs(3);
@@ -82,8 +83,8 @@ impl Peers {
         let mut was_down = false;
         for number in 0_u64.. {
             let began = Instant::now();
-            // After a failure or a change of paths, send large probes. Small ones would also pass a link that drops
-            // only large packets.
+            // After a failed probe, or shortly after the routes between members have changed, send large probes. Small
+            // probes would not detect a link that drops only large packets.
             let padding = if failing_since.is_some() || began < settled_at {
                 &FULL[..]
             } else {
@@ -129,9 +130,9 @@ impl Peers {
         Ok(select_ok([open.boxed(), new.boxed()]).await?.0)
     }
 
-    /// Probes the connection of `class` to `node` regularly, which keeps it open. If it can't be opened while the
-    /// urgent connection still works, the calls of `class` are moved to the urgent connection. These probes have no
-    /// timeout: they end when the connection or the link fails.
+    /// Regularly probes the connection of `class` to `node`, which keeps it open. If that connection can't be opened
+    /// but the one for `Class::Urgent` works, the calls of `class` use the urgent connection instead. These probes have
+    /// no timeout: they end when the connection fails, or the network link to `node` does.
     async fn watch_connection(self, node: NodeId, class: Class) {
         loop {
             sleep_until(next_tick(CONNECTION_INTERVAL)).await;

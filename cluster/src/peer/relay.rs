@@ -1,5 +1,5 @@
-//! Sends calls along their paths, and relays the calls of other members. `proto/tessaridb/peer/v1/links.proto` has the
-//! protocol.
+//! Sends calls to other members, directly or through members that act as relays. Also relays the calls of other
+//! members. `proto/tessaridb/peer/v1/links.proto` has the protocol.
 //!
 //! A relay never decodes or retries a call. It buffers no more of a call than the flow control of HTTP/2 allows.
 
@@ -21,16 +21,17 @@ use tonic::body::Body;
 use tonic::codegen::{Service, StdError, http};
 use tonic::server::NamedService;
 
-/// The connection to the first member of a path.
+/// A connection for calls to a member. It leads either directly to that member, or to the first member that relays the
+/// calls.
 #[derive(Clone)]
 pub(crate) struct RoutedConnection {
     connection: Connection,
     /// The URI prefix that tells the first relay which members to pass the call through. Empty for a direct call.
     prefix: String,
     ended: CancellationToken,
-    /// Makes the link's probes large while this connection carries large messages, to detect a link that drops large
-    /// packets. `None` for urgent calls: they share their connection with the probes, so a lost packet stalls the
-    /// probes anyway.
+    /// Pads the link's health probes to a large size while this connection carries large messages. That detects a link
+    /// that drops large packets. `None` for urgent calls: they share their connection with the probes, so a lost packet
+    /// stalls the probes anyway.
     padding: Option<Padding>,
 }
 

@@ -32,8 +32,8 @@ use uuid::Uuid;
 
 /// How long running calls may take to end after the server stops.
 const STOP_GRACE: Duration = Duration::from_millis(500);
-/// The maximum number of concurrent calls of one peer. Each forwarded client request is one call while it waits, and
-/// the client ports already limit these requests.
+/// The maximum number of concurrent calls of one peer. It is high because each forwarded client request occupies a call
+/// while it waits. The client ports already limit the number of these requests.
 const MAX_CALLS: u32 = 1 << 20;
 /// The HTTP/2 limit on calls that a peer has cancelled before they were handled. Exceeding it closes the connection,
 /// which fails all other calls too. The default is meant for untrusted clients and is too low here, because overloaded
@@ -71,8 +71,8 @@ impl PeerServer {
         Self { caller_check, routes }.for_other_stores(|server| server.with(MembershipServer::new(hello)))
     }
 
-    /// Adds a service for members of the store. Handlers find the [`CallingNode`](super::CallingNode) in the
-    /// extensions.
+    /// Adds a gRPC service that members of the store may call. Its handlers find the
+    /// [`CallingNode`](super::CallingNode) in the request's extensions.
     pub(crate) fn with<S>(mut self, service: S) -> Self
     where
         S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible>

@@ -67,7 +67,7 @@ pub struct RangeProgress {
     pub purged: Option<u64>,
     /// Index up to which a majority is known to hold the log.
     pub committed: Option<u64>,
-    /// All members, including the leader.
+    /// The progress of each replica of the range, including the leader's.
     pub members: BTreeMap<NodeId, MemberProgress>,
     /// The new voters, while a change is in its joint phase. The range then needs a majority of both the old and the
     /// new voters.
@@ -100,7 +100,8 @@ impl RangeHost {
             && has_whole_log
             && self.group(range).bytes_from(0) > MAX_UNTHROTTLED_BYTES
         {
-            // Ignore a failure: if the range has stopped, the membership change below reports the error.
+            // Ignore the result. The purge fails only if the range has stopped, and the membership change below reports
+            // that.
             purge_start(local.raft(), local.state(), &self.inner.log).await;
         }
         let add = ChangeMembers::AddNodes(BTreeMap::from([(node, EmptyNode::default())]));
@@ -115,7 +116,7 @@ impl RangeHost {
             .await
     }
 
-    /// Removes a learner from a range that this node leads. Does nothing if the node is not a member.
+    /// Removes a learner from a range that this node leads. Does nothing if `node` is not in the range's Raft group.
     pub async fn remove_learner(&self, range: RangeId, node: NodeId) -> Result<(), ChangeError> {
         let remove = ChangeMembers::RemoveNodes(BTreeSet::from([node]));
         self.change_members(range, remove).await

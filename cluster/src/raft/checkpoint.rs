@@ -26,20 +26,20 @@ pub(super) struct ReplicaState {
     /// The index after the last applied entry. Raft's metrics can lag far behind it, because they are updated only
     /// after a whole batch of entries is applied.
     pub next: AtomicU64,
-    /// The changes since the last checkpoint. Receivers are woken only when the value leaves [`Unsaved::Nothing`], and
-    /// when it becomes [`Unsaved::Due`].
+    /// How much the range has applied since its last checkpoint. Receivers are woken at only two changes: from
+    /// [`Unsaved::Nothing`] to any other value, and to [`Unsaved::Due`].
     pub unsaved: watch::Sender<Unsaved>,
-    /// Bytes of commands after which a checkpoint is due.
+    /// A checkpoint is due after this many bytes of commands.
     limit: u64,
     /// The index up to which the leader must purge its log, even if a follower still needs the entries. A follower that
     /// lacks any of them is no longer sent the log, and needs a snapshot.
     pub floor: watch::Sender<u64>,
     /// See [`Machine::split_index`](storage::machine::Machine::split_index).
     pub split_index: AtomicU64,
-    /// Set while a snapshot is installed.
+    /// Set while the installation of a snapshot is in progress.
     pub is_installing: AtomicBool,
-    /// Set while the installation of a snapshot waits for records from another member. Cancelling `stop` ends that wait
-    /// at once.
+    /// Set while the installation of a snapshot waits for records from another member. Stopping the range ends that
+    /// wait at once.
     pub awaits_chunk: watch::Sender<bool>,
     /// Set once Raft has started.
     pub started: AtomicBool,
@@ -57,7 +57,7 @@ pub(super) struct ReplicaState {
 pub(super) enum Unsaved {
     #[default]
     Nothing,
-    /// The range has applied entries with this many bytes of commands.
+    /// The total size in bytes of the commands that were applied since the last checkpoint.
     Bytes(u64),
     /// The next checkpoint should begin now.
     Due,
@@ -111,10 +111,11 @@ impl ReplicaState {
         let _ = self.unsaved.subscribe().wait_for(|unsaved| *unsaved >= level).await;
     }
 
-    /// Cancels `stop`, and waits until the machine's data is no longer written.
+    /// Cancels the token `self.stop`, and returns once the state machine no longer writes to the disk. A running write
+    /// may finish before the token is cancelled, unless it is waiting for a snapshot's records from another member.
     ///
     /// # Errors
-    /// A write to the disk takes longer than `limit`. Nothing is cancelled.
+    /// The write takes longer than `limit`. The token is then not cancelled.
     pub async fn end_writes(&self, limit: Duration) -> io::Result<()> {
         let mut awaits_chunk = self.awaits_chunk.subscribe();
         tokio::select! {
@@ -151,12 +152,13 @@ pub(super) struct NodeLog {
     pub wal: Arc<Wal>,
     pub headroom: Headroom,
     pub config: HostConfig,
-    /// Notified when the log is too long. Every range then takes a checkpoint, if it has changes, and purges its log.
+    /// Notified when the write-ahead log is too long. Every range then takes a checkpoint, if it has changes, and
+    /// purges its old Raft entries.
     pub too_long: Notify,
 }
 
 impl NodeLog {
-    /// Whether the log spans more bytes than it should.
+    /// Whether the write-ahead log spans more bytes than its configured limit.
     fn is_too_long(&self) -> bool {
         self.wal.span() > self.longest()
     }
@@ -165,8 +167,8 @@ impl NodeLog {
         self.config.log_span + self.config.keep_bytes
     }
 
-    /// The index of the first entry that a range keeps for lagging members. Each range gets an equal share of the
-    /// node's `keep_bytes` setting, and nothing while the disk is full.
+    /// The index of the first entry that a range keeps in its Raft log for lagging members. Each range may keep an
+    /// equal share of the node's `keep_bytes` setting, and nothing while the disk is full.
     fn first_kept(&self, group: &GroupLog) -> u64 {
         let keep = self.config.keep_bytes;
         let share = if self.wal.admits_records() {
@@ -174,9 +176,9 @@ impl NodeLog {
         } else {
             0
         };
-        // Besides the range's share, limit how far back a kept entry may lie in the shared write-ahead log: at most
-        // `keep_bytes`. Otherwise a range with few writes could keep a very old entry, and nothing written after that
-        // entry could be freed.
+        // The range keeps at most `share` bytes of entries. In addition, a kept entry may lie at most `keep` bytes back
+        // in the write-ahead log, which all ranges share. Otherwise a range with few writes could keep a very old
+        // entry, and nothing written after that entry could be freed.
         group.first_index_to_keep(share, keep)
     }
 }
@@ -199,14 +201,15 @@ async fn next(raft: &Raft, group: &GroupLog, state: &ReplicaState, log: &NodeLog
             }
             checkpoint(raft, state, log.config.checkpoint_interval).await?;
         }
-        // The range has no changes to checkpoint. If the disk is full or the log too long, only purge the entries that
-        // were kept for lagging members.
+        // The range has no changes to checkpoint. If the disk is full or the write-ahead log is too long, skip the
+        // checkpoint, but still purge the entries that were kept for lagging members.
         () = log.wal.filled() => {}
         () = log.too_long.notified() => requested = true,
     }
     purge_unneeded(raft, group, state, log).await?;
-    // If the shared log is still too long, ask all ranges to purge: it shrinks only once all have done so. A range that
-    // was woken by such a request does not repeat it, or the ranges would keep waking each other.
+    // If the write-ahead log is still too long, ask all ranges to purge their old entries, because it shrinks only once
+    // all have done so. A range that was woken by such a request does not repeat it, or the ranges would keep waking
+    // each other.
     if !requested && log.is_too_long() {
         log.too_long.notify_waiters();
     }
@@ -272,8 +275,8 @@ pub(super) async fn purge_start(raft: &Raft, state: &ReplicaState, log: &NodeLog
     raft.trigger().purge_log(1).await.ok()
 }
 
-/// Purges the log that a checkpoint covers, except for entries that other members may need. `None` if the range has
-/// stopped.
+/// Purges the Raft log entries that a checkpoint covers, except those that other members may need. Returns `None` if
+/// the range has stopped.
 async fn purge_unneeded(raft: &Raft, group: &GroupLog, state: &ReplicaState, log: &NodeLog) -> Option<()> {
     let covered = raft.data_metrics().borrow_watched().snapshot;
     let split = Some(state.split_index.load(Ordering::Relaxed)).filter(|index| *index > 0);
@@ -282,16 +285,18 @@ async fn purge_unneeded(raft: &Raft, group: &GroupLog, state: &ReplicaState, log
     };
     let upto = unneeded.min(covered.index);
     raft.trigger().purge_log(upto).await.ok()?;
-    // Raft does not purge entries that it is sending. That is right for a member that lags a little. But a member that
-    // can't keep up must not make the log grow without bound or fill the disk.
+    // Raft does not purge entries that it is still sending to a follower, which is right if the follower lags a little.
+    // Force the purge if the disk is full or the log has grown to over twice its limit, so that a follower that can't
+    // keep up does not make the log grow without bound.
     if !log.wal.admits_records() || log.wal.span() > 2 * log.longest() {
         state.floor.send_replace(upto);
     }
     Some(())
 }
 
-/// The last index that no member needs any more, provided that a checkpoint covers it. An entry is not needed if all
-/// members hold it, or if it is too old to be kept for lagging members. `None` if all entries are needed.
+/// The index up to which no member needs the Raft log's entries any more. An entry is not needed if all members hold
+/// it, or if it is too old to be kept for lagging members. `None` if all entries are needed. The caller may purge these
+/// entries only once a checkpoint covers them.
 fn unneeded_upto(raft: &Raft, group: &GroupLog, log: &NodeLog) -> Option<u64> {
     let metrics = raft.metrics().borrow_watched().clone();
     let matched_index = |node: &NodeId| {

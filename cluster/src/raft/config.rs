@@ -53,8 +53,8 @@ impl Default for HostConfig {
 }
 
 impl HostConfig {
-    /// The interval of a leader's heartbeats. Heartbeats also announce commits to followers, so the interval stays
-    /// short even if the lease is long.
+    /// The interval of a leader's heartbeats. It stays short even if the lease is long, because heartbeats also
+    /// announce commits to followers.
     pub(super) fn heartbeat(&self) -> Duration {
         MAX_HEARTBEAT_INTERVAL.min(self.lease / 3)
     }
@@ -75,7 +75,7 @@ impl HostConfig {
             snapshot_policy: SnapshotPolicy::Never,
             // The `checkpoint` module decides when to purge the log and how much, so openraft must not purge by itself.
             max_in_snapshot_log_to_keep: u64::MAX,
-            // `LogStore` also limits the entries of a request by their bytes.
+            // Besides this limit on the number of entries in a request, `LogStore` limits their total bytes.
             max_payload_entries: 1024,
             api_channel_size: Some(4096),
             notification_channel_size: Some(4096),

@@ -35,8 +35,8 @@ impl RangeHost {
         }
     }
 
-    /// Whether one of this node's disks hangs or is slow. Unlike [`Self::disk_state`], this also reports a slow disk
-    /// that is full.
+    /// Whether one of this node's disks hangs or is slow. Unlike [`Self::disk_state`], this reports the slowness even
+    /// if the disk is also full.
     pub fn is_disk_slow(&self) -> bool {
         let timers = &self.inner.write_timers;
         self.inner.log.wal.is_slow() || timers.lock().iter().any(|timer| timer.is_slow())

@@ -1,4 +1,5 @@
-//! The members whose process has ended or whose lease has expired. Waits for such a member end early.
+//! Tracks the members whose process has ended or whose lease has expired, so that tasks that wait for such a member can
+//! stop early.
 
 use parking_lot::Mutex;
 use std::collections::BTreeSet;

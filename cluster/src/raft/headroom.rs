@@ -25,13 +25,15 @@ use tokio::time::Instant;
 /// On a full disk, commands that add or update state share a budget of bytes, which refills over time. The budget is
 /// the headroom divided by this number.
 ///
-/// Why 32: up to two budgets are spent between checkpoints. Each byte of a command takes three on the disk, one in the
-/// log and two in the metadata store. That makes 6/32 of the headroom. It must stay below 1/4, because each kind of
-/// command leaves a further quarter of the headroom free for the more important kinds.
+/// Why 32: up to two budgets are spent between checkpoints. Each byte of a command takes three bytes on the disk, one
+/// in the write-ahead log and two in the metadata store. So these commands use up to 6/32 of the headroom. That must
+/// stay below 1/4, because the free space that each kind of command requires is only a quarter of the headroom above
+/// what the next more important kind requires.
 const BUDGETS: u64 = 32;
 
-/// The minimum time to refill the budget of bytes that limits commands on a full disk. It is far longer than a member's
-/// report of its free space takes to arrive, so a leader can't admit much on the basis of an outdated report.
+/// On a full disk, commands share a budget of bytes that refills over time. This is the minimum time for a complete
+/// refill. It is far longer than a member's report of its free space takes to arrive, so a leader can't admit many
+/// bytes on the basis of an outdated report.
 const MIN_REFILL_TIME: Duration = Duration::from_secs(30);
 
 /// Each applied command reserves the disk space that it may need in the next checkpoint. Once a range has reserved this
@@ -49,12 +51,12 @@ pub(super) fn checkpoint_space(command: &Payload) -> u64 {
     }
 }
 
-/// Admits commands while a disk is full. All ranges of a node share it.
+/// Decides which commands may still use the reserved space while a disk is full. All ranges of a node share it.
 pub(super) struct Headroom {
     bytes: u64,
     refill_time: Duration,
-    /// When the budget of bytes for commands on a full disk will be completely refilled. Each charge moves this time
-    /// forward, to at most `refill_time` from now.
+    /// Commands on a full disk draw on a budget of bytes that refills over time. This is when the budget will be full
+    /// again. Each charge moves this time later, to at most `refill_time` from now.
     refilled_at: Mutex<Instant>,
 }
 
@@ -81,8 +83,10 @@ impl Headroom {
     }
 
     /// A looser form of [`Self::admit`], for a follower with a full disk. It applies to commands that are already in
-    /// the leader's log and can't commit without this node. A command without records is refused only temporarily:
-    /// however large it is, it is admitted once the budget for commands on a full disk has refilled.
+    /// the leader's log and can't commit without this node.
+    ///
+    /// A command without records is refused only temporarily, however large it is. A full disk has a budget for such
+    /// commands, which refills over time.
     pub fn admit_backlog(&self, need: SpaceNeed, free: u64) -> bool {
         let bytes = need.bytes.min(self.bytes / BUDGETS / 4);
         free >= self.bytes / 2 || need.purpose < SpaceUse::Records && self.charge(bytes)

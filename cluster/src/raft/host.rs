@@ -34,7 +34,7 @@ use tokio_util::task::TaskTracker;
 /// How long stopping a range waits for a checkpoint that is being written.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why the host or a range did not start.
+/// Why the `RangeHost` or one of its ranges did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum HostError {
     /// The log could not be opened.
@@ -50,7 +50,7 @@ pub enum HostError {
     /// The host is shutting down.
     #[error("range {0} is not started: this node is stopping")]
     Stopping(RangeId),
-    /// Raft failed to start, with openraft's error.
+    /// Raft failed to start. The string is openraft's error.
     #[error("range {0}: {1}")]
     Raft(RangeId, String),
     /// The file system failed.
@@ -72,7 +72,7 @@ pub enum Start {
     /// Creates the range with these nodes as its voters, if the log has no data of the range. Each of these nodes must
     /// start the range with the same set. The range becomes available once a majority of them has done so.
     CreateWith(BTreeSet<NodeId>),
-    /// Starts only if the log has data of the range.
+    /// Starts the range only if the write-ahead log already has data of it.
     Restart,
     /// If the log has no data of the range, starts an empty replica that waits until a leader adds this node.
     Join,
@@ -184,7 +184,7 @@ impl RangeHost {
         self.inner.feed.clone()
     }
 
-    /// Ranges with data in the log.
+    /// The ranges that have data in the write-ahead log.
     pub fn ranges_in_log(&self) -> Vec<RangeId> {
         self.inner.log.wal.groups()
     }
@@ -434,7 +434,7 @@ impl RangeHost {
         why.ok().flatten().as_deref().unwrap_or("stopped").to_owned()
     }
 
-    /// Stops all ranges, then the log. Acknowledged writes are already durable.
+    /// Stops all ranges, and then closes the write-ahead log. Acknowledged writes are already durable.
     pub async fn shutdown(&self) {
         self.inner.stop.cancel();
         self.inner.starting.close();

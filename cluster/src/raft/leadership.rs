@@ -1,4 +1,4 @@
-//! Follows the leadership of a range in openraft's metrics.
+//! Tracks who leads a range, by watching openraft's metrics.
 
 use super::checkpoint::ReplicaState;
 use super::range::{Leadership, Range};

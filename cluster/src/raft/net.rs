@@ -44,17 +44,17 @@ use tokio::sync::watch;
 /// The size limit of a snapshot, in bytes. A snapshot has no records, but it must fit as many groups, committed offsets
 /// and declarations as their limits allow.
 pub const MAX_SNAPSHOT: usize = 1 << 30;
-/// The longest message: a snapshot or an entry, plus its envelope.
+/// The maximum size of a Raft message, in bytes: a snapshot or a log entry, plus room for the message's other fields.
 const MAX_MESSAGE: usize = MAX_SNAPSHOT + (2 << 20);
 const _: () = assert!(MAX_COMMAND <= MAX_SNAPSHOT);
 
-/// The connections of a range to its other members. Without peers, no node is reachable.
+/// The connections of a range to its other members. If `peers` is `None`, no node is reachable.
 #[derive(Clone)]
 pub(super) struct Network {
     pub range: RangeId,
     pub peers: Option<Peers>,
     pub heartbeats: HeartbeatStreams,
-    /// A member that lacks any entry up to this index is no longer sent the log, and gets a snapshot instead.
+    /// An index in the Raft log. A member that lacks any entry up to this index gets a snapshot instead of log entries.
     pub floor: watch::Receiver<u64>,
 }
 
@@ -145,9 +145,9 @@ impl RaftNetworkV2<Types> for RangeClient {
             Ok(client) => client,
             Err(error) => return Box::pin(ready(Err(error))),
         };
-        // Data ranges briefly delay the requests that only announce a commit. The system range does not: a member
-        // responds to a client's declaration only after it has applied the declaration itself, so the client would have
-        // to wait for the delay.
+        // Data ranges briefly delay the Raft requests that only announce a commit. The system range sends them at once,
+        // because clients would feel the delay: a member responds to a declaration only after it has learned of the
+        // commit and applied it.
         let input: BoxStream<'static, _> = if self.network.range == SYSTEM_RANGE {
             Box::pin(input)
         } else {
@@ -214,7 +214,7 @@ impl RaftNetworkV2<Types> for RangeClient {
     }
 }
 
-/// Waits for a response for the time that openraft allows.
+/// Awaits `call`, with the timeout that openraft has set in `option`.
 async fn within<T>(
     option: RPCOption,
     call: impl Future<Output = Result<T, impl Into<PeerError>>>,

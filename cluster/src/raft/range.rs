@@ -26,7 +26,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// The longest command, in bytes. Several times what the client ports accept.
+/// The maximum size of a command, in bytes. It is several times the largest request that the client ports accept.
 pub const MAX_COMMAND: usize = 512 << 20;
 
 /// A range is stalled if it applies nothing for this long while commands wait. It then refuses commands.
@@ -48,11 +48,12 @@ pub enum ProposeError {
     /// Rejected: surely not applied. The disk has no space for the log. Recovers when space returns.
     #[error("the disk is full; nothing is stored until space is freed")]
     NoSpace,
-    /// Rejected: surely not applied. Too many commands are pending, and the range applies none of them. The range
+    /// Rejected: surely not applied. Too many commands are pending, and the range is making no progress on them. It
     /// recovers once a majority of its voters can write again.
     #[error("range {0} is stalled: a majority of its members is unreachable or can't write; try again later")]
     Stalled(RangeId),
-    /// Rejected: surely not applied. The client may have given up the request, see [`Origin::is_late`].
+    /// Rejected: surely not applied. The command was refused because its client may have given up and continued at
+    /// another member. See [`Origin::is_late`].
     #[error("this member has been out of contact with the others since the connection was opened")]
     Late,
     /// Invalid: the command has this many bytes, which no entry of the log can hold.
@@ -119,7 +120,8 @@ struct Inner {
     /// The value of `applied()` when the range was last found stalled. The range counts as stalled until that value
     /// changes.
     stalled_at: AtomicU64,
-    /// See [`Range::set_shortage`].
+    /// Set while no majority of the range's voters has enough disk space: the free bytes that a majority still has. See
+    /// [`Range::set_shortage`].
     shortage: Mutex<Option<u64>>,
     /// The latest term in which another member is known to have replaced this node as the leader. openraft's metrics
     /// may lag, and still show this node as the leader of an earlier term. Such metrics are ignored, so that this node
@@ -130,7 +132,7 @@ struct Inner {
     /// The last term in which this node resigned as the leader because it had lost contact with a majority of the
     /// voters.
     resigned_in: AtomicU64,
-    /// The token of the latest leader transfer. It is cancelled when that transfer ends.
+    /// A cancellation token that is cancelled when the latest leader transfer ends.
     transfer: Mutex<Option<CancellationToken>>,
 }
 
@@ -228,8 +230,9 @@ impl Range {
         }
     }
 
-    /// Records whether the range is short of disk space. It is if the voters whose disks are not full form no majority.
-    /// `free` is then the number of free bytes that a majority of the voters still has, and otherwise `None`.
+    /// Records whether the range is short of disk space, which means that no majority of its voters has a disk with
+    /// room. During a shortage, `free` is the number of free bytes that a majority of the voters still has. Otherwise
+    /// it is `None`.
     pub(crate) fn set_shortage(&self, free: Option<u64>) {
         *self.inner.shortage.lock() = free;
     }
@@ -319,8 +322,8 @@ impl Range {
         let _ = self.raft().trigger().snapshot().await;
     }
 
-    /// Purges the first entries of this replica's log, if a checkpoint covers them. When this node leads, new replicas
-    /// then begin with a snapshot.
+    /// Purges the first entries of this replica's Raft log, if a checkpoint covers them. If this node is the leader, it
+    /// must then send new replicas a snapshot, because they can no longer replay the whole log.
     pub async fn purge_first_entries(&self) {
         // The trigger fails only if the range has stopped.
         let _ = self.raft().trigger().purge_log(1).await;
@@ -444,7 +447,8 @@ impl Inner {
         }
     }
 
-    /// The leadership, if this node leads and can write.
+    /// Returns this node's leadership of the range. Fails if another node leads, no leader is known, or the replica had
+    /// a fatal error.
     fn check_leads(&self) -> Result<Leadership, ProposeError> {
         if let Some(why) = &*self.state.fatal.borrow() {
             return Err(ProposeError::Fatal(why.to_string()));
@@ -469,8 +473,8 @@ impl Inner {
         }
         let mut permit = pin!(self.free_capacity.clone().acquire_many_owned(share));
         let mut before = self.applied();
-        // Waits for capacity only while the range is not stalled. A stalled range, which applies no entries, refuses
-        // new commands at once, because waiting commands would hold memory that other ranges need.
+        // Wait for capacity only while the range is not stalled. A stalled range, which applies no entries, refuses new
+        // commands at once, because waiting commands would hold memory that other ranges need.
         while self.stalled_at.load(Relaxed) != before {
             match timeout(STALL_TIMEOUT, &mut permit).await {
                 Ok(Ok(permit)) => return Ok(permit),

@@ -48,8 +48,9 @@ pub(super) async fn inherit_term(group: &GroupLog, checkpoint: &SnapshotMeta) ->
 }
 
 impl RangeHost {
-    /// Stands for election in a range without a leader, and does not wait for the election timeout. Returns when the
-    /// range has a leader, or after one lease duration, when openraft's own election timer takes over.
+    /// Starts an election in a range without a leader at once, instead of waiting for the election timeout. Returns
+    /// when the range has a leader, or at the latest after one lease duration. From then on, openraft's own election
+    /// timer takes over.
     pub async fn elect(&self, range: RangeId) {
         if let Some(range) = self.range(range) {
             // An error means that the range is stopping.
@@ -73,7 +74,8 @@ impl RangeHost {
         self.split_index(id) > 0 && self.last(id).is_none()
     }
 
-    /// See [`Machine::split_index`](storage::machine::Machine::split_index). 0 if the range does not run.
+    /// The log index of the range's last split, from [`Machine::split_index`](storage::machine::Machine::split_index).
+    /// 0 if the range does not run on this node.
     pub(super) fn split_index(&self, id: RangeId) -> u64 {
         let index = |range: super::Range| range.state().split_index.load(std::sync::atomic::Ordering::Relaxed);
         self.range(id).map_or(0, index)

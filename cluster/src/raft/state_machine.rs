@@ -89,7 +89,8 @@ pub(super) fn quorum(configuration: &[BTreeSet<NodeId>]) -> u32 {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Requester {
     Raft,
-    /// Another member, before Raft knows of the commit. See [`StateMachine::apply_ahead`].
+    /// Another member, which knows that the entries are committed before the local Raft instance does. See
+    /// [`StateMachine::apply_ahead`].
     Peer,
 }
 
@@ -239,7 +240,7 @@ impl StateMachine {
         self.finish(bytes, &mut responses)
     }
 
-    /// Applies an entry, and returns the response for its proposer.
+    /// Applies a Raft log entry, and returns the response for its proposer.
     fn apply_entry(&mut self, entry: Entry) -> io::Result<Bytes> {
         let at = EntryPosition {
             index: LogIndex(entry.log_id.index),
@@ -426,7 +427,7 @@ async fn write(state: &ReplicaState, what: &str, job: io::Result<CheckpointJob>)
     written.inspect_err(|error| state.fail(&format!("{what} failed: {error}")))
 }
 
-/// One checkpoint: a job of the machine that runs while further entries are applied.
+/// Writes one checkpoint of the state machine, while the machine goes on applying entries.
 pub(super) struct Checkpointer {
     job: Mutex<Option<io::Result<CheckpointJob>>>,
     _space: SpaceReservation,

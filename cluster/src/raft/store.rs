@@ -28,7 +28,7 @@ impl LogStore {
     }
 }
 
-/// Runs an operation on the log and waits until it is durable.
+/// Runs an operation on the write-ahead log, and waits until the operation is durable.
 pub(super) async fn durable(call: impl FnOnce(wal::OnDurable) -> Result<(), WalError>) -> io::Result<()> {
     let (done, written) = oneshot::channel();
     call(Box::new(move |result| {

@@ -67,9 +67,9 @@ impl ElectionOrder {
 }
 
 impl RangeHost {
-    /// Reports that a member's process has ended or that the member is silent. The ranges that it led soon elect
-    /// another leader, if a quorum also considers it down. Returns when all these ranges have a leader, or after one
-    /// lease duration, when openraft's own election timer takes over.
+    /// Tells this node that a member's process has ended, or that the member is silent. The ranges that the member led
+    /// soon elect another leader, if a quorum also considers it down. Returns when all these ranges have a leader, or
+    /// at the latest after one lease duration. From then on, openraft's own election timer takes over.
     pub async fn member_is_down(&self, ended: NodeId) {
         self.inner.down.insert(ended);
         join_all(self.running_ranges().into_iter().map(|range| async move {
@@ -86,8 +86,9 @@ impl RangeHost {
         self.inner.down.contains(node)
     }
 
-    /// Reports that a member responds again. Ends the backoff of all ranges that send to it, and starts an election in
-    /// those that had lost their quorum. Returns when they have a leader, or after one lease duration.
+    /// Tells the ranges that the member `node` responds again, so that they resume sending to it at once. A range that
+    /// this node leads starts an election if it had lost its quorum and `node` is a voter. Returns when those ranges
+    /// have a leader, or after one lease duration.
     pub async fn member_responds(&self, node: NodeId) {
         self.inner.down.remove(node);
         join_all(self.running_ranges().into_iter().map(|range| async move {
@@ -128,8 +129,8 @@ impl RangeHost {
             return Ok(());
         }
         tracing::info!(range = %range.id(), leader = %ended, "the leader has ended or is silent");
-        // Ends the old leader's lease, so that this node can vote for a successor. A learner does so, too: it may have
-        // been promoted to a voter without knowing it yet.
+        // End the old leader's Raft lease, so that this node can vote for a successor. Do this on a learner too,
+        // because it may have been promoted to a voter without knowing it yet.
         end_lease(range.raft(), now.vote).await?;
         let order = ElectionOrder::of(range.id(), now.membership_config.voter_ids(), ended, now.id);
         self.campaign(range, order).await
@@ -156,8 +157,8 @@ impl RangeHost {
                         break;
                     }
                 } else if now == seen || now.leader_id.voted_for == *range.raft().node_id() {
-                    // This node stands only if it has not voted for another candidate since its previous attempt.
-                    // Otherwise it skips one attempt, to give that candidate time to win.
+                    // Start an election only if this node has not voted for another candidate since its previous
+                    // attempt. Otherwise skip one attempt, to give that candidate time to win.
                     let pre_vote = true;
                     range.raft().trigger().elect(pre_vote).await?;
                 }

@@ -1,5 +1,5 @@
-//! Raft messages that no peer sent. This node forges them for its own replica, where openraft has no call for the
-//! purpose.
+//! Raft messages that no peer sent. This node forges them to make its own replica do something that openraft has no API
+//! for.
 //!
 //! Each function states what it assumes of openraft, and names the test that covers it. Check the assumptions whenever
 //! openraft is upgraded. No other code may pass openraft a message that did not come from a peer.
@@ -19,7 +19,8 @@ use storage::wal;
 /// consider itself a candidate, and would not give up its leadership of an earlier term.
 const NO_MEMBER: NodeId = NodeId(0);
 
-/// Ends the lease of the leader with `vote` on this follower, so that it grants votes to other candidates at once.
+/// Makes this follower grant votes to other candidates at once, by ending its Raft leader lease. `vote` identifies the
+/// leader whose lease ends.
 ///
 /// Forged message: a leader transfer from that leader to itself.
 ///
@@ -85,7 +86,8 @@ pub(super) async fn vote_despite_lease(
     raft: &Raft,
     mut request: VoteRequest<Types>,
 ) -> Result<VoteResponse<Types>, Fatal<Types>> {
-    // The loop repeats only while this node's vote changes, and ends once that vote reaches the candidate's term.
+    // The loop repeats only while this node's vote keeps changing. It ends at the latest when that vote reaches the
+    // candidate's term.
     loop {
         let response = match raft.vote(request.clone()).await {
             Ok(response) => response,
@@ -99,8 +101,8 @@ pub(super) async fn vote_despite_lease(
     }
 }
 
-/// Lets a leader stand for election in a term above `term`. The followers do not wait for the end of its lease. Returns
-/// whether the election has begun.
+/// Makes this node, the current leader, stand for election in a term above `term`. The followers vote without waiting
+/// for its Raft leader lease to end. Returns whether the election has begun.
 ///
 /// Forged message: after [`skip_to_term`], a leader transfer to this node.
 ///
@@ -119,9 +121,9 @@ pub(super) async fn elect_above(raft: &Raft, term: u64) -> Result<bool, Fatal<Ty
 ///
 /// Forged message: a heartbeat of the leader that this node follows.
 ///
-/// Assumption: that leader could have sent the heartbeat itself. This is certain only if it wrote the entry, so nothing
-/// is done otherwise. A leader of a later term may lack the entry, if it was deposed before the entry was committed
-/// (Raft paper, figure 8).
+/// Assumption: that leader could have sent the heartbeat itself. This is certain only if the entry is from that
+/// leader's term. For any other entry, this function does nothing: a leader of a later term may lack the entry, if that
+/// leader was deposed before the entry was committed (Raft paper, figure 8).
 ///
 /// Test: `a_follower_applies_a_commit_that_raft_has_not_reported`.
 pub(super) async fn learn_commit(raft: Raft, committed: LogId) {
@@ -164,7 +166,7 @@ pub(super) async fn install_snapshot_from(
     }
 }
 
-/// A heartbeat that commits the log up to `last`. The leader of `vote` must have that entry.
+/// A heartbeat that commits the log up to `last`. The leader that `vote` names must have that entry.
 fn commit_notice(vote: Vote, last: Option<LogId>) -> AppendEntriesRequest<Types> {
     AppendEntriesRequest {
         vote,

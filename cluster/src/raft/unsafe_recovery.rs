@@ -18,7 +18,7 @@ use storage::wal::{self, GroupLog};
 /// A forced recovery raises the range's term by this much. Lost members may have led in terms that this node never saw,
 /// and reusing such a term would give it two leaders.
 const SKIPPED_TERMS: u64 = 1000;
-/// Bytes of log per read.
+/// How many bytes of the Raft log are read at a time.
 const READ_BYTES: usize = 1 << 20;
 
 /// What this node's log and checkpoint say about a range that may have lost its majority.
@@ -61,10 +61,10 @@ impl RangeHost {
         })
     }
 
-    /// Applies all log entries after the last checkpoint, committed or not, to inspect the data. Blocks on files.
+    /// Applies all log entries after the last checkpoint, committed or not, to inspect the data. Blocks on file I/O.
     ///
     /// # Errors
-    /// The log or the marker can't be read, or a newer version wrote it.
+    /// The log or the checkpoint's log id and membership can't be read, or a newer version wrote them.
     pub fn apply_all(&self, range: RangeId, machine: &mut dyn Machine) -> Result<(), HostError> {
         let marker = machine.recovered();
         self.each_command(range, marker.as_deref(), |at, command| {
@@ -104,12 +104,12 @@ impl RangeHost {
         Ok(())
     }
 
-    /// Makes this node the only member of a range that does not run, with all data that it holds. Durable when this
-    /// returns.
+    /// Makes this node the only member of a stopped range. The range keeps all data that this node has of it. The
+    /// change is durable when this returns.
     ///
     /// # Errors
-    /// The log or the marker can't be read, or the log can't be written. In that case nothing has changed except
-    /// possibly this node's vote.
+    /// The log or the checkpoint's `marker` can't be read, or the log can't be written. In that case nothing has
+    /// changed except possibly this node's vote.
     pub async fn force_sole_voter(&self, range: RangeId, marker: Option<&[u8]>) -> Result<(), HostError> {
         let group = self.group(range);
         let last = newest(&group, marker)?.last_log_id.map(from_raft);
@@ -172,7 +172,7 @@ fn each(
     Ok(())
 }
 
-/// The last entry of a range and its newest membership.
+/// Returns the log id of a range's last entry, and the range's newest Raft membership configuration.
 fn newest(group: &GroupLog, marker: Option<&[u8]>) -> io::Result<SnapshotMeta> {
     let mut newest = marker.map(decode_marker).transpose()?.unwrap_or_default();
     newest.last_log_id = newest.last_log_id.max(group.state().last.map(to_raft));

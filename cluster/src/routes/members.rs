@@ -49,7 +49,7 @@ pub struct BrokenLink {
     pub from: NodeId,
     /// The member that is called.
     pub to: NodeId,
-    /// The member that relays the calls. If they pass through several members, this is the first.
+    /// The member that relays the calls. If there is a chain of relays, this is the first one.
     pub relay: NodeId,
 }
 
@@ -61,9 +61,9 @@ pub enum Operation {
     Repair(String),
     /// The member with this name was added to the store, and is still receiving its replica of the catalog.
     Join(String),
-    /// A member gives up its replicas or its leaderships.
+    /// The member with this name is handing its replicas or its leaderships to other members.
     Drain(String),
-    /// A member fetches the data that its replicas lack, from logs or from snapshots.
+    /// The member with this name is fetching data that its replicas lack, as Raft log entries or as snapshots.
     CatchUp(String),
     /// A range gives partitions to its child.
     Split(RangeId),
@@ -80,7 +80,7 @@ pub struct Reassignment {
     pub removing: Vec<NodeId>,
     /// The total size of all new replicas, in bytes.
     pub bytes: u64,
-    /// The bytes of the new replicas that are not copied yet.
+    /// How many bytes remain to be copied to the new replicas.
     pub bytes_left: u64,
 }
 
@@ -122,14 +122,14 @@ impl MemberStatus {
         actual
     }
 
-    /// Whether fewer replicas of a range are in sync than it has declared `voters`. A reassignment alone does not make
-    /// a range under-replicated.
+    /// Whether a range has fewer in-sync replicas than declared `voters`. A reassignment alone does not make a range
+    /// under-replicated.
     pub fn is_under_replicated(&self, range: RangeId, voters: &[NodeId]) -> bool {
         let replicas = self.replicas(range, voters).into_iter();
         replicas.filter(|node| self.is_in_sync(range, *node)).count() < voters.len()
     }
 
-    /// Whether a voter of a range is close to the end of its log. `false` while no leader reports on the range.
+    /// Whether the voter `node` has nearly all of the range's log. `false` while no leader reports on the range.
     pub fn is_in_sync(&self, range: RangeId, node: NodeId) -> bool {
         match &self.in_sync {
             Some(ranges) => ranges.get(&range).is_some_and(|nodes| nodes.contains(&node)),

@@ -39,7 +39,8 @@ struct State {
     syncs: u64,
     /// The directory whose syncs are slow, and the longest duration of such a sync.
     slow: Option<(PathBuf, Duration)>,
-    /// The thread of each read that missed the simulated page cache, and so would have waited for the disk.
+    /// For each read that missed the simulated page cache, the thread that made the read. With a real disk, that thread
+    /// would have blocked.
     waited: Vec<ThreadId>,
     random: StdRng,
 }
@@ -59,9 +60,9 @@ struct NameChange {
 struct Faults {
     /// The sync at which the power fails, counted from now (0 is the next).
     power_off: Option<u64>,
-    /// The sync that fails with EIO, counted from now.
+    /// How many more syncs happen before one fails with EIO. With 0, the next sync fails.
     sync_error: Option<u64>,
-    /// The write that fails with EIO, counted from now.
+    /// How many more writes happen before one fails with EIO. With 0, the next write fails.
     write_error: Option<u64>,
     /// Whether writes may be short.
     short_writes: bool,
@@ -393,7 +394,7 @@ impl FileSystem for MemoryFs {
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let state = &mut *self.enter()?;
         state.sync()?;
-        // A journal commits in order, so earlier changes in other directories become durable, too.
+        // A file system's journal commits in order, so earlier changes in other directories become durable, too.
         let last = state.unsynced.iter().rposition(|change| change.concerns(dir));
         for change in state.unsynced.drain(..last.map_or(0, |last| last + 1)) {
             change.apply(&mut state.durable_names);

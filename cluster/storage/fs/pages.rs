@@ -15,7 +15,8 @@ pub struct Pages {
 }
 
 impl Pages {
-    /// An empty, zeroed buffer with space for `capacity` bytes, rounded up to whole pages and to at least one page.
+    /// Creates an empty buffer whose memory is zeroed. `capacity` is in bytes, and is rounded up to whole pages, at
+    /// least one.
     pub fn new(capacity: usize) -> io::Result<Self> {
         let memory = MmapMut::map_anon(capacity.max(1).next_multiple_of(PAGE))?;
         // Huge pages make the transfer to the disk cheaper. Only a hint, so errors don't matter.

@@ -10,10 +10,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Cache size in bytes. The store is read only at the start, and its users keep their data in memory.
+/// Cache size in bytes. It is small because the metadata store is read only when the node starts. Its callers then keep
+/// their data in memory.
 const CACHE_BYTES: usize = 4 << 20;
 
-/// Opens an intact store, or creates one if there never was one.
+/// Verifies and opens the metadata store at `path`, or creates one if there never was one.
 pub(super) fn open(files: &Arc<dyn FileSystem>, path: &Path) -> Result<(Database, Anchor), MetaError> {
     match (Anchor::open(&**files, path)?, fs::exists(&**files, path)?) {
         (Some(anchor), true) => {
@@ -32,16 +33,16 @@ pub(super) fn open(files: &Arc<dyn FileSystem>, path: &Path) -> Result<(Database
     }
 }
 
-/// Opens a store that was verified.
+/// Opens a metadata store that the caller has already verified.
 pub(super) fn reopen(files: &dyn FileSystem, path: &Path) -> Result<Database, MetaError> {
     Ok(builder().create_with_backend(Backend(files.open(path)?))?)
 }
 
-/// Replaces a missing or damaged anchor of the metadata store at `path`. The anchor is the file that counts the store's
-/// writes, to reveal an outdated store.
+/// Replaces a missing or damaged anchor of the metadata store at `path`. The anchor is a file that counts the writes to
+/// the metadata store, so that an outdated metadata store is noticed.
 ///
 /// The caller must be sure that the metadata store is up to date. An outdated one would be accepted, and the node's
-/// next start would delete the records that it does not list.
+/// next start would delete the records that are unknown to it.
 ///
 /// # Errors
 /// The metadata store itself is damaged, or the anchor can't be written.
@@ -59,7 +60,7 @@ pub fn reset_anchor(files: &Arc<dyn FileSystem>, path: &Path) -> Result<(), Meta
     Ok(())
 }
 
-/// Verifies all pages and rows, and changes nothing.
+/// Verifies all pages and rows of the metadata store's file, without changing it.
 pub(super) fn verify(files: &Arc<dyn FileSystem>, path: &Path) -> Result<Option<Summary>, MetaError> {
     let file = Overlay::new(files.clone()).open(path)?;
     let verify = || {

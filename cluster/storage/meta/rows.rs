@@ -11,7 +11,7 @@ use bytes::Buf;
 use crc_fast::{CrcAlgorithm, Digest};
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition, TableHandle};
 
-/// The table and the key of the summary row.
+/// The summary row, which counts all other rows and sums their checksums, uses this as both its table name and its key.
 const SUMMARY: &str = "summary";
 
 pub(super) fn definition(table: &str) -> TableDefinition<'_, &'static [u8], &'static [u8]> {
@@ -92,8 +92,8 @@ impl Summary {
     }
 
     /// Returns the metadata store's summary after checking it against the anchor, the separate file that records how
-    /// many writes were made. Fails if the owners differ, or if writes are missing. Without a summary, the metadata
-    /// store counts as having no writes.
+    /// many writes were made. Fails if the summary and the anchor belong to different nodes, or if the summary counts
+    /// fewer writes than the anchor. If `found` is `None`, the metadata store counts as having no writes.
     pub fn anchored(found: Option<Self>, anchor: AnchorPoint) -> Result<Self, MetaError> {
         let summary = found.unwrap_or_else(|| Self {
             owner: anchor.owner,
@@ -114,7 +114,7 @@ impl Summary {
     }
 }
 
-/// Verifies every row, and that none is missing. Returns the summary.
+/// Verifies every row, and checks that none is missing. Returns the stored summary of the rows, if there is one.
 pub(super) fn verify_all(db: &Database) -> Result<Option<Summary>, MetaError> {
     let read = db.begin_read()?;
     let mut totals = Totals::default();

@@ -1,10 +1,10 @@
-//! What the writer knows of the log of one group.
+//! What the writer of the write-ahead log knows about the log of one Raft group.
 
 use super::GroupLogState;
 use super::memory_log::{EntryRecord, SharedLog};
 use std::collections::BTreeMap;
 
-/// The log of a group as it is on disk, without the effects of the jobs that are still queued.
+/// The log of a Raft group as it is on disk, without the writes that are still queued.
 #[derive(Default)]
 pub(super) struct DiskGroup {
     /// The group's log in memory.

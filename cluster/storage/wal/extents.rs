@@ -41,9 +41,9 @@ const LIST_SUFFIX: &str = ".list";
 /// Consecutive bytes in a segment of the write-ahead log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Extent {
-    /// The sequence number of the segment.
+    /// The sequence number of the write-ahead log segment.
     pub segment: u64,
-    /// Position of the first byte in the segment.
+    /// The position of the extent's first byte in the write-ahead log segment.
     pub position: u32,
     pub len: u32,
 }
@@ -64,7 +64,7 @@ pub struct Extents {
 
 #[derive(Default)]
 struct ExtentState {
-    /// The segments that Raft uses, and the segments that are kept for their extents, by sequence number.
+    /// The write-ahead log segments that Raft still uses or that are kept for their extents, by sequence number.
     files: BTreeMap<u64, ExtentFile>,
     /// New extents that are not yet durably recorded in the file that lists their segment's extents, by the segment's
     /// sequence number.
@@ -80,7 +80,8 @@ struct ExtentState {
     /// Replacements for damaged extent lists that wait to be written, by the segment's sequence number. These are for
     /// segments that Raft has released. The sweeper thread, which frees their space, also writes their lists.
     rebuilt: BTreeMap<u64, Vec<Claim>>,
-    /// The length in bytes of each segment file in which needed extents fill only a small part, by sequence number.
+    /// The write-ahead log's segment files in which the needed extents fill only a small part. Maps each file's
+    /// sequence number to its length in bytes.
     sparse: BTreeMap<u64, u64>,
     /// The sequence number at which the next call of [`Extents::pinned`] resumes its scan of the mostly empty segment
     /// files (`sparse`). Each call examines only some of them.
@@ -108,7 +109,7 @@ impl ExtentFile {
 }
 
 impl ExtentState {
-    /// Whether a segment may have extents.
+    /// Whether the write-ahead log segment with the sequence number `seq` may contain extents.
     fn is_claimed(&self, seq: u64) -> bool {
         let is_listed = |file: &ExtentFile| file.sum != Some(ListSum::default());
         self.files.get(&seq).is_some_and(is_listed) || self.unlisted.contains_key(&seq)
@@ -170,8 +171,8 @@ impl Extents {
         Ok(extents)
     }
 
-    /// Reads and verifies the extent list of each segment in the WAL directory. A segment whose list is damaged is kept
-    /// whole.
+    /// Reads and verifies the extent list of each segment in the WAL directory. If a list is damaged, no part of its
+    /// segment is freed.
     fn read_lists(&self, state: &mut ExtentState) -> io::Result<()> {
         let stored = match sums::read(&*self.fs, &self.dir) {
             Ok(sums) => Ok(sums),
@@ -220,7 +221,8 @@ impl Extents {
         self.state.lock().files.insert(seq, file);
     }
 
-    /// Reports that Raft no longer needs a segment. Returns whether the log may reuse or delete its file.
+    /// Reports that Raft no longer needs a segment of the write-ahead log. Returns whether the write-ahead log may
+    /// reuse or delete the segment's file.
     pub(super) fn release(&self, seq: u64, segment: &WalSegment) -> bool {
         let mut state = self.state.lock();
         if state.files.get(&seq).is_some_and(|file| file.wal_name.is_none()) {
@@ -335,7 +337,7 @@ impl Extents {
         Ok(handle)
     }
 
-    /// The current path of a segment's file.
+    /// The current path of the file that holds the extents of a write-ahead log segment.
     pub fn data_path(&self, segment: u64) -> PathBuf {
         let name = self
             .state

@@ -23,15 +23,17 @@ pub(super) const STATE_LEN: usize = 96;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum RecordKind {
-    /// An entry at the end of its group's log. Replaces the entries from its index on.
+    /// An entry that is appended to its Raft group's log. It replaces any existing entries with the same or a higher
+    /// index.
     Entry = 1,
-    /// A copy of an older entry, made so that the entry's old segment can be released. It replaces no later entries.
+    /// A copy of an older entry, made so that the segment with the original can be released. Unlike `Entry`, it does
+    /// not replace the entries that follow it in the Raft log.
     Moved = 2,
-    /// The whole state of the group.
+    /// The whole state of a Raft group.
     State = 3,
     /// Entries are dropped from an index on.
     Truncate = 4,
-    /// The group was deleted.
+    /// A Raft group was deleted.
     GroupDeleted = 5,
 }
 
@@ -52,7 +54,7 @@ impl Salt {
         }
     }
 
-    /// The inverse of [`Self::of`].
+    /// The write-ahead log's random id, from which [`Self::of`] derived this salt.
     pub fn owner(self) -> u64 {
         u64::from(self.mask) << 32 | u64::from(self.mark)
     }

@@ -1,4 +1,4 @@
-//! A handle to the log of one group.
+//! A handle to one Raft group's part of the write-ahead log.
 
 use super::format::{self, EncodedEntry, RECORD_HEADER_LEN};
 use super::memory_log::{MemoryLog, SharedLog};
@@ -10,7 +10,7 @@ use crate::machine::{Payload, StoredParts};
 use std::io;
 use std::sync::Arc;
 
-/// A handle to one group's part of the log. Cheap to clone.
+/// A handle to one range's part of the write-ahead log. Cheap to clone.
 #[derive(Clone)]
 pub struct GroupLog {
     id: RangeId,

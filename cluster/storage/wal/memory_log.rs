@@ -1,4 +1,4 @@
-//! The log of one group in memory: where each entry is on disk, and the most recent entries themselves.
+//! The log of one Raft group in memory: where each entry is on disk, and the most recent entries themselves.
 
 use super::format::EncodedEntry;
 use super::read::StoredEntry;

@@ -46,7 +46,7 @@ impl WalShared {
         queue.jobs.push(job);
     }
 
-    /// Why the log accepts no jobs.
+    /// The error that says why the write-ahead log accepts no more jobs.
     pub(super) fn error(&self) -> WalError {
         self.fatal.borrow().clone().unwrap_or(WalError::Closed)
     }

@@ -9,8 +9,8 @@ use bytes::{Bytes, BytesMut};
 use std::io;
 use std::sync::Arc;
 
-/// Two records are fetched in one read if at most this many bytes lie between them. Reading a gap of this size costs
-/// about as much as another request to the disk.
+/// Two records of the write-ahead log are fetched in one read if at most this many bytes lie between them. Reading a
+/// gap of this size costs about as much as another request to the disk.
 const MAX_GAP: u64 = 64 << 10;
 
 /// An entry that must be read from disk. Its segment is not reused while this is held.

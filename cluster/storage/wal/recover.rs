@@ -1,9 +1,9 @@
-//! Recovery: reads the log when it is opened.
+//! Recovery: reads the write-ahead log when it is opened.
 //!
 //! Segments are read in the order of their sequence numbers, and records in the order in which they were written. The
 //! log ends at the first invalid record, which is normally a torn write. But if that record was once durable, the log
-//! is damaged, and recovery fails. Two things can prove this: a later record, whose header says how far the log was
-//! synced, or the [`Anchor`] file, which says how far it was written.
+//! is damaged, and recovery fails. Two things can prove that it was durable: a later record, whose header says how far
+//! the log was synced, or the [`Anchor`] file, which says how far it was written.
 
 use super::disk_group::DiskGroup;
 use super::format::{self, PAGE, RECORD_HEADER_LEN, RecordHeader, RecordKind, Salt, SegmentHeader};
@@ -22,8 +22,9 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-/// How many bytes after the apparent end of the log are searched for valid records, which would reveal damage in the
-/// middle of the log. This is enough to reach the next write, because only the write of a single huge record is longer.
+/// How many bytes after the apparent end of the log are searched for valid records. If such a record says that the log
+/// was synced beyond that end, the log is damaged in the middle. The distance is enough to get past one damaged write,
+/// unless that write was a single huge record.
 const LOOK_AHEAD: usize = 24 << 20;
 
 pub(super) struct Recovered {
@@ -33,7 +34,7 @@ pub(super) struct Recovered {
     pub groups: BTreeMap<RangeId, DiskGroup>,
 }
 
-/// The log of one group, as far as recovery has replayed it.
+/// The log of one Raft group, as far as recovery has replayed it.
 #[derive(Default)]
 struct Replay {
     state: GroupLogState,
@@ -76,9 +77,9 @@ pub(super) fn recover(files: Arc<dyn FileSystem>, dir: &Path, config: &WalConfig
         let durable = if *seq == anchored.sequence { anchored.offset } else { 0 };
         tail = Some(read_segment(*header, segment, *seq == newest, durable, &mut replays)?);
     }
-    // Replay must begin no later than the last segment that is known to be durable, which the anchor file names. Each
-    // segment begins with the states of all ranges, but in a newer segment that write may be torn. A replay that began
-    // there could miss whole ranges.
+    // The anchor file names the last segment that is known to be durable. Replay must begin at or before that segment.
+    // Each segment begins with the states of all ranges, but in a newer segment they may be only partly written. A
+    // replay that began there could miss whole ranges.
     if begin > anchored.sequence.max(1) {
         let why = bad.unwrap_or_else(|| format!("it is missing, or {} is outdated", Anchor::path(dir).display()));
         return Err(OpenError::Corrupt(format!("segment {}: {why}", anchored.sequence)));
@@ -212,9 +213,9 @@ fn find_segments(files: &dyn FileSystem, dir: &Path) -> Result<(UsedSegments, Ve
             )));
         }
     }
-    // A file without a valid header normally counts as unused, because its first write was torn. But its records may
-    // show that it is the newest segment, and that it has been synced. Then the header was once durable, and is now
-    // damaged.
+    // A file without a valid header normally counts as unused: its first write is assumed to be torn. But if its
+    // records show that it is the newest segment and has been synced, its header was once durable. The file is then
+    // reported as damaged.
     let newest = used.values().next_back().map(|(header, _)| header);
     // The salt is the random value that marks this log's records. If no segment has a valid header, it is unknown, and
     // records with any salt are accepted.

@@ -27,27 +27,30 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A command with records counts as small below this size. While small commands arrive, the scheduler limits the large
-/// commands in flight, to keep the latency of the small ones low. The threshold is low, so that a bulk producer's last,
-/// partly filled batch rarely counts as small.
+/// A command with records is small if it has fewer bytes than this. While small commands arrive, the scheduler limits
+/// the large commands in flight, to keep the latency of the small ones low. The threshold is low, so that a bulk
+/// producer's last, partly filled batch rarely counts as small.
 const SMALL_BYTES: usize = 12 << 10;
-/// The limit on large commands in flight stays on for this long after the last small command with records.
+/// To keep the latency of small commands with records low, the large commands in flight are limited. The limit applies
+/// for this long after the last such small command.
 const APPLIES_FOR: Duration = Duration::from_secs(1);
-/// The limit on the total bytes of large commands in flight is never lower than this, which is enough for one request
-/// of 1 MiB.
+/// The lowest value that the limit on the total bytes of large commands in flight can have. It is enough for one
+/// request of 1 MiB.
 const MIN_IN_FLIGHT_BYTES: usize = 1_100_000;
-/// A write counts as worth its own fdatasync if it takes at least this many times as long as the quickest recent write
-/// and sync. The fixed cost of a sync is then a small share of its time.
+/// A write is large enough to get its own fdatasync if its duration is at least this multiple of the quickest recent
+/// write and sync. The fixed cost of the sync is then only a small part of the write's duration.
 const SYNC_RATIO: f64 = 8.0;
 /// A [`RecentMinimum`] forgets old samples one period at a time. A period lasts at least this long.
 const MIN_PERIOD: Duration = Duration::from_secs(1);
-/// A [`RecentMinimum`] forgets old samples one period at a time. A period ends only once it has this many samples.
+/// The minimum number of samples in one period of a [`RecentMinimum`], which forgets old samples a whole period at a
+/// time.
 const MIN_SAMPLES: u32 = 16;
 /// A large command's permit to be in flight expires after this many times the average duration of a large write, so
 /// that slow or stalled followers can't block other large commands for ever.
 const PERMIT_WRITES: u32 = 8;
 
-/// Decides when large commands are proposed, and when and in which order one node's log writes its jobs.
+/// Schedules the writes of one node's write-ahead log: when large commands are proposed, and when and in which order
+/// the queued jobs are written.
 pub struct WriteScheduler {
     /// The size in bytes from which a command or a WAL write counts as large. A copy of
     /// [`WalConfig::large_bytes`](super::WalConfig::large_bytes).
@@ -83,8 +86,8 @@ impl WriteScheduler {
         }
     }
 
-    /// Waits until a leader may propose a command, but at most half a second. Drop the returned permit once the command
-    /// is committed or refused. Only a large command waits, and only while small records are being written, too.
+    /// Waits until a leader may propose `command`, but at most half a second. Only large commands wait, and only while
+    /// small records are also being written. Drop the returned permit once the command is committed or refused.
     /// Cancel-safe.
     pub async fn acquire(&self, command: &Payload) -> Option<WritePermit> {
         let bytes = command.size();
@@ -124,7 +127,8 @@ impl WriteScheduler {
     }
 
     /// Blocks until the minimum interval between small WAL writes has passed, if that interval currently applies.
-    /// `queued` returns the number of queued jobs, which shows whether the wait has gathered more of them.
+    /// `queued` returns the number of queued jobs. If several waits bring no new jobs, the interval is suspended for a
+    /// while.
     pub(super) fn wait_until_due(&self, queued: impl Fn() -> usize) {
         let half = threads::spin_time(self.gather.lock().delay(Instant::now())) / 2;
         if !half.is_zero() {
@@ -146,9 +150,9 @@ impl Measured {
     /// The size in bytes from which a write is worth its own fdatasync, because the sync's fixed cost is then a small
     /// share of the write's time.
     ///
-    /// The size is the disk's current throughput, times the duration of its quickest recent write and sync, times
-    /// [`SYNC_RATIO`]. A disk with slow syncs thus gets a larger size. A disk that is merely busy does not, because its
-    /// throughput falls as its syncs slow down.
+    /// The size is the product of the disk's current throughput, the shortest recent duration of a write with its sync,
+    /// and [`SYNC_RATIO`]. A disk with slow syncs thus gets a larger size. A disk that is merely busy does not, because
+    /// its throughput falls as its syncs slow down.
     fn bytes_worth_a_sync(&self) -> usize {
         let least = threads::spin_time(self.least_write.value.unwrap_or_default());
         (SYNC_RATIO * least.div_duration_f64(self.large_write) * self.large_write_bytes as f64) as usize
@@ -208,7 +212,8 @@ impl RecentMinimum {
     }
 
     /// Lowers the minimum to `duration` if that is shorter. Unlike a regular sample, this never makes older samples
-    /// expire. It is used for large writes, whose durations would be a poor estimate of a write's fixed cost.
+    /// expire. It is used for large writes: the minimum estimates the fixed cost of a write, and a large write would
+    /// overstate that cost.
     fn lower(&mut self, duration: Duration) {
         self.of_period = self.of_period.min(duration);
         self.value = Some(self.value.unwrap_or(duration).min(duration));

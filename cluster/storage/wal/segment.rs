@@ -20,10 +20,10 @@ const SUFFIX: &str = ".wal";
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// While the disk is full, only this many unused segment files are kept for reuse: enough for the log's next segment.
 const SPARES_OF_A_FULL_DISK: usize = 1;
-/// Zero-filling writes and syncs this many bytes at a time.
+/// When a segment file is filled with zeros, this many bytes are written and synced at a time.
 const FILL_STEP: usize = 1 << 20;
 
-/// Free space for the log, in bytes.
+/// The size and free space of the disk that holds the write-ahead log, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
     /// Free space available to this process, less all [reservations](super::SpaceReservation).
@@ -84,7 +84,7 @@ pub(super) struct Segments {
     free: AtomicU64,
     /// The free bytes at the last check, as the file system reported them.
     unallocated: AtomicU64,
-    /// The bytes of all reservations.
+    /// The total bytes of disk space that all `SpaceReservation`s hold.
     pub reserved: Arc<AtomicU64>,
     /// Size of the disk at the last check.
     size: AtomicU64,
@@ -162,7 +162,8 @@ impl Segments {
         self.live_count() as u64 * self.config.segment_bytes
     }
 
-    /// Takes a segment into use as number `seq`: a reused or a new file. Fails with `StorageFull` if there is no space.
+    /// Starts the write-ahead log segment with the number `seq`, in a spare file if one is free, and otherwise in a new
+    /// file. Fails with `StorageFull` if there is no space.
     pub fn take(&self, seq: u64) -> io::Result<Arc<WalSegment>> {
         let reused = {
             let mut spare = self.spare.lock();
@@ -180,8 +181,8 @@ impl Segments {
         Ok(segment)
     }
 
-    /// The durable end of the log: the segment's sequence number in the upper 32 bits, and the byte position in that
-    /// segment in the lower 32 bits.
+    /// The position up to which the write-ahead log is durable. The upper 32 bits are the segment's sequence number,
+    /// and the lower 32 bits are the byte position in that segment.
     pub fn durable_end(&self) -> u64 {
         let live = self.live.read();
         let mut ends = live.iter().map(|(seq, segment)| (seq, segment.durable().0));
@@ -283,8 +284,8 @@ impl Segments {
 
     fn refresh_free_space(&self) {
         *self.last_check.lock() = Instant::now();
-        // Reservations are read before the free space. A write that finishes and drops its reservation between the two
-        // reads is then counted twice, rather than not at all.
+        // Read the sum of the reservations before measuring the free space. A write that finishes and drops its
+        // reservation between the two steps is then counted twice, rather than not at all.
         let reserved = self.reserved.load(Ordering::Relaxed);
         // Errors for the node's other directories (`other_dirs`) are ignored, because these may not exist yet.
         let others = self.config.other_dirs.iter();
@@ -331,7 +332,8 @@ impl Segments {
         }
     }
 
-    /// Creates a spare segment on its own thread.
+    /// Starts a background thread that creates a spare segment, unless a spare exists or is being created, or spares
+    /// are turned off.
     pub fn prepare(self: &Arc<Self>, blocks: Blocks) {
         if self.config.spare_segments == 0
             || !self.spare.lock().is_empty()

@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 use std::io;
 use tokio::sync::watch;
 
-/// The bytes that verification reads at once. Allocating fresh memory for a whole segment would cost more than its
-/// checksums.
+/// How many bytes of a write-ahead log segment are read at once to verify it. Allocating a buffer for a whole segment
+/// would take longer than computing its checksums.
 const READ_BYTES: usize = 256 << 10;
 
 impl Wal {
@@ -29,7 +29,7 @@ impl Wal {
         let segments = &self.shared.segments;
         let Ok(segment) = segments.get(seq) else { return Ok(0) };
         match verify(segments, seq, &segment) {
-            // A released segment may have been moved or deleted.
+            // Ignore the error if the segment was released meanwhile, because its file may have been moved or deleted.
             Err(_) if segments.get(seq).is_err() => Ok(0),
             Err(error) => {
                 let path = segments.dir.join(&segment.name);
@@ -41,8 +41,9 @@ impl Wal {
         }
     }
 
-    /// Verifies the list files that name the extents of each WAL segment in use. If a list is damaged, marks its
-    /// segment as damaged. The segment is then taken out of use, which allows the list to be rebuilt. Blocks.
+    /// Each write-ahead log segment in use has a file that lists its extents. Verifies these lists, and marks a segment
+    /// as damaged if its list is. The segment is then taken out of use, which allows the list to be rebuilt. Blocks on
+    /// file I/O.
     pub fn verify_extent_lists(&self) {
         let segments = &self.shared.segments;
         for (seq, error) in segments.extents.verify_open_lists() {
@@ -50,8 +51,8 @@ impl Wal {
         }
     }
 
-    /// Watches the segments in use that are known to be damaged. A segment stays in the set until no group has entries
-    /// in it or in an earlier segment.
+    /// Watches the write-ahead log segments that are in use and known to be damaged. A segment stays in the set until
+    /// no Raft group has entries in it or in an earlier segment.
     pub fn damaged_segments(&self) -> watch::Receiver<BTreeSet<u64>> {
         self.shared.segments.damaged.subscribe()
     }

@@ -34,7 +34,7 @@ const GATHER_BYTES: usize = 4 << 20;
 /// The pause before a write is tried again on a full disk.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The end of the durable log.
+/// The end of the durable part of the write-ahead log.
 pub(super) struct WalTail {
     pub seq: u64,
     pub segment: Arc<WalSegment>,
@@ -48,7 +48,7 @@ pub(super) struct WalTail {
 }
 
 impl WalTail {
-    /// Takes an unused segment to continue the log.
+    /// Continues the write-ahead log in an unused segment.
     pub fn in_new_segment(segments: &Segments, seq: u64, chain: u32, salt: Salt) -> io::Result<Self> {
         Ok(Self {
             seq,
@@ -60,8 +60,8 @@ impl WalTail {
     }
 }
 
-/// Collects the records of many jobs in a batch, and makes them durable together. The writer is dropped after an error,
-/// which fails all jobs.
+/// Collects the records of many jobs in a batch, and makes them durable together. After an error, the writer is
+/// dropped, and all its jobs fail.
 pub(super) struct Writer {
     shared: Arc<WalShared>,
     tail: WalTail,
@@ -82,9 +82,9 @@ pub(super) struct Writer {
     /// Whether a job since the last fdatasync, such as a purge, may have made old segments unneeded. If so, the writer
     /// tries to release segments after the next sync.
     may_release: bool,
-    /// The bytes in the current segment that are large enough to become extents. Unless this is 0, the segment is
-    /// written through the page cache instead of with direct I/O. After a restart, all bytes already in the segment are
-    /// counted.
+    /// How many bytes of the current segment belong to batches that are large enough to become extents. If there are
+    /// any, the segment is written through the page cache instead of with direct I/O. After a restart, all bytes
+    /// already in the segment count as large.
     large_bytes: u64,
     /// When the writer began the current segment.
     segment_begun: Instant,

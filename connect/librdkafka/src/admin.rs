@@ -48,7 +48,7 @@ pub struct Pending<'c, T> {
 type Decode<T> = unsafe fn(*const rd_kafka_event_t) -> T;
 
 impl<'c> Admin<'c> {
-    /// Each request may take `timeout`.
+    /// Creates an admin client whose requests each time out after `timeout`.
     pub fn new(client: &'c Client<impl ClientContext>, timeout: Duration) -> Self {
         Self {
             client: client.native_ptr(),

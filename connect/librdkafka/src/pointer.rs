@@ -31,7 +31,8 @@ impl<T> Drop for Owned<T> {
     }
 }
 
-/// Converts text to a C string. Text with a NUL byte becomes empty: no name in Kafka has one.
+/// Converts text to a C string. Text that contains a NUL byte becomes the empty string. No name in Kafka contains that
+/// byte.
 pub(crate) fn c_string(text: &str) -> CString {
     CString::new(text).unwrap_or_default()
 }

@@ -1,4 +1,5 @@
-//! librdkafka's simple consumer, which has no group: it commits nothing, and its errors name their partition.
+//! librdkafka's simple consumer, which has no group and commits no offsets. Each of its errors says which partition has
+//! failed.
 
 use crate::message::FetchedMessage;
 use crate::pointer::{Owned, c_string};

@@ -39,12 +39,12 @@ impl Needs {
         self.add(topic, Operation::Read);
     }
 
-    /// Adds the permission to write to `topic`.
+    /// Records that the connector needs the permission to write to `topic`.
     pub fn writes(&mut self, topic: &str) {
         self.add(topic, Operation::Write);
     }
 
-    /// Adds the permission to join `group`.
+    /// Notes that the connector needs the permission to join `group`.
     pub fn joins(&mut self, group: String) {
         self.groups.push(group);
     }
@@ -65,7 +65,7 @@ pub(super) fn commands(
     missing: &Needs,
 ) -> Vec<String> {
     let user = kafka.get("sasl.username");
-    // The id of a tessaridb store is a UUID in 32 hexadecimal digits.
+    // Detect whether the cluster is a tessaridb store: its cluster id is then a UUID in 32 hexadecimal digits.
     let id = cluster.cluster_id();
     if id.len() == 32 && id.bytes().all(|b| b.is_ascii_hexdigit()) {
         return tessaridb(user.unwrap_or("USER"), needs, |name| is_full_name(cluster, name));

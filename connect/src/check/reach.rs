@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tessaridb_registry::{CodecError, Registry, http_client};
 
-/// The timeout of a probe request.
+/// The timeout of a request that tests whether the handler or the Schema Registry is reachable.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Sends an OPTIONS request to an HTTP handler, or checks that a handler's command exists. `Ok` describes what was

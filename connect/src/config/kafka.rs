@@ -10,7 +10,8 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Client properties by librdkafka's names. `sasl.username` may be written as a nested TOML key.
+/// Kafka client properties, under librdkafka's names. A dotted name such as `sasl.username` may be written as a nested
+/// TOML key.
 #[derive(derive_more::Debug, Clone, Default)]
 pub struct KafkaProperties {
     given: BTreeMap<String, Secret>,
@@ -56,7 +57,7 @@ const SECRET_PROPERTIES: [&str; 7] = [
     "sasl.oauthbearer.assertion.private.key.pem",
 ];
 
-/// Consumer properties that a producer would warn about, by prefix.
+/// The name prefixes of consumer properties. A producer would log a warning if it were given one of these properties.
 const CONSUMER_ONLY: [&str; 16] = [
     "group.",
     "session.timeout.ms",
@@ -173,8 +174,8 @@ impl KafkaProperties {
         config
             .set("client.id", "tessaridb-connect")
             .set("topic.metadata.refresh.interval.ms", "30000");
-        // The bundled OpenSSL does not know where the system keeps its CAs. Unless one of these variables gives the
-        // location, librdkafka must search the usual paths.
+        // The bundled OpenSSL does not know where the system keeps its CAs. Unless an environment variable gives the
+        // location, tell librdkafka to search the usual paths.
         let is_named = |variable| std::env::var_os(variable).is_some();
         if !is_named("SSL_CERT_FILE") && !is_named("SSL_CERT_DIR") {
             config.set("ssl.ca.location", "probe");

@@ -3,10 +3,10 @@
 
 use std::time::{Duration, Instant};
 
-/// Failures in a row that open the breaker.
+/// The circuit breaker opens after this many failed deliveries in a row.
 const FAILURE_THRESHOLD: u32 = 5;
-/// When the circuit breaker opens, the cause may be a few bad records rather than a broken handler. In that case, the
-/// first trial delivery comes early: after the usual pause divided by this number.
+/// When the circuit breaker opens, a few bad records may have caused the failures, rather than a broken handler. If
+/// that is possible, the usual pause before the first trial delivery is divided by this number.
 const FIRST_PAUSE_DIVISOR: u32 = 64;
 
 /// A circuit breaker for the handler. While it is open, only one delivery at a time is admitted, as a probe. It reads
@@ -40,7 +40,7 @@ struct Open {
 }
 
 impl Breaker {
-    /// Creates a closed breaker. `base` is the usual pause between probes while it is open.
+    /// Creates a closed circuit breaker. While the breaker is open, `base` is the usual pause between trial deliveries.
     pub fn new(base: Duration) -> Self {
         Self {
             base,
@@ -49,8 +49,8 @@ impl Breaker {
         }
     }
 
-    /// Whether a delivery may start now. An open breaker admits one trial delivery (a probe) at a time, and `true`
-    /// marks that probe as in flight.
+    /// Whether a delivery may start now. An open circuit breaker admits one trial delivery (a probe) at a time. Once
+    /// this call has admitted a probe, the probe counts as in flight.
     pub fn admit(&mut self, now: Instant) -> bool {
         match &mut self.open {
             None => true,
@@ -70,7 +70,7 @@ impl Breaker {
     }
 
     /// Counts a failed delivery. `pause` is the minimum wait that the handler requested. Returns whether this failure
-    /// opened the breaker.
+    /// opened the circuit breaker, which pauses deliveries.
     pub fn failed(&mut self, now: Instant, reason: &str, outage: Outage, pause: Option<Duration>) -> bool {
         self.failures = self.failures.saturating_add(1);
         if let Some(open) = &mut self.open {
@@ -81,8 +81,8 @@ impl Breaker {
                 open.probing = false;
                 open.failed_probes += 1;
                 open.outage = outage;
-                // The pause between trial deliveries never grows beyond the configured `base` pause. The failures may
-                // come from bad records, and a longer pause would delay the good records behind them.
+                // The pause between trial deliveries never grows beyond the configured `base` pause. The trials may be
+                // failing because their records are bad, and a longer pause would delay the good records behind them.
                 open.pause = match outage {
                     Outage::Unclear => (open.pause * 2).min(self.base),
                     Outage::Unavailable => self.base,
@@ -111,7 +111,8 @@ impl Breaker {
         true
     }
 
-    /// Ends a probe that gave no information about the handler. The next probe may start at once.
+    /// Ends a probe (a trial delivery while the breaker is open) that did not show whether the handler works. The next
+    /// probe may start at once.
     pub fn abandoned(&mut self) {
         if let Some(open) = &mut self.open {
             open.probing = false;
@@ -129,7 +130,8 @@ impl Breaker {
         self.open.as_ref().map(|open| (open.failed_probes, open.outage))
     }
 
-    /// When the next probe may start. `None` if the breaker is closed, or a probe is in flight.
+    /// When the next trial delivery (probe) may start. `None` if the circuit breaker is closed, or a probe is in
+    /// flight.
     pub fn next_probe(&self) -> Option<Instant> {
         self.open
             .as_ref()

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-/// The handler counts as working only if it accepts most records at the first try: more than this many for each record
-/// that it accepts after a retry. Failures count against their records only while the handler is working.
+/// The handler counts as working only if it accepts more than this many records at the first try for each record that
+/// it accepts after a retry. A failed delivery is blamed on the record only while the handler is working.
 const DIRECT_PER_RECOVERED: u64 = 4;
 
 /// Statistics of the records that the handler has accepted. It reads no clock: the caller passes the time.
 #[derive(Debug, Default)]
 pub struct Evidence {
-    /// Records that the handler accepted without failing on them.
+    /// The number of records that the handler accepted at the first try.
     direct: u64,
     /// Records that the handler accepted after it had failed on them. Those failures were the handler's fault.
     recovered: u64,
@@ -37,7 +37,8 @@ pub struct FailureMark {
 }
 
 impl Evidence {
-    /// Counts an accepted delivery that began at `started`. `mark` is set if the record had failed before.
+    /// Counts a delivery that began at `started`, and that the handler has accepted. Pass `Some` as `mark` if an
+    /// earlier delivery of the record failed.
     pub fn accept(&mut self, started: Instant, mark: Option<&FailureMark>) {
         match mark {
             Some(_) => self.recovered += 1,
@@ -47,7 +48,8 @@ impl Evidence {
         self.in_outage = None;
     }
 
-    /// Notes a failed delivery. The caller stores the returned mark with the record.
+    /// Notes a failed delivery. Returns a snapshot of the handler's success counts, which the caller stores with the
+    /// failed record.
     pub fn fail(&mut self, now: Instant) -> FailureMark {
         FailureMark {
             at: now,
@@ -71,8 +73,8 @@ impl Evidence {
         self.latest_start > Some(mark.at)
     }
 
-    /// Whether the handler has worked for other records since the marked failure, and that failure was not part of an
-    /// outage.
+    /// Whether the handler has succeeded for other records since the failure `mark`, and that failure was not part of
+    /// an outage.
     pub fn has_worked_since(&self, mark: &FailureMark) -> bool {
         self.has_accepted_since(mark)
             && !mark.in_outage.load(Ordering::Relaxed)

@@ -25,7 +25,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio_util::codec::{FramedRead, LinesCodec};
 
-/// Longest line that is read from a command, in bytes.
+/// The maximum length in bytes of a line that is read from the handler command's standard output.
 const MAX_LINE_BYTES: usize = 1024 * 1024;
 
 /// The maximum bytes of the command's standard error that are printed as one line.
@@ -58,7 +58,7 @@ struct Request {
     response: Reply,
 }
 
-/// A line that the command prints for an event.
+/// A line in which the command reports its result for one event.
 #[derive(Debug, Deserialize)]
 struct VerdictLine {
     /// The event's `id`.
@@ -90,9 +90,10 @@ impl ExecRun {
         }
         drop(permit);
         let _alone = self.permits.acquire_many(ALL_PERMITS).await;
-        // Deliver the event again, now with no other event in flight. If the command dies again, its process may still
-        // have handled other events before, so the cause remains unknown. The second iteration then uses a new process
-        // that gets only this event, which always gives a verdict.
+        // Deliver the event again, now with no other event in flight. The loop runs at most twice. In the first
+        // iteration, the command's process may already have handled other events, so this event can't be blamed if the
+        // process dies. The second iteration uses a new process that gets only this event, and so always gives a
+        // verdict.
         loop {
             if let Ok(verdict) = self.send(event).await {
                 return verdict;

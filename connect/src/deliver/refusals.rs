@@ -6,7 +6,7 @@
 
 use std::time::Instant;
 
-/// Whose fault a refusal is.
+/// Who is at fault when the handler refuses a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Blame {
     /// The record is at fault: the handler has refused it before, and has accepted other records since.
@@ -22,9 +22,10 @@ pub enum Blame {
 pub struct Refusals {
     limit: u32,
     accepted: u64,
-    /// Different records that were refused since the last accepted one.
+    /// The number of different records that the handler has refused since it last accepted one.
     in_a_row: u32,
-    /// Since when the handler is at fault, and the reason for its last refusal.
+    /// Set while the refusals are blamed on the handler rather than on the records: the time when that began, and the
+    /// reason for the last refusal.
     fault: Option<(Instant, String)>,
 }
 
@@ -45,8 +46,8 @@ impl Refusals {
         self.fault = None;
     }
 
-    /// Counts a refusal, and decides whether the record or the handler is at fault. [`Blame::Run`] also applies to all
-    /// earlier refusals that were still undecided.
+    /// Counts a refusal, and decides whether the record or the handler is at fault. If the handler is ([`Blame::Run`]),
+    /// it is also at fault for all earlier refusals that were still undecided.
     ///
     /// The caller keeps `mark` with the record, initially as `None`. This method sets it to the number of records
     /// accepted so far, so that the next refusal can tell whether the handler accepted any in between.
@@ -64,7 +65,7 @@ impl Refusals {
         Blame::Run
     }
 
-    /// Since when the handler refuses everything, and why.
+    /// If the handler refuses all records: since when it has done so, and the reason.
     pub fn fault(&self) -> Option<(Instant, &str)> {
         self.fault.as_ref().map(|(since, reason)| (*since, reason.as_str()))
     }

@@ -27,8 +27,9 @@ pub enum Verdict {
     Failed(Failure),
     /// The handler is down or overloaded. The record is not the cause.
     Unavailable(Failure),
-    /// The response suggests that the URL, the credentials or the form of the request are wrong. A firewall that blocks
-    /// only this record causes the same responses. That case shows when the handler accepts other records.
+    /// The response suggests that the URL, the credentials or the form of the request are wrong. But a firewall that
+    /// blocks only this record sends the same responses. If the handler accepts other records, the fault lies with this
+    /// record.
     Misconfigured(Failure),
 }
 
@@ -79,7 +80,7 @@ impl Verdict {
             400..=499 => Self::Refused(failure),
             500..=599 if retry_after.is_some() => Self::Unavailable(failure),
             500..=599 => Self::Failed(failure),
-            // Redirects are not followed: a webhook must not move silently.
+            // Redirects are not followed, so that records never go to another address without the operator's knowledge.
             _ => Self::Misconfigured(failure),
         }
     }

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 /// Time between two commits.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(500);
-/// The pause before retrying a commit that failed because of a rebalance. It is short because no commit succeeds during
-/// a rebalance, so much uncommitted progress may have built up.
+/// The pause before retrying a commit that failed because of a rebalance. No commit succeeds during a rebalance, so
+/// much progress may be waiting to be committed. The pause is therefore short.
 const REBALANCE_PAUSE: Duration = Duration::from_millis(50);
 
 /// Sends offset commits, and handles their responses.
@@ -44,7 +44,8 @@ impl Committer {
         self.in_flight == 0
     }
 
-    /// Returns and clears the reason of a commit that failed after all partitions were given up.
+    /// Takes the error of a commit that failed after this process had given up all its partitions. Such a commit can't
+    /// be retried.
     pub fn take_lost(&mut self) -> Option<String> {
         self.lost.take()
     }

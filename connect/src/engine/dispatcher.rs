@@ -68,15 +68,15 @@ impl Dispatcher {
         self.in_flight().any(|assignment| assignments.contains(&assignment))
     }
 
-    /// Since when the handler accepts no records, and why.
+    /// If the handler currently accepts no records, returns since when, and why.
     pub fn outage(&self) -> Option<(Instant, &str)> {
         let misconfigured = self.misconfigured.as_ref().map(|(since, why)| (*since, why.as_str()));
         self.breaker.open().or_else(|| self.refusals.fault()).or(misconfigured)
     }
 
     /// How many additional keys may have unfinished records in each partition, beyond the usual limit `MAX_KEYS`. The
-    /// number grows while the circuit breaker is open and bad records may be the cause. Reading further ahead then
-    /// finds good records to try.
+    /// number grows while the circuit breaker is open and it is unclear whether the handler or the records are at
+    /// fault. The connector then reads further ahead, to find a good record for a trial delivery.
     pub fn read_ahead(&self) -> usize {
         probes::read_ahead(&self.breaker)
     }
@@ -104,7 +104,8 @@ impl Dispatcher {
         }
     }
 
-    /// Starts steps while records are ready, `source.concurrency` is not reached, and the breaker admits deliveries.
+    /// Starts deliveries and dead-letter writes while records are ready, fewer than `source.concurrency` are in flight,
+    /// and the circuit breaker allows it.
     pub fn dispatch(&mut self) {
         let now = Instant::now();
         let concurrency = self.environment.source.concurrency;
@@ -160,7 +161,8 @@ impl Dispatcher {
         self.in_flight.remove(&item.queue);
         item.waits_for_registry = matches!(outcome, StepOutcome::RegistryTrouble(_));
         if !matches!(outcome, StepOutcome::Delivered(..)) {
-            // The breaker may have admitted this step as its probe, but the step never reached the handler.
+            // This attempt never reached the handler. Tell the circuit breaker, which may have admitted it as its trial
+            // delivery.
             self.breaker.abandoned();
         }
         match outcome {
@@ -240,7 +242,8 @@ impl Dispatcher {
         }
     }
 
-    /// Logs that the handler seems misconfigured if it has rejected a record twice, and accepted nothing in between.
+    /// Warns that the handler seems misconfigured. It warns only if the handler has rejected a record twice, and has
+    /// accepted no other record in between.
     fn report_misconfigured(&mut self, item: &Item, failure: &Failure) {
         let Some(mark) = &item.failed_at else { return };
         if self.misconfigured.is_none() && !self.evidence.has_accepted_since(mark) {
@@ -271,9 +274,8 @@ impl Dispatcher {
         }
     }
 
-    /// Treats all refused records whose blame was still undecided as bad, and gives up on them. They had been waiting
-    /// in case the handler itself was broken. Called when the handler accepts a record, or when no other record is left
-    /// to try.
+    /// Gives up on all refused records that were held back because the handler itself might be broken. Called when the
+    /// handler accepts a record, which shows that it works, or when no other record is left to try.
     fn blame_undecided(&mut self) {
         for item in std::mem::take(&mut self.undecided) {
             self.give_up(item, Stage::Deliver);
@@ -303,13 +305,14 @@ impl Dispatcher {
         self.hold(item, self.environment.retry.max);
     }
 
-    /// Handles a failure that the record may have caused: retries the record, or gives it up after `retry.attempts`.
-    /// The attempt counts only if the handler has worked for other records since the record's last failure.
+    /// Handles a failed delivery for which the record itself may be at fault: retries the record, or gives it up after
+    /// `retry.attempts` attempts. An attempt counts only if the handler has proved to be working, on other records,
+    /// since this record's last failure.
     fn retry_or_give_up(&mut self, mut item: Item, failure: &Failure, partition: &mut Partition) {
         let is_outage = self.breaker.open().is_some();
-        // A failure counts against this record only if the handler has accepted other records since `item.failed_at`.
-        // So keep the old `failed_at` until the handler has accepted one, or has an outage. If every retry reset it, a
-        // slow handler might never accept a record in time, and no failure would count.
+        // Keep the old `failed_at` until the handler has accepted another record, or has an outage. A failure counts
+        // against this record only if the handler has accepted another one since `failed_at`. If every retry reset that
+        // time, a slow handler might never accept a record between two retries, and no failure would count.
         if item.failed_at.is_none() || item.was_overtaken || is_outage {
             item.failed_at = Some(self.evidence.fail(Instant::now()));
         }

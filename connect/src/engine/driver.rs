@@ -176,7 +176,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Lets the consumer call its callbacks. Each poll serves one event.
+    /// Polls the consumer if a poll is due, so that it runs its callbacks. A single poll handles only one event, so
+    /// this polls several times.
     fn poll_if_due(&mut self) -> Result<(), EngineError> {
         const EVENTS_PER_TURN: usize = 16;
         if Instant::now() < self.poll_due {

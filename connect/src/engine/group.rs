@@ -43,7 +43,8 @@ pub(super) enum Rebalance {
 }
 
 impl Rebalance {
-    /// Completes the rebalance at once: gives up revoked partitions, and accepts no assigned ones.
+    /// Completes the rebalance at once: gives up the revoked partitions, and does not take any of the newly assigned
+    /// partitions.
     pub fn dismiss(self, consumer: &ConnectorConsumer) {
         let result = match (self, consumer.rebalance_protocol()) {
             (Self::Assign(_), _) => accept(consumer, &TopicPartitionList::new()),
@@ -78,7 +79,8 @@ impl Callbacks {
         }
     }
 
-    /// Makes the callback complete all further rebalances at once, without the driver.
+    /// From now on, the rebalance callback completes each rebalance itself, without waiting for the engine's event loop
+    /// (`Driver`).
     pub fn close(&self) {
         self.closing.store(true, Ordering::Relaxed);
     }

@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 use tessaridb_registry::{CodecError, Part};
 use tokio::sync::Semaphore;
 
-/// Events up to this size, in bytes, are delivered without waiting for the memory budget of large events.
+/// An event is the message that delivers a record to the handler. Events up to this size, in bytes, are delivered
+/// without waiting for the memory budget of large events.
 const SMALL_EVENT_BYTES: usize = 1 << 20;
 /// The memory budget, in KiB, for events in flight that exceed `SMALL_EVENT_BYTES`. `source.buffer` bounds only the raw
 /// records, and a decoded event can be much larger.
@@ -31,22 +32,24 @@ pub struct Item {
     pub failures: Option<Failures>,
     /// The record's key as it appears in the event. `None` until decoded, or if the record has no key.
     pub key: Option<Box<RawValue>>,
-    /// The number of delivery attempts started for this record. After a rebalance or restart, it resumes from the
-    /// number of failures that were blamed on the record.
+    /// The number of delivery attempts started for this record. After a rebalance or restart, the count starts again at
+    /// the number of earlier failures that were blamed on the record.
     pub attempts: u32,
-    /// How often the record's retry pause has doubled.
+    /// How many times the pause between the record's retries has been doubled.
     pub retries: u8,
     /// When the record's latest delivery or dead-letter write began. Before the first one, when the record was read.
     pub started: Instant,
-    /// The time of a failure that this record may have caused, with the handler's success counts at that time. It is
-    /// used to tell whether the handler has worked for other records since. A later failure replaces the value only if
-    /// the handler has accepted another record in between, or has an outage.
+    /// The time of a failure that this record may have caused, and how many deliveries had succeeded by then. The
+    /// counts show whether the handler has accepted other records since.
+    ///
+    /// A later failure replaces this value in only two cases: the handler has accepted another record in between, or
+    /// the handler has an outage.
     pub failed_at: Option<FailureMark>,
     /// Whether the handler accepted another record between this record's failure (`failed_at`) and the start of its
     /// current attempt.
     pub was_overtaken: bool,
-    /// Whether the handler worked for other records between this record's failure (`failed_at`) and the start of its
-    /// current attempt. If so, another failure counts towards `retry.attempts`.
+    /// Whether the handler proved to be working, on other records, between this record's failure (`failed_at`) and the
+    /// start of its current attempt. If so, another failure counts towards `retry.attempts`.
     pub is_suspect: bool,
     /// How many records the handler had accepted when it last refused this one.
     pub refused_at: Option<u64>,

@@ -18,7 +18,7 @@ use std::sync::mpsc::{Receiver, Sender, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
-/// Shortest time between two polls.
+/// Shortest time between two polls of the cluster for topic ids and end offsets.
 const POLL_INTERVAL: Duration = Duration::from_millis(1500);
 
 /// A partition whose fetched records are still queued in librdkafka. Its fetching may have paused, so its end offset
@@ -29,7 +29,7 @@ pub(super) struct Backlog {
     pub number: i32,
 }
 
-/// A topic as the last poll found it.
+/// The state of a topic at the monitor's last check.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct TopicStatus {
     pub tag: TopicTag,
@@ -45,7 +45,8 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
-    /// Starts to watch `source.topics`. The returned receiver is ready when the thread has closed its client.
+    /// Starts a thread that watches `topics`. The returned receiver resolves when that thread has closed its Kafka
+    /// client.
     pub fn start(
         kafka: &KafkaProperties,
         cluster_id: &str,
@@ -64,7 +65,8 @@ impl Monitor {
         Ok((Self { requests, due }, ended))
     }
 
-    /// Starts a poll, unless the last one is recent or still runs. Its results arrive as signals.
+    /// Starts to poll the cluster, unless the last poll was recent or is still running. The results arrive as
+    /// `Signal`s.
     pub fn poll(&mut self, backlogs: Vec<Backlog>) {
         let now = Instant::now();
         if now >= self.due && self.requests.try_send(backlogs).is_ok() {
@@ -94,8 +96,8 @@ impl Poller {
                 if end.is_ok_and(|end| self.signals.send(Signal::EndOffset(backlog.assignment, end)).is_err()) {
                     return;
                 }
-                // Check the topics in between, so that querying many partitions does not delay noticing a recreated
-                // topic.
+                // Check the topic ids between the queries. Otherwise, with many partitions, a recreated topic would be
+                // noticed late.
                 if reported.elapsed() >= POLL_INTERVAL {
                     self.report_topics();
                     reported = Instant::now();

@@ -1,4 +1,5 @@
-//! One partition of this process: its progress, and whether it has capacity for another record.
+//! The state of a partition that is assigned to this process: its progress, and whether it has capacity for another
+//! record.
 
 use super::group::Callbacks;
 use super::item::Item;
@@ -9,7 +10,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// How much a partition may read.
+/// Limits on how much the connector may read ahead in one partition.
 #[derive(Clone, Copy)]
 pub(super) struct ReadLimit {
     /// The partition's share of `source.buffer`, in bytes.

@@ -1,4 +1,5 @@
-//! The partitions of this process: finds their start offsets, and reads records from the partitions that have capacity.
+//! Manages the partitions that are assigned to this process. It finds their start offsets, and reads from those that
+//! have room for more records.
 
 use super::dispatcher::Dispatcher;
 use super::driver::Signal;
@@ -25,7 +26,7 @@ const SEEK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum records that are read from one partition before the next partition is read.
 const RECORDS_PER_TURN: usize = 500;
 
-/// The partitions of this process.
+/// The partitions that the consumer group has assigned to this process.
 pub(super) struct Partitions {
     environment: Environment,
     consumer: Arc<ConnectorConsumer>,
@@ -72,7 +73,7 @@ impl Partitions {
         self.owned.get_mut(&assignment)
     }
 
-    /// How much each partition may read.
+    /// The limits on how much each partition may read. The partitions get equal shares of the read buffer.
     pub fn read_limit(&self, dispatcher: &Dispatcher) -> ReadLimit {
         ReadLimit {
             share: self.buffer() / self.owned.len().max(1),
@@ -177,8 +178,9 @@ impl Partitions {
             .try_for_each(|assignment| self.read_one(assignment, &mut reserve, dispatcher))
     }
 
-    /// Reads records from one partition into the dispatcher. A partition that holds only failing keys may exceed its
-    /// share of `source.buffer` to find a working key. `reserve` is the memory left for that, in bytes.
+    /// Reads records from one partition into the dispatcher. If all of a partition's buffered records have keys whose
+    /// delivery fails, the partition may exceed its share of `source.buffer` to find a record with another key.
+    /// `reserve` is the memory left for that, in bytes.
     fn read_one(
         &mut self,
         assignment: Assignment,
@@ -272,8 +274,9 @@ impl Partitions {
         let mut void = Vec::new();
         for (assignment, partition) in self.owned.iter_mut().filter(|(_, p)| *p.topic == *name) {
             partition.absent = status.recreated && partition.number as usize >= status.partitions;
-            // Restart the partitions whose progress belongs to a deleted topic of this name. Skip those that are being
-            // given up: their next owner sees the old topic id in the commit metadata, and restarts them itself.
+            // Restart the partitions whose progress belongs to a deleted topic of this name. Skip the partitions that
+            // this consumer is giving up. Their next owner will see the old topic id in the commit metadata, and
+            // restart them.
             if !partition.ledger.bind(status.tag) && !partition.leaving {
                 void.push((*assignment, partition.number));
             }
@@ -322,8 +325,8 @@ impl Partitions {
         sought
     }
 
-    /// Updates the partitions' end offsets from librdkafka's statistics. Returns the partitions with unread fetched
-    /// records, whose end offset may be outdated.
+    /// Updates the partitions' end offsets from librdkafka's statistics. Returns the partitions that have fetched
+    /// records waiting to be read. For these partitions, librdkafka's end offset may be outdated.
     pub fn on_statistics(&mut self, statistics: &Statistics) -> Vec<Backlog> {
         let mut backlogs = Vec::new();
         for (assignment, partition) in &mut self.owned {

@@ -1,15 +1,15 @@
 //! Chooses the records for trial deliveries (probes) while the handler's circuit breaker is open.
 //!
-//! Bad records often come in a row, and each failed probe is followed by a pause. If probes took the records in order,
-//! the good records behind such a row would wait for all those pauses.
+//! Bad records are often consecutive, and each failed probe is followed by a pause. If probes took the records in
+//! order, the good records behind the bad ones would wait for all those pauses.
 
 use super::item::Item;
 use crate::deliver::{Breaker, Outage};
 use crate::ledger::MAX_KEYS;
 use crate::scheduler::Scheduler;
 
-/// Takes the next record to deliver. While the circuit breaker is open, its trial deliveries rotate between the newest
-/// untried record, a random untried record, and the next record in normal order.
+/// Takes the next record to deliver. While the circuit breaker is open, trial deliveries take turns among three
+/// choices: the newest record that has never failed, a random such record, and the next record in normal order.
 pub(super) fn take(scheduler: &mut Scheduler<Item>, breaker: &Breaker) -> Option<Item> {
     let is_untried = |item: &Item| item.failures.is_none();
     let chosen = match breaker.failed_probes().map(|(count, _)| count % 3) {
@@ -20,8 +20,9 @@ pub(super) fn take(scheduler: &mut Scheduler<Item>, breaker: &Breaker) -> Option
     chosen.or_else(|| scheduler.take())
 }
 
-/// How many additional keys may have unfinished records in each partition, beyond the usual limit `MAX_KEYS`. While the
-/// circuit breaker is open, reading further ahead lets its trial deliveries reach past a long sequence of bad records.
+/// How many additional keys may have unfinished records in each partition, beyond the usual limit `MAX_KEYS`. An open
+/// circuit breaker tests the handler with trial deliveries. Reading further ahead lets these trials find a good record
+/// after a long sequence of bad ones.
 pub(super) fn read_ahead(breaker: &Breaker) -> usize {
     match breaker.failed_probes() {
         Some((count, Outage::Unclear)) => count * MAX_KEYS,

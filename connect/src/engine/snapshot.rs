@@ -5,7 +5,7 @@ use crate::event::id;
 use crate::observe::{PartitionState, RunState, Snapshot, Waiting};
 use std::time::Duration;
 
-/// The maximum number of waiting records that a snapshot lists.
+/// The maximum number of failed records awaiting a retry that a [`Snapshot`] of the engine's state lists.
 const MAX_LISTED_RECORDS: usize = 20;
 /// A partition with lag counts as stuck if it makes no progress for this long.
 const STUCK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -42,7 +42,8 @@ pub(super) fn snapshot(membership: &Membership, pipeline: &Pipeline) -> Snapshot
     let blocked_keys = waiting.len();
     waiting.sort_by_key(|w| w.failures.since);
     waiting.truncate(MAX_LISTED_RECORDS);
-    // Report no outage without partitions, because no delivery could then show that the handler has recovered.
+    // While this process has no partitions, report no outage of the handler. The outage could never end, because only a
+    // delivery can show that the handler has recovered.
     let outage = dispatcher.outage().filter(|_| !partitions.is_empty());
     Snapshot {
         assigned: membership.is_assigned(),

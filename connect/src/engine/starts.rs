@@ -61,7 +61,7 @@ impl Starts {
         Ok(starts)
     }
 
-    /// The first offset of a partition that has no commit.
+    /// The offset at which to start reading partition `number`, if the group has no committed offset in it.
     pub fn of(&self, topic: &str, number: i32) -> i64 {
         self.0.get(&(topic.to_owned(), number)).copied().unwrap_or(0)
     }

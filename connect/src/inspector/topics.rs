@@ -1,4 +1,4 @@
-//! The names, settings and offsets of many topics.
+//! Queries a cluster for the names, settings and offsets of its topics.
 
 use super::{ClusterInspector, QUERY_TIMEOUT, check_code};
 use crate::engine::EngineError;

@@ -1,13 +1,15 @@
-//! The text form of what is finished beyond a committed offset.
+//! Encodes, as the metadata of an offset commit, which records beyond the committed offset are finished. All records
+//! below `end` are finished, except that each listed key is unfinished from its listed offset on.
 //!
-//! `t2:` + base64url of these fields. Checksum and hash have four bytes; the other numbers are LEB128.
+//! The text is `t2:` and the base64url of these fields. The checksum and a key's hash have four bytes; the other
+//! numbers are LEB128.
 //!
 //! ```text
 //!   checksum | end - committed offset | for each key: offset - previous offset, attempts * 2 + has hash, hash
 //! ```
 //!
-//! The checksum also covers the committed offset and `source.order`. If an operator changes either, the metadata is
-//! ignored.
+//! The checksum also covers the committed offset and the setting `source.order`. If an operator changes either, the
+//! metadata is ignored.
 
 use super::TopicTag;
 use crate::config::Order;
@@ -36,8 +38,8 @@ pub enum MetadataError {
     Damaged,
 }
 
-/// The progress beyond a committed offset. All records below `end` are finished, except that each key in `heads` is
-/// unfinished from the listed offset on.
+/// The progress beyond a committed offset. All records below `end` are finished, with one exception: for each ordering
+/// key in `heads`, the records from the head's offset on are unfinished.
 pub(super) struct Progress {
     pub end: i64,
     pub heads: BTreeSet<Head>,
@@ -51,9 +53,9 @@ pub(super) struct Head {
     pub attempts: u32,
 }
 
-/// Encodes `progress` as metadata for the committed offset `frontier`. If not all unfinished keys fit, the metadata
-/// covers only the offsets before the first omitted key's record. Records from there on are delivered again after a
-/// restart.
+/// Encodes `progress` as metadata for the committed offset `frontier`. The metadata lists the keys that have unfinished
+/// records. If the list does not fit, the metadata ends at the first unfinished record that it has to omit. Records
+/// from there on are delivered again after a restart.
 pub(super) fn encode(frontier: i64, order: Order, progress: &Progress) -> String {
     let mut heads = Vec::new();
     let mut from = frontier;

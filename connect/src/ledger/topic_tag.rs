@@ -1,4 +1,4 @@
-//! Names the topic that a commit belongs to. Kafka stores commits by topic name, which a later topic can reuse.
+//! Tags an offset commit with the id of its topic. Kafka stores commits by topic name, which a later topic can reuse.
 
 /// Hashes of a cluster's id and a topic's id. The tag is appended to a commit's metadata, as `@` and 16 hexadecimal
 /// digits. A tessaridb node recognises the groups of connectors by this tag.

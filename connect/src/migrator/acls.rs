@@ -7,7 +7,8 @@ use crate::inspector::ClusterInspector;
 use migration_api::{Source, SourceAcl};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Kafka's protocol codes for two resource types, a pattern type and a permission type.
+/// Codes of Kafka's ACL protocol: the resource types `TOPIC` and `GROUP`, the pattern type `PREFIXED`, and the
+/// permission type `DENY`.
 const TOPIC: i8 = 2;
 const GROUP: i8 = 3;
 const PREFIXED: i8 = 4;

@@ -1,4 +1,5 @@
-//! Inspects Kafka's clients: which still use the topics, and which need a change to work with the store.
+//! Inspects the clients of the old Kafka cluster. Finds those that still use the topics, and those that need a change
+//! to work with the store.
 
 use super::reader::{Span, SpanEvent, SpanReader};
 use super::report::listed;
@@ -10,7 +11,8 @@ use std::collections::BTreeSet;
 
 /// Kafka creates this topic for the first transactional producer. Its keys are the transactional ids.
 const TRANSACTION_LOG: &str = "__transaction_state";
-/// How many offsets at the end of each partition of the transaction log are searched for transactional ids.
+/// The migrator searches this many offsets at the end of each partition of Kafka's transaction log for transactional
+/// ids.
 const SAMPLED_IDS: i64 = 1000;
 /// How many offsets at the end of each migrated partition are searched for transaction markers.
 const SAMPLED_RECORDS: i64 = 20;
@@ -40,7 +42,8 @@ pub(super) fn live_groups(groups: &[KafkaGroup], is_migrating: impl Fn(&str) -> 
 }
 
 impl Migrator {
-    /// Reports a blocker for each sign that a client is still active: a group with members, or an open transaction.
+    /// Reports each sign that a Kafka client is still active, as a problem that blocks the migration. Such signs are a
+    /// group with members and an open transaction.
     pub(super) fn check_stopped(&self, survey: &Survey, groups: &[KafkaGroup]) {
         const CURE: &str = "Stop its producer, and wait until Kafka ends it after transaction.timeout.ms";
         for line in live_groups(groups, |topic| survey.is_pending(topic)) {
@@ -95,7 +98,8 @@ impl Migrator {
         }
     }
 
-    /// Warns of ways to authenticate that the store lacks. Not every cluster shows them, so a failed query is no error.
+    /// Warns that Kafka's clients may authenticate in ways that the store does not support. A failed query for SCRAM
+    /// users is no error, because not every cluster lists them.
     pub(super) fn warn_of_sasl_mechanisms(&self) {
         self.report.differs(
             "clients: the store has only SASL PLAIN and TLS 1.3, and refuses a transactional.id. Check each one".into(),

@@ -22,7 +22,7 @@ const MAX_KEYS: usize = 1_500_000;
 /// The hasher for fingerprints. It is seeded randomly, so no producer can craft records with colliding hashes.
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
-/// A record with hashes in place of its bytes.
+/// A record in which hashes replace the key, the value and the headers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Fingerprint {
     pub offset: i64,
@@ -95,7 +95,7 @@ struct StoreCursor<'a> {
 }
 
 impl<'a> StoreCursor<'a> {
-    /// Begins at `span.from`, or at the partition's start if that is later.
+    /// Opens a cursor at the first offset of `span`, or at the partition's log start if that is later.
     fn open(store: &'a StoreClient, topic: u64, span: Span<'a>) -> Result<Self, StepError> {
         let mut cursor = Self {
             store,

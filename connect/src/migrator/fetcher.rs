@@ -1,7 +1,7 @@
-//! Fetches spans of partitions with one client, whose fetches have a fixed size.
+//! Fetches offset ranges of partitions from Kafka. A fetcher has one client, with a fixed fetch size.
 //!
-//! The client is librdkafka's simple consumer, which has no group: it commits nothing, and its errors name their
-//! partition.
+//! The client is librdkafka's simple consumer, which has no group. It commits nothing, and each of its errors says
+//! which partition has failed.
 
 use super::StepError;
 use super::kafka::GRANT_ADVICE;
@@ -22,13 +22,13 @@ const PARTITIONS_AT_ONCE: usize = 16;
 /// A read from Kafka fails as stalled if, for this long, it gets no record and receives fewer than [`STALL_BYTES`]
 /// bytes.
 const STALL_TIME: Duration = Duration::from_secs(30);
-/// Receiving this many bytes from Kafka restarts a read's timeout, even if they yield no record. That happens with the
-/// records of aborted transactions, which the client drops.
+/// Receiving this many bytes from Kafka restarts a read's timeout, even if they yield no record. Bytes yield no record
+/// if they belong to aborted transactions, whose records the client drops.
 const STALL_BYTES: u64 = 4 << 20;
 /// The memory that librdkafka needs for each record, in addition to the record's bytes.
 const RECORD_OVERHEAD_BYTES: usize = 400;
 
-/// A consumer for a fixed set of topics.
+/// A Kafka consumer that fetches spans of offsets from a fixed set of topics.
 pub(super) struct SpanFetcher {
     /// When the client's logs and statistics were last taken from their queue.
     polled: Cell<Instant>,

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 const RETRY_TIME: Duration = Duration::from_secs(20);
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
 
-/// What to do if Kafka refuses a request.
+/// The advice that is shown to the operator if Kafka denies a request.
 pub(super) const GRANT_ADVICE: &str = "With kafka-acls.sh, allow the user of [kafka] Describe on the cluster and on \
     all groups, and Read and DescribeConfigs on the topics";
 
@@ -49,7 +49,7 @@ impl SourceCluster {
                 Err(e) => {
                     tracing::debug!("{e}; trying again");
                     std::thread::sleep(RETRY_PAUSE);
-                    // Refresh the metadata: until then, librdkafka keeps using a former leader.
+                    // Refresh the metadata before the retry. Otherwise librdkafka may keep sending to a former leader.
                     let _ = self.inspector.metadata();
                     continue;
                 }
@@ -74,8 +74,8 @@ impl SourceCluster {
         self.id()?;
         self.query(|inspector| {
             let mut groups = inspector.list_groups()?;
-            // Skip this if there are no groups: the client's coordinator lookup would make Kafka create
-            // `__consumer_offsets`.
+            // Describe the groups only if there are any. The client for that looks up a coordinator, which would make
+            // Kafka create `__consumer_offsets`.
             if !groups.is_empty() {
                 let client = self
                     .groups

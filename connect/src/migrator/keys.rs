@@ -11,7 +11,7 @@ pub(super) enum Side {
     Store,
 }
 
-/// The placeholder offset of a key that is missing or deleted.
+/// Stands in for the offset of a key's last value, if the key is missing or deleted.
 const NO_VALUE: i64 = -1;
 
 /// The last value of each key in both copies of a compacted partition. To bound memory, the table covers only the keys
@@ -52,14 +52,16 @@ impl KeyTable {
         }
     }
 
-    /// Excludes the key of a record that was written after the cut-over.
+    /// Removes the key of `record` from the comparison between Kafka and the store. Called for records that were
+    /// written after clients switched to the store (the cut-over).
     pub fn forget(&mut self, record: &Fingerprint) {
         if let Some(key) = record.key {
             self.values.remove(&key);
         }
     }
 
-    /// For each key whose last values differ, their offsets in Kafka and in the store.
+    /// Yields a pair of offsets for each key whose last record differs between Kafka and the store: the offset in
+    /// Kafka, then the one in the store. An offset is `None` if that side has no value for the key.
     pub fn differences(&self) -> impl Iterator<Item = [Option<i64>; 2]> {
         let different = self.values.values().filter(|[kafka, store]| kafka != store);
         different.map(|offsets| offsets.map(|offset| (offset != NO_VALUE).then_some(offset)))

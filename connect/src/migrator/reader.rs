@@ -1,4 +1,4 @@
-//! Reads the committed records of spans of Kafka's partitions.
+//! Reads the committed records at given offsets of Kafka's partitions.
 //!
 //! The fetch size counts compressed bytes, and librdkafka decompresses a whole response at once. To bound memory, the
 //! reader samples each topic, and uses small fetches for topics with a very high compression ratio.
@@ -15,12 +15,14 @@ const SMALL_FETCH_BYTES: &str = "4096";
 /// The normal fetch size, in bytes, unless `[kafka]` sets `fetch.max.bytes`. Topics with a very high compression ratio
 /// are read with smaller fetches, to bound memory.
 const LARGE_FETCH_BYTES: &str = "262144";
-/// How many records the client with large fetches reads ahead.
+/// How many records are read ahead by the Kafka consumer that fetches `LARGE_FETCH_BYTES` at a time.
 const QUEUED_RECORDS: usize = 2000;
 /// The reader tests each topic with a small fetch. If that decompresses to at least this many bytes, the topic is read
-/// with small fetches only. They yield enough data to be fast, whereas one large fetch could decompress to 100 MB.
+/// with small fetches only. For such a topic, small fetches are fast enough, and one large fetch could decompress to
+/// 100 MB.
 const EXPANDED_BYTES: usize = 1536 << 10;
-/// A span with at most this many offsets is too short to be used for measuring its topic's compression ratio.
+/// The reader samples each topic with small fetches, to choose its fetch size. It does not sample an offset range with
+/// this many offsets or fewer.
 const SHORT_SPAN: i64 = 4;
 
 /// The offsets `from..to` of a partition.
@@ -41,7 +43,7 @@ pub(super) enum SpanEvent<'a> {
     Gone,
 }
 
-/// A reader for a fixed set of topics.
+/// Reads records from a fixed set of Kafka topics.
 pub(super) struct SpanReader {
     small: SpanFetcher,
     large: SpanFetcher,
@@ -77,9 +79,9 @@ impl SpanReader {
         Ok(())
     }
 
-    /// Chooses small or large fetches for each topic that has no choice yet, by measuring the decompressed size of test
-    /// fetches from its longest span. Small fetches are chosen only if the tests at both the start and the middle of
-    /// the span are too big. One unusually large batch thus does not slow down the whole topic.
+    /// Chooses small or large fetches for each topic that has no choice yet. Makes test fetches at the start and the
+    /// middle of the topic's longest span of offsets. Chooses small fetches only if both tests decompress to too many
+    /// bytes, so that one unusually large batch does not slow down the whole topic.
     fn sample(&self, spans: &[Span<'_>]) -> Result<(), StepError> {
         let mut sampled = self.allows_large.borrow_mut();
         let mut spans = Vec::from_iter(spans.iter().filter(|span| span.to - span.from > SHORT_SPAN));

@@ -13,7 +13,7 @@ use migration_api::{Bounds, MigrationRequest};
 use std::collections::BTreeMap;
 use tokio::runtime::Handle;
 
-/// How many partitions' last records are requested from the store concurrently.
+/// The migrator reads each partition's last record from the store. This many of those reads run concurrently.
 const READS_AT_ONCE: usize = 16;
 const TRUNCATED: &str = "Kafka has lost or replaced records that were copied, as after an unclean leader election";
 
@@ -34,7 +34,8 @@ impl SurveyedTopic {
         exceeds_earlier || (self.is_compacted() && age_ms >= self.number("delete.retention.ms").unwrap_or(0))
     }
 
-    /// For each partition, the offsets that the copy lacks. A span may be empty.
+    /// For each partition, the span of offsets that Kafka has and the store's copy of the topic lacks. A span may be
+    /// empty.
     pub fn missing(&self) -> impl Iterator<Item = Span<'_>> {
         self.kafka.partitions.iter().enumerate().map(|(partition, bounds)| {
             let stored = self.copy.as_ref().and_then(|copy| copy.stored.get(partition));
@@ -49,7 +50,7 @@ impl SurveyedTopic {
 }
 
 impl Migrator {
-    /// A reader for the surveyed topics.
+    /// Creates a reader for the Kafka topics that are listed in `survey`.
     pub(super) fn reader(&self, survey: &Survey) -> Result<SpanReader, StepError> {
         SpanReader::new(&self.config.kafka, survey.topics.keys().map(String::as_str))
     }
@@ -58,8 +59,8 @@ impl Migrator {
         Progress::new(title, offsets, self.config.section.rate, self.terminal.as_ref())
     }
 
-    /// Runs one round: copies up to the end offsets in `survey`, and returns the number of offsets copied. Updates
-    /// `survey` with the copies as declared in the store.
+    /// Runs one round of copying, and returns the number of offsets copied. `survey` lists Kafka's topics and the end
+    /// offsets to copy up to. The round also declares these topics in the store, and records the result in `survey`.
     pub(super) fn round(&mut self, survey: &mut Survey) -> Result<u64, StepError> {
         self.report.check()?;
         let reader = self.reader(survey)?;
@@ -99,8 +100,8 @@ impl Migrator {
         Ok(offsets)
     }
 
-    /// Makes the store's hidden topics match `survey`, and updates `survey` with their new state. The topics in
-    /// `renewals` restart from the beginning.
+    /// Updates the store's copies of the topics, which clients can't see yet, to match `survey`. Then stores their new
+    /// state in `survey`. The topics in `renewals` are copied again from the beginning.
     pub(super) fn declare(&mut self, survey: &mut Survey, renewals: Renewals) -> Result<(), StepError> {
         if !survey.deleted.is_empty() {
             let ids = survey.deleted.iter().map(|copy| copy.id).collect();
@@ -152,7 +153,8 @@ impl Migrator {
         Ok(())
     }
 
-    /// Finds the hidden topics whose copy cannot be continued, and must restart from the beginning.
+    /// Finds the topics whose unfinished copy in the store cannot be continued, and must restart from the beginning.
+    /// Returns the reason for each.
     pub(super) fn renewals(&self, survey: &Survey, reader: &SpanReader) -> Result<Renewals, StepError> {
         let mut renewals = Renewals::new();
         let mut copied = Vec::new();
@@ -206,7 +208,8 @@ impl Migrator {
         Ok(renewals)
     }
 
-    /// Reads the copy's last record, if it lies in `span`. Also returns `span`, shortened to begin at that record.
+    /// Reads the last record that was copied into the store's partition, and returns it if it lies in `span`. Also
+    /// returns `span`, shortened to begin at that record.
     async fn last_record<'a>(
         &self,
         topic: u64,

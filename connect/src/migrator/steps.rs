@@ -1,4 +1,4 @@
-//! `move copy` and `move finish`, and what all commands share.
+//! The commands `move copy` and `move finish`, and the code that all `move` commands share.
 
 use super::report::{counted, listed};
 use super::round::Renewals;
@@ -70,8 +70,9 @@ impl Migrator {
         let looked = Instant::now();
         self.warn_of_groups(&first, &groups);
         repeat(|| self.warn_of_expired(&first, &self.reader(&first)?))?;
-        // Let `QUIET_TIME` pass, so that the next survey of Kafka shows whether clients are still active. Doing this
-        // before the last round of copying reports such clients at once, instead of after a long copy.
+        // Wait until `QUIET_TIME` has passed, so that the next look at Kafka's state shows whether clients are still
+        // active. The wait comes before the last round of copying, so that active clients are reported at once instead
+        // of after a long copy.
         std::thread::sleep(QUIET_TIME.saturating_sub(looked.elapsed()));
         let mut first_request = None;
         let migrated = repeat(|| {
@@ -104,7 +105,8 @@ impl Migrator {
         ))
     }
 
-    /// Surveys Kafka again. Reports a blocker if a client uses the topics, or has used them since the `first` survey.
+    /// Reads the state of Kafka's topics and groups again. If a client uses the topics, or has used them since the
+    /// state `first` was read, reports a problem that blocks the migration.
     fn resurvey(&mut self, first: &Survey, first_groups: &[KafkaGroup]) -> Result<(Survey, Source), StepError> {
         let groups = self.kafka.groups()?;
         let survey = self.survey()?;
@@ -135,9 +137,11 @@ impl Migrator {
         Ok((survey, source))
     }
 
-    /// Checks the topics whose copying took so long that Kafka may have removed a tombstone before it was copied. For
-    /// these, compares each key's last value in Kafka and in the store. Topics that differ are emptied in the store, to
-    /// be copied again.
+    /// Looks for keys that were deleted in Kafka but not in the store. This can happen if copying a topic took so long
+    /// that Kafka removed a tombstone before it was copied.
+    ///
+    /// For such topics, compares each key's last value in Kafka and in the store. A topic that differs is emptied in
+    /// the store, to be copied again.
     fn check_keys(&mut self, survey: &mut Survey) -> Result<(), StepError> {
         if !survey.pending().any(SurveyedTopic::may_lack_tombstones) {
             return Ok(());
@@ -182,7 +186,8 @@ impl Migrator {
         Ok(has_work.then_some(survey))
     }
 
-    /// Builds the migration request for the store: the surveyed topics, with their consumer groups and ACLs.
+    /// Builds the migration request for the store: the Kafka topics that `survey` lists, with their consumer groups and
+    /// ACLs.
     pub(super) fn whole_source(&self, survey: &Survey, groups: &[KafkaGroup]) -> Result<Source, StepError> {
         let mut source = self.source(survey);
         source.groups = committed_offsets(survey, groups);
@@ -190,10 +195,11 @@ impl Migrator {
         Ok(source)
     }
 
-    /// Reports what the store would refuse or change.
+    /// Reports what the store would refuse or change if `source` were migrated, without migrating anything.
     pub(super) fn dry_run(&self, mut source: Source) -> Result<(), StepError> {
-        // Ask the store to plan as if each existing copy started from scratch. Otherwise it would refuse a copy that no
-        // longer matches Kafka's topic, although the next round of copying simply replaces that copy.
+        // Ask the store to plan as if each partly migrated topic were copied again from scratch. Otherwise it would
+        // refuse a topic whose copy no longer matches Kafka's topic, although the next round of copying simply replaces
+        // that copy.
         for topic in &mut source.topics {
             topic.starts_anew = topic.known.is_some();
         }
@@ -201,7 +207,7 @@ impl Migrator {
         Ok(())
     }
 
-    /// Ends a command: fails if a blocker was reported, and otherwise prints `text`.
+    /// Ends a command. Fails if a problem that blocks the migration was reported, and otherwise prints `text`.
     pub(super) fn done(&self, text: String) -> Result<(), StepError> {
         self.report.check()?;
         self.report.line("done", text);

@@ -22,7 +22,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
 const MIN_UPLOAD_RATE: usize = 32 << 10;
 /// How long a failing request is retried. This covers an election, or the restart of a member.
 const RETRY_TIME: Duration = Duration::from_secs(40);
-/// How long a request is retried if the address has never responded, and so is probably wrong.
+/// How long a request is retried if no request to this address has ever got a response. The time is short, because the
+/// address is probably wrong.
 const FIRST_RETRY_TIME: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
 /// The minimum time between two requests for a session token. A token is valid only at the member that issued it.
@@ -101,7 +102,8 @@ impl StoreClient {
                 )
             };
             let trouble = format!("{store} is not available: {trouble}");
-            // Do not retry the cut-over here: the caller must check Kafka again first.
+            // Do not retry the request that finishes the migration. The caller must first check again that Kafka has
+            // not changed.
             if matches!(request, MigrationRequest::Finish(_)) {
                 return Err(StepError::Changed(trouble));
             }

@@ -14,12 +14,12 @@ use std::collections::{BTreeMap, BTreeSet};
 /// reporting an error.
 const GROUP_LOG: &str = "__consumer_offsets";
 
-/// A snapshot of the migration's topics in both Kafka and the store.
+/// The state of the migration's topics at one time, both in Kafka and in the store.
 #[derive(Default)]
 pub(super) struct Survey {
-    /// When the survey began, in milliseconds since the epoch.
+    /// When the migrator began to query Kafka and the store for this snapshot, in milliseconds since the epoch.
     pub started_ms: i64,
-    /// The topics that the file selects, by name.
+    /// The Kafka topics that the migration's configuration file selects, by name.
     pub topics: BTreeMap<String, SurveyedTopic>,
     /// All topics that Kafka lists.
     pub listed: BTreeSet<String>,
@@ -34,10 +34,10 @@ pub(super) struct SurveyedTopic {
     pub kafka: SourceTopic,
     /// The end offset of each partition in Kafka, including the records of open transactions.
     pub high_watermarks: Vec<i64>,
-    /// The topic's copy in the store, with Kafka's end offsets as a migrator last reported them.
+    /// The topic's copy in the store, with the end offsets that a migrator last saw in Kafka.
     ///
-    /// The survey reads this before it queries Kafka, so these offsets are never newer than the survey's own, even if
-    /// another migrator is running. If one is higher than Kafka's current end offset, Kafka has therefore lost records.
+    /// The copy is read before Kafka is queried, so its end offsets are the older ones, even if another migrator is
+    /// running. If one of them is higher than Kafka's current end offset, Kafka has lost records.
     pub copy: Option<MigratedTopic>,
 }
 
@@ -78,8 +78,8 @@ impl SurveyedTopic {
         ends.any(|(bounds, high_watermark)| bounds.end < *high_watermark)
     }
 
-    /// Describes how Kafka's topic has changed since it had the id `uuid` and the offsets `earlier`. Changed start
-    /// offsets are ignored.
+    /// Describes how the topic in Kafka has changed since it had the id `uuid` and the offsets `earlier`. `None` if it
+    /// is unchanged, or if only its start offsets have moved.
     pub fn change_since(&self, uuid: Uuid, earlier: &[Bounds]) -> Option<String> {
         if self.kafka.uuid != uuid {
             return Some("it was deleted and created again in Kafka".into());
@@ -105,7 +105,7 @@ impl Migrator {
         Ok(topics.into_iter().map(|topic| (topic.name.clone(), topic)).collect())
     }
 
-    /// The surveyed topics as a request to the store, without groups and ACLs.
+    /// Describes the Kafka topics in `survey` for a request to the store. Groups and ACLs are left empty.
     pub(super) fn source(&self, survey: &Survey) -> Source {
         Source {
             scope: self.scope.clone(),
@@ -115,8 +115,8 @@ impl Migrator {
         }
     }
 
-    /// Surveys the topics in Kafka and in the store. A selected topic that cannot be read is left out, and reported as
-    /// a blocker.
+    /// Reads the current state of the migration's topics from Kafka and from the store. A selected topic that cannot be
+    /// read is left out, and reported as a problem that blocks the migration.
     pub(super) fn survey(&mut self) -> Result<Survey, StepError> {
         let copies = self.status()?;
         let survey = self.kafka.query(|inspector| {
@@ -291,7 +291,8 @@ fn read_details(inspector: &ClusterInspector, survey: &mut Survey) -> Result<(),
         partitions.extend((0..topic.kafka.partitions.len()).map(|partition| (name.as_str(), partition)));
     }
     // Query the high watermark before the last stable offset. A last stable offset below the high watermark then proves
-    // that a transaction is open. In the opposite order, a write between the two queries would look the same.
+    // that a transaction is open. In the opposite order, a write between the two queries would look like an open
+    // transaction.
     let starts = inspector.offsets(&partitions, OffsetKind::Start)?;
     let high_watermarks = inspector.offsets(&partitions, OffsetKind::HighWatermark)?;
     let ends = inspector.offsets(&partitions, OffsetKind::LastStable)?;

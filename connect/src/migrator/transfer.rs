@@ -16,15 +16,15 @@ use tokio::task::JoinHandle;
 const BATCH_BYTES: usize = 128 << 10;
 /// A request is sent once it has this many uncompressed bytes.
 const REQUEST_BYTES: usize = 2 << 20;
-/// A request is sent once it has this many batches.
+/// A write request to the store is sent once it has this many batches.
 const REQUEST_BATCHES: usize = 1000;
 /// A request is sent once this much time has passed since the previous request.
 const REQUEST_AGE: Duration = Duration::from_secs(1);
 /// The number of concurrent write requests. Each partition uses one uploader, so its batches stay in order.
 const UPLOADERS: usize = 4;
 
-/// Copies spans into the store. `work` pairs each span with the id of its hidden topic. Returns the topics whose
-/// records Kafka deleted during the copy.
+/// Copies spans of offsets from Kafka into the store. `work` pairs each span with the id of its target topic in the
+/// store. Returns the topics whose records Kafka deleted during the copy.
 pub(super) fn transfer(
     reader: &SpanReader,
     store: &StoreClient,

@@ -22,7 +22,7 @@ impl Migrator {
                 )),
             }
         }
-        // Survey again, because the comparison may have taken hours.
+        // Read the topics' state from Kafka and from the store again, because the comparison may have taken hours.
         let mut survey = repeat(|| self.survey())?;
         let groups = self.kafka.groups()?;
         let live = live_groups(&groups, |topic| survey.topics.contains_key(topic));
@@ -40,8 +40,9 @@ impl Migrator {
                 }
             }
         }
-        // Check the groups and ACLs of the topics that were cut over. `whole_source` selects them only for topics that
-        // are not migrated yet. So keep just the cut-over topics, and clear their `copy` to make them look unmigrated.
+        // Compare the groups and ACLs of the topics that were cut over. `whole_source` collects groups and ACLs only
+        // for topics that are not migrated yet. So keep just the cut-over topics, and clear their `copy` field to make
+        // them look unmigrated.
         survey
             .topics
             .retain(|_, topic| topic.copy.take().is_some_and(|copy| copy.is_finished));

@@ -32,8 +32,8 @@ pub struct Metrics {
     pub skipped: Counter,
     /// Rebalances of the group that reached this process.
     pub rebalances: Counter,
-    /// How often partitions were given up with deliveries unfinished or uncommitted, because the drain timed out or the
-    /// partitions were lost.
+    /// How often the connector gave up partitions with deliveries unfinished or uncommitted, because the wait for them
+    /// timed out or the partitions were lost.
     pub drain_timeouts: Counter,
     /// Commits that the cluster refused.
     pub commit_failures: Counter,

@@ -17,7 +17,7 @@ impl Terminal {
         self.0.suspend(|| eprintln!("{text}"));
     }
 
-    /// Shows a bar below the log lines, until it is dropped.
+    /// Shows `bar` below the log lines, until the returned bar is dropped.
     pub(crate) fn add(&self, bar: ProgressBar) -> ProgressBar {
         self.0.add(bar)
     }
@@ -46,7 +46,7 @@ impl Terminal {
     }
 }
 
-/// Writes log lines above the progress.
+/// Writes log lines above the progress display.
 impl Write for Terminal {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         self.0.suspend(|| std::io::stderr().write(bytes))

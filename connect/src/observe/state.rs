@@ -13,9 +13,9 @@ pub struct Snapshot {
     pub stopping: bool,
     /// The number of deliveries in flight.
     pub in_flight: usize,
-    /// Memory of records that were read and are not finished.
+    /// The memory used by records that were read but are not fully processed yet.
     pub buffered_bytes: usize,
-    /// Keys that wait because their next record failed.
+    /// The number of keys that are blocked because their oldest unfinished record has failed.
     pub blocked_keys: usize,
     /// Set while the handler accepts no records.
     #[serde(skip_serializing_if = "Option::is_none")]

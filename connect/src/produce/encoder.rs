@@ -6,7 +6,7 @@ use crate::config::{ConfigError, ConnectorConfig, Encoding};
 use bytes::Bytes;
 use tessaridb_registry::{CodecError, Part, Registry};
 
-/// Encodes the records of one connector file.
+/// Encodes the records to publish, with the schema settings of the connector's configuration.
 #[derive(Debug, Default)]
 pub(super) struct Encoder {
     /// `None` if neither keys nor values are encoded with a schema.

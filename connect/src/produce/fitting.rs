@@ -12,7 +12,7 @@ use tokio::sync::OnceCell;
 /// Kafka's codecs. Those that usually compress best come first.
 const CODECS: [&str; 4] = ["zstd", "gzip", "lz4", "snappy"];
 
-/// A publisher that tries each codec before it reports a record as too large.
+/// A publisher that tries each compression codec before it reports a record as too large.
 #[derive(Debug)]
 pub struct FittingPublisher {
     kafka: KafkaProperties,
@@ -46,8 +46,8 @@ impl FittingPublisher {
         self.usual.submit_when_possible(topic, record).await
     }
 
-    /// Waits for the outcome of a record that `submit` queued, and tries other codecs if the record is too large.
-    /// Records that were submitted in the meantime can overtake such a retry.
+    /// Waits for the outcome of a record that `submit` queued. If the record is too large, sends it again with other
+    /// compression codecs. Records that were submitted in the meantime can overtake such a retry.
     pub async fn complete(
         &self,
         topic: &str,

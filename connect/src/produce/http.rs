@@ -27,7 +27,7 @@ const BODY_MEMORY_BYTES: usize = 64 * 1024 * 1024;
 const MAX_STREAMS: usize = 16;
 /// Time that the body of a single record may take to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time that the body of a refused request may take to arrive.
+/// How long to keep reading and discarding the body of a refused request.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for open requests after the endpoint begins to stop.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -100,7 +100,8 @@ impl PublishEndpoint {
         form(headers).ok_or(PublishError::UnknownForm)
     }
 
-    /// Reads the body of a single record, within the memory that all such bodies share.
+    /// Reads a request body that holds a single record. All such bodies share a memory limit, and this fails with
+    /// `QueueFull` if the body does not fit.
     async fn read(&self, body: Body) -> Result<Bytes, PublishError> {
         let too_large = || PublishError::TooLarge(format!("the body is longer than {} bytes", lines::MAX_LINE_BYTES));
         let size = body.size_hint().upper().unwrap_or(lines::MAX_LINE_BYTES as u64);

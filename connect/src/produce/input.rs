@@ -43,7 +43,7 @@ pub(super) struct Input<'a> {
     pub message: Option<String>,
 }
 
-/// Deserializes `null` as `Some`, to distinguish it from a missing member.
+/// Deserializes JSON `null` as `Some`, to distinguish it from a missing field.
 fn present<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<&'de RawValue>, D::Error> {
     <&RawValue>::deserialize(deserializer).map(Some)
 }

@@ -155,8 +155,8 @@ impl Publisher {
                 Ok(new) => {
                     tracing::warn!("the producer failed ({reason}); a new one takes its place");
                     let old = std::mem::replace(&mut *current, new);
-                    // Drop the old producer on another thread: that abandons its records in flight, and may take a
-                    // while.
+                    // Drop the old producer on another thread, because dropping it may take a while. Its records in
+                    // flight are abandoned.
                     std::thread::spawn(move || drop(old));
                 }
                 Err(e) => tracing::error!("cannot create a new producer: {e}"),

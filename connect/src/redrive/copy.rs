@@ -11,7 +11,7 @@ pub(super) struct PendingCopy<'a> {
     pub topic: String,
     publisher: &'a FittingPublisher,
     copy: OutgoingRecord,
-    /// The number of headers of the original record. The copy may have an added timestamp header after them.
+    /// The number of headers of the original record. In `copy`, an added timestamp header may follow them.
     own_headers: usize,
     submitted: Result<Receipt, PublishError>,
 }
@@ -44,7 +44,7 @@ impl<'a> PendingCopy<'a> {
         }
     }
 
-    /// Waits until the copy is stored.
+    /// Waits until the dead letter's copy is stored in its source topic.
     pub fn wait(mut self) -> Result<(), PublishError> {
         let runtime = Handle::current();
         let topic = &self.topic;

@@ -3,8 +3,8 @@
 //! A user has the permissions of its role plus those of its grants. There is one exception: once a user has a `read`
 //! grant that names a group, other users with the role `viewer` need a grant of their own for that group.
 //!
-//! Groups in different group scopes may have the same id. The grant then restricts only the group that the granted name
-//! means for the user who has the grant.
+//! Groups in different group scopes may have the same id. The exception then applies to only one of them: the group
+//! that the grant's holder reaches under that name.
 
 use super::{AccessTarget, Action, Permissions};
 use crate::group_names::full_name;
@@ -33,8 +33,8 @@ impl Permissions<'_> {
             && (self.role_allows(action, group_scope, is_closed_by) || action.operation().is_some_and(is_granted))
     }
 
-    /// True if `action` is allowed on a topic's message group or named reader. The caller checks the permission on the
-    /// topic.
+    /// True if `action` is allowed on a topic's message group or named reader. The permission on the topic itself must
+    /// be checked separately.
     pub fn may_message_group(&self, action: Action, topic: &Topic, group: &str) -> bool {
         let view = self.view;
         let reads_topic = |grantee: &User| {
@@ -47,8 +47,9 @@ impl Permissions<'_> {
                 || self.has_grant(action.operation(), ResourceKind::Group, group))
     }
 
-    /// True if the user's role allows `action` on a group. The role `viewer` is not enough if a grant has reserved
-    /// (closed) the group. `is_closed_by(scope)` returns whether any user of `scope` has such a grant.
+    /// True if the user's role allows `action` on a group. The role `viewer` is not enough for a closed group, which is
+    /// a group that some user's `read` grant names. `is_closed_by(scope)` returns whether any user of `scope` has such
+    /// a grant.
     fn role_allows(&self, action: Action, group_scope: Scope, is_closed_by: impl Fn(Scope) -> bool) -> bool {
         self.role() >= action.role()
             && (self.role() > Role::Viewer || !self.view.scopes_around(group_scope).any(is_closed_by))

@@ -1,4 +1,4 @@
-//! The stored form of namespaces, databases and topics.
+//! The form in which the backup stores namespaces, databases and topics.
 
 use super::{StoredName, decode_uuid, proto, unknown};
 use crate::error::Result;

@@ -40,8 +40,9 @@ impl RestorePoint {
         dropped
     }
 
-    /// Applies the next manifest's changes to dropped topics: removes the topics in `released`, and adds or updates
-    /// those in `closed`. Call this before applying the manifest's other fields.
+    /// Applies the next manifest's changes to dropped topics. `manifest.closed` lists dropped topics to add to this
+    /// restore point or to update, and `manifest.released` lists those to remove. Call this before applying the
+    /// manifest's other fields.
     pub fn apply_closed(&mut self, manifest: &Manifest) {
         let released: BTreeSet<_> = manifest.released.iter().copied().map(TopicId).collect();
         for closed in released.iter().filter_map(|id| self.closed.remove(id)) {

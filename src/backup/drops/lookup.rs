@@ -14,12 +14,12 @@ use tokio::time::timeout;
 const SAVE_WAIT: Duration = Duration::from_secs(20);
 
 impl Backup {
-    /// Reads the bucket's history for a restore. If the request names a kept topic, first waits until that topic is
-    /// saved.
+    /// Reads the bucket's history for a restore. If the request names a dropped topic that is still kept on disk, first
+    /// waits for the backup to save that topic.
     ///
     /// # Errors
-    /// The members still have unsaved records of the topic. Records in a range that does not respond cause no error:
-    /// the range may be lost for good, and the operator may be restoring for that very reason.
+    /// The members still have unsaved records of the topic after the wait. Records in a range that does not respond
+    /// cause no error: the range may be lost for good, and the operator may be restoring for that very reason.
     pub(crate) async fn history_for(&self, request: &RestoreRequest) -> Result<History> {
         let bucket = self.bucket()?;
         // This member may not know of the drop yet.
@@ -61,8 +61,8 @@ impl Backup {
         timeout(SAVE_WAIT, released).await.is_err().then_some(topic)
     }
 
-    /// Loads the requested restore point. If the request names a dropped topic, that topic is declared again in the
-    /// result.
+    /// Loads the requested restore point. If the request names a dropped topic, the catalog of the returned restore
+    /// point includes that topic.
     pub(crate) async fn find_restore_point(
         &self,
         history: History,
@@ -101,7 +101,8 @@ impl Backup {
         Ok(read)
     }
 
-    /// Whether this store has dropped a topic of the restore point, even if no round has noticed the drop yet.
+    /// Whether this store has dropped `topic`, a topic in the restore point. The drop counts even if no backup round
+    /// has noticed it yet.
     fn has_dropped(&self, point: &RestorePoint, topic: &Topic) -> bool {
         let catalog = self.broker.catalog().view();
         catalog.store() == point.declarations.store() && catalog.was_dropped(topic.id)

@@ -1,6 +1,9 @@
-//! The backup leader's background work: rewrites, which upload saved records again to merge or replace their backup
-//! runs, and the clean-up of expired objects. At most one task of each kind runs at a time. Both are cancelled when the
-//! backup leader stops.
+//! The backup leader's two kinds of background work:
+//!
+//! - Rewrites upload saved records again, to merge or replace their backup runs.
+//! - The clean-up deletes expired objects.
+//!
+//! At most one task of each kind runs at a time. Both are cancelled when the backup leader stops.
 
 use crate::chain::Chain;
 use crate::cleanup::{CleanUp, Losses};
@@ -20,7 +23,7 @@ use tokio::time::Instant;
 
 /// Once in this many backup rounds, the backup leader looks for backup runs to merge or upload again.
 const PLAN_ROUNDS: u32 = 8;
-/// How many times expired objects are deleted from the bucket during one retention period of the backup.
+/// How many times per retention period the backup deletes expired objects from the bucket.
 const CLEAN_UPS: u64 = 8;
 /// After a background re-upload of backup runs fails, the next one waits this many times as long as the failed attempt
 /// took, up to `MAX_PAUSE`.
@@ -37,11 +40,11 @@ pub(super) struct Maintenance {
     rounds_since_plan: u32,
     paused_until: Option<Instant>,
     rewrite: JoinSet<(Uploaded, Duration)>,
-    /// The `n` in the names (`data/<n>-<random>`) of the objects that the running background re-upload writes. It was
-    /// the next manifest's number when the re-upload began.
+    /// The running background re-upload names its objects `data/<rewrite_number>-<random>`. The value is the number
+    /// that the next manifest had when the re-upload began.
     rewrite_number: u64,
-    /// For each partition in the running background re-upload: the number of times that the whole partition had been
-    /// replaced in the backup when the re-upload was planned. If the number has grown since, the re-upload's result is
+    /// For each partition in the running background re-upload: a counter, as it was when the re-upload was planned. The
+    /// counter grows whenever the backup replaces the whole partition. If it has grown since, the re-upload's result is
     /// outdated.
     planned: BTreeMap<PartitionId, u64>,
     clean_up: JoinSet<Result<Losses>>,
@@ -49,9 +52,8 @@ pub(super) struct Maintenance {
 }
 
 impl Maintenance {
-    /// The manifest number in the names of the objects that the running background re-upload writes; `None` if none is
-    /// running. No manifest refers to these objects yet, so the clean-up must spare all objects with this number or a
-    /// later one.
+    /// While a background re-upload runs: the manifest number that is part of the names of its new objects. No manifest
+    /// refers to these objects yet, so the clean-up must spare all objects with this number or a later one.
     pub fn open_since(&self) -> Option<u64> {
         (!self.rewrite.is_empty()).then_some(self.rewrite_number)
     }
@@ -94,8 +96,9 @@ impl Maintenance {
         }
     }
 
-    /// Starts the background re-upload of backup runs and the deletion of expired objects, if they are due. The chain
-    /// must have no unwritten changes. `old_ms` is the expiry cutoff: the backup's clock minus its retention.
+    /// Starts two background tasks, if they are due: one uploads backup runs again to replace their objects, and one
+    /// deletes expired objects. `chain` must have no unwritten changes. Restore points from before `old_ms`, on the
+    /// backup's clock, have expired.
     pub fn start(&mut self, backup: &Arc<Backup>, chain: &Chain, schedule: BackupSchedule, old_ms: i64) {
         let point = &chain.point;
         if !self.damaged.is_empty() {

@@ -22,15 +22,15 @@ const MAX_WINDOW_BYTES: u64 = 64 << 20;
 /// Maximum number of concurrent download requests. It is below the node's limit on reads from the bucket, so that
 /// backup rounds can continue during a restore.
 const MAX_REQUESTS: usize = 48;
-/// A response that takes longer than this halves the number of bytes that are read ahead.
+/// If a download from the bucket takes longer than this, the restore halves the number of bytes that it reads ahead.
 const SLOW_RESPONSE: Duration = Duration::from_secs(3);
 /// After a download fails, its byte range is read again in pieces of this size, so that another failure loses only one
 /// piece.
 const PIECE_BYTES: u64 = 512 << 10;
 
-/// A run with its verified batches, or with the error that describes its damage.
+/// A backup run that was downloaded: either its verified batches, or the error that describes its damage.
 pub(super) struct DownloadedRun {
-    /// The index of the run's partition, as in [`Span::runs`].
+    /// Identifies the partition of this backup run, by the same index as in [`Span::runs`].
     pub partition: usize,
     pub run: Run,
     pub batches: Result<Vec<StampedBatch>>,

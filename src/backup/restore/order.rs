@@ -32,15 +32,15 @@ impl Span {
 struct Unplanned {
     /// The partitions for which the next backup run to restore, in offset order, is in this object.
     ready: Vec<usize>,
-    /// How many backup runs in this object can't be downloaded yet, because a run with lower offsets of the same
+    /// The number of backup runs in this object that must wait, because the download of an earlier run of the same
     /// partition is not planned yet.
     blocked: usize,
 }
 
 impl Unplanned {
     /// The sort key for choosing the object to download next, lowest first. Objects whose backup runs can all be
-    /// restored now come first, because they need not be read a second time. Ties go to the object that holds the next
-    /// run of more partitions.
+    /// restored now come first, because they need not be read a second time. Ties go to the object with more runs that
+    /// are next in their partitions.
     fn rank(&self) -> (bool, Reverse<usize>) {
         (self.blocked > 0, Reverse(self.ready.len()))
     }

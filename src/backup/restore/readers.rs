@@ -18,8 +18,8 @@ use storage::ids::{PartitionId, TopicId, UserId};
 
 const PARALLEL_READERS: usize = 256;
 
-/// The queues and group settings that the catalog gets at the end of a restore. Their ids are the store's, not the
-/// backup's.
+/// The queues and group settings that are added to the catalog at the end of a restore. They use the ids of the live
+/// store, not the ids in the backup.
 #[derive(Default)]
 pub(super) struct RestoredGroups {
     pub queues: Vec<Queue>,
@@ -27,7 +27,8 @@ pub(super) struct RestoredGroups {
     pub differences: Vec<String>,
 }
 
-/// Stores the committed offsets, and returns the queues and group settings for the catalog.
+/// Stores the restore point's committed offsets. Returns its queues and group settings, which the caller must add to
+/// the catalog.
 pub(super) async fn restore(backup: &Backup, restore: &Restore, point: &RestorePoint) -> Result<RestoredGroups> {
     let catalog = backup.broker.catalog().view();
     let mut mapping = Mapping::new(&restore.topics, point, &catalog);
@@ -103,7 +104,7 @@ pub(super) fn groups_in(
     groups
 }
 
-/// A topic as the restore point has it (`before`), and as the store has it (`now`).
+/// A topic as it is in the restore point (`before`), and as it is in the store (`now`).
 #[derive(Clone, Copy)]
 struct TopicPair<'r> {
     before: &'r Topic,
@@ -184,8 +185,8 @@ impl<'r> Mapping<'r> {
         offset.min(end)
     }
 
-    /// Translates a reader's committed offsets. They count as committed at `now_ms`, so that they do not expire at
-    /// once.
+    /// Maps a reader's saved committed offsets to the restored topics. They count as committed at `now_ms`, so that
+    /// they do not expire at once.
     fn committed_offsets(
         &mut self,
         name: &str,
@@ -207,8 +208,8 @@ impl<'r> Mapping<'r> {
         committed_offsets.collect()
     }
 
-    /// Translates a queue, which restarts at its first unfinished records. Returns `None` if its topic or its group
-    /// scope is not restored.
+    /// Translates a saved queue to the ids of this store. The restored queue restarts at its first unfinished records.
+    /// Returns `None` if its topic or its group scope is not restored.
     fn queue(&mut self, saved: &Queue) -> Option<Queue> {
         let topic = self.topic(saved.topic)?;
         let mut queue = Queue {
@@ -271,8 +272,8 @@ impl<'r> Mapping<'r> {
         }
     }
 
-    /// Returns the key of the scope under which the store keeps this restored reader; `None` if the reader is not
-    /// restored. For a consumer group, also restores the group's settings.
+    /// Returns the key of the scope in which the restored reader belongs, or `None` if the reader is not restored. If
+    /// the reader is a consumer group, also restores the group's settings.
     fn add_reader(&mut self, saved_scope: ScopeKey, name: &str, reader: &ConsumerOffsets) -> Option<ScopeKey> {
         let topic = reader.committed_offsets.keys().find_map(|id| self.topic(id.topic))?;
         let group_scope = match group_of_reader(name) {
@@ -290,8 +291,9 @@ impl<'r> Mapping<'r> {
         if saved == present {
             return Some(group_scope);
         }
-        // Whether the group scope has existed in this store ever since the restore point. If so, the group's settings
-        // were not lost by dropping that scope. They differ from the backup because a user has changed them on purpose.
+        // Whether the group scope has existed in this store ever since the restore point. If so, no drop of the scope
+        // has erased the group's settings. They then differ from the backup only because a user has changed them on
+        // purpose.
         let has_lived_on = group_scope == saved_group_scope && self.catalog.store() == self.point.declarations.store();
         if !present.is_empty() || (has_lived_on && !self.is_whole_store) {
             self.note(format!(
@@ -315,9 +317,10 @@ impl<'r> Mapping<'r> {
         Some(group_scope)
     }
 
-    /// Finds the group scope of a restored group: the store's scope with the same name as `saved`. If there is none,
-    /// but `saved` was the restored topic's database or namespace, the group moves to the topic's new database or
-    /// namespace. Otherwise returns `None`, and the group is not restored.
+    /// Finds the group scope of a restored group. `saved` is its group scope in the backup. The result is the scope
+    /// with the same name in the current catalog. If there is none, but `saved` was the restored topic's database or
+    /// namespace, the group moves to the topic's new database or namespace. Otherwise returns `None`, and the group is
+    /// not restored.
     fn group_scope(&mut self, group: &str, saved: Scope, topic: Option<TopicPair<'_>>) -> Option<Scope> {
         if let Some(group_scope) = self.scope(saved) {
             return Some(group_scope);

@@ -1,4 +1,7 @@
-//! Copies the runs of a restore point into the partitions of a restore.
+//! Copies the backup runs of a restore point into the partitions that are being restored.
+//!
+//! A restore continues from the partitions' current end offsets. It orders the missing runs, downloads them ahead of
+//! time, and proposes their records to the ranges in order.
 //!
 //! ```text
 //!   ends of the partitions --> order: spans of objects --> download, ahead --> commands, in order --> ranges
@@ -78,7 +81,7 @@ struct Target<'p> {
     /// The partition's end offset once the pending commands are applied. `None` if the end must be queried from the
     /// range.
     end: Option<i64>,
-    /// The number of runs that are already counted in the restore's progress.
+    /// The number of backup runs that are already counted in the restore's progress.
     counted_runs: usize,
 }
 
@@ -132,9 +135,9 @@ struct Copier<'r> {
 
 impl Copier<'_> {
     async fn copy_rest(&mut self) -> Result<()> {
-        // Query the partitions' end offsets, but return an error only after checking the disks. The query uses Raft
-        // commands, which fail with a transient error on a full disk, so the restore would retry forever. The disk
-        // check ends the restore instead.
+        // Query the partitions' end offsets, but check the disks before returning the query's error. On a full disk,
+        // the query's Raft commands fail with a transient error, which the restore would retry forever. The error of
+        // the disk check ends the restore instead.
         let queried = self.query_ends().await;
         space::check_disks(self.backup, self.missing_bytes()).await?;
         queried?;
@@ -147,8 +150,8 @@ impl Copier<'_> {
                 space::check_disks(self.backup, self.missing_bytes()).await?;
                 checked = Instant::now();
             }
-            // Record damaged offsets in the catalog before storing fillers for them. After a failover, the new leader
-            // skips what is already stored, and so would never report the damage.
+            // Record damaged offsets in the catalog before storing fillers for them. In the other order, a failover in
+            // between would hide the damage: the new leader skips what is already stored, and so would never report it.
             let lacks = self.lacks(&runs)?;
             if !lacks.is_empty() {
                 let report = RestoreReport::new(lacks, Vec::new());
@@ -231,7 +234,8 @@ impl Copier<'_> {
         }
     }
 
-    /// Submits a command after the earlier commands, once the limits on pending commands allow it.
+    /// Submits a command that appends `batches` to the partition at `index` in `targets`, behind the earlier commands.
+    /// Waits first while too many commands or bytes are pending.
     async fn submit(&mut self, index: usize, batches: Vec<StampedBatch>) -> Result<()> {
         while self.pending.len() >= MAX_PENDING_COMMANDS || self.pending_bytes >= MAX_PENDING_BYTES {
             self.settle_oldest().await?;

@@ -145,8 +145,8 @@ pub(super) async fn check_quotas(backup: &Backup, restore: &Restore, point: &Res
             continue;
         };
         let others = size_queries(&catalog, scope);
-        // A topic that is restored under its old name, and is the only topic under the quota, can't block any other
-        // topic.
+        // The check protects other topics from a restore that uses up their quota. Skip it if the topic is restored
+        // under its old name and no other topic shares the quota.
         if bytes == 0 || (others.is_empty() && topic.full_name() == *original) {
             continue;
         }
@@ -175,8 +175,8 @@ fn size_queries(catalog: &CatalogState, scope: Scope) -> Vec<PartitionQuery> {
     queries
 }
 
-/// The total size of `partitions`. Queries their leaders, because the broker's last measurement may be older than a
-/// drop or another restore. That measurement is used only if a partition has no leader for [`LEADER_WAIT`].
+/// The total size of `partitions` in bytes, as their leaders report it. The broker's cached size of `scope` may predate
+/// a topic drop or another restore. It is therefore used only if a partition has no leader for [`LEADER_WAIT`].
 async fn stored_bytes(backup: &Backup, scope: Scope, mut partitions: Vec<PartitionQuery>) -> u64 {
     let deadline = Instant::now() + LEADER_WAIT;
     let mut bytes = 0;

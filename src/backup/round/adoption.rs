@@ -1,6 +1,6 @@
 //! Lets the backup of a restored topic reuse (adopt) the backup runs that the topic was restored from. The next restore
 //! point then has all of the topic's records, without uploading them again. If a coordinator does not respond, the
-//! topic's committed offsets are taken from the same source.
+//! committed offsets are also taken from the restore point that the topic was restored from.
 
 use super::Topics;
 use super::committed_offsets::RoundOffsets;
@@ -15,12 +15,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::PartitionId;
 use storage::planted::{self, Bug};
 
-/// Finds saved data to reuse for topics that were restored but are not backed up yet. Returns their partitions as the
-/// source restore point has them. A topic whose source has expired or is damaged is left out, and is uploaded like a
-/// new topic.
+/// A topic that was restored but is not backed up yet can reuse the saved data of its source: the restore point that it
+/// was restored from. Returns the partitions of such topics, as their sources have them. A topic whose source has
+/// expired or is damaged is left out, and is uploaded like a new topic.
 ///
-/// If this round could not read the committed offsets of some group scope, also adds that scope's offsets from the
-/// source to `committed_offsets`.
+/// If this backup round could not read the committed offsets of some group scope, also adds that scope's offsets from
+/// the source to `committed_offsets`.
 pub(super) async fn find(
     chain: &Chain,
     catalog: &CatalogState,

@@ -1,5 +1,5 @@
-//! Reads the committed offsets of readers and queues for a round. If a range fails, only the offsets that it stores are
-//! missing.
+//! Reads the committed offsets of readers and queues for a backup round. If a range can't be read, the round goes on
+//! without the offsets that this range stores.
 
 use super::current_catalog;
 use crate::Backup;
@@ -18,7 +18,8 @@ use tokio::time::timeout;
 
 #[derive(Default)]
 pub(super) struct RoundOffsets {
-    /// The readers that may have changed since the last complete round. A deleted reader is empty.
+    /// The readers that may have changed since the last complete backup round. A deleted reader has an entry without
+    /// offsets.
     readers: BTreeMap<(ScopeKey, String), ConsumerOffsets>,
     /// The first unfinished offset of each queue partition; `None` if it could not be read.
     queues: Vec<(QueuePartition, Option<i64>)>,
@@ -39,9 +40,9 @@ impl RoundOffsets {
     ) -> Result<(Self, Arc<CatalogState>)> {
         let last_done = |catalog: &CatalogState| {
             let done = catalog.restores().filter(|restore| restore.state == RestoreState::Done);
-            // To detect that a restore has finished meanwhile, the caller compares two things. For restores from the
-            // bucket, the id of the last finished one is enough. Migrations from Kafka finish in any order, and may
-            // serve some topics before they finish, so for them it compares the list of migrated topics.
+            // Return two values that change whenever a restore or a migration finishes. For restores from the bucket,
+            // the id of the last finished one is enough. For migrations from Kafka, use the list of migrated topics,
+            // because migrations finish in any order, and may serve some topics before they finish.
             let migrated = catalog.topics().filter(|topic| topic.migrated_from.is_some());
             let last = done.filter(|restore| restore.spec.cluster.is_none()).last();
             (
@@ -59,7 +60,8 @@ impl RoundOffsets {
         }
     }
 
-    /// Reads the committed offsets. `query` is sent to each coordinator range that has not `failed` in this round.
+    /// Reads the committed offsets of readers and queues. Sends `query` to each coordinator range, except those in
+    /// `failed`, which have already failed in this backup round.
     pub async fn read(
         backup: &Backup,
         catalog: &CatalogState,
@@ -133,9 +135,11 @@ impl RoundOffsets {
         })
     }
 
-    /// Adds to the manifest the committed offsets that differ from the restore point. `waiting` lists the topics whose
-    /// namespace has records that are not backed up yet. In these topics, a saved offset may decrease but not advance,
-    /// so that a restored client skips no input whose output is missing.
+    /// Adds the committed offsets that differ from those in `point` to the manifest `changes`.
+    ///
+    /// `waiting` lists the topics whose namespace has records that are not backed up yet. In these topics, a saved
+    /// offset may decrease but not advance. Otherwise, after a restore, a client could skip input records although the
+    /// output that it produced from them is missing.
     pub fn add_to(
         self,
         changes: &mut Manifest,
@@ -183,8 +187,8 @@ impl RoundOffsets {
             } else {
                 start
             };
-            // If declarations have changed, save the queue's offset even if it is unchanged. A restore point discards
-            // the offsets of a queue whose declaration changes.
+            // If any declaration has changed, save the queue's offset even if it is the same as before. A restore point
+            // forgets a queue's earlier offsets when the queue's declaration changes.
             if offset != saved || changes.declarations.is_some() {
                 changes.queue_starts.push(QueueStart { target, offset });
             }
@@ -192,9 +196,9 @@ impl RoundOffsets {
     }
 }
 
-/// Whether a restored or migrated topic came with committed offsets that the restore point still lacks. Such offsets
-/// are saved at once. Normally, offsets are saved only once their namespace's records are backed up, but the first
-/// upload of a migrated topic may take hours.
+/// Whether a restored or migrated topic came with committed offsets that the restore point still lacks. Normally,
+/// committed offsets are saved only once their namespace's records are backed up. These offsets are saved at once
+/// instead, because the first upload of a migrated topic may take hours.
 fn brings_offsets(topic: &Topic, point: &RestorePoint) -> bool {
     if !point.has_topic(topic) {
         return topic.restored_from.is_some() || topic.migrated_from.is_some();

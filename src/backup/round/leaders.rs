@@ -9,7 +9,7 @@ use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::{NodeId, PartitionId, RangeId};
 
-/// The starts of the logs at the beginning of a round.
+/// The log start offsets of the partitions at the beginning of a backup round.
 #[derive(Default)]
 pub(super) struct Starts {
     /// The log start of each partition; `None` if it could not be read.

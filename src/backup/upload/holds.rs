@@ -1,4 +1,5 @@
-//! Reads the log starts for a round, and keeps the records from there on readable until the round's upload.
+//! Reads the partitions' log starts for a backup round. Takes holds that keep all records from these offsets on
+//! readable until the round uploads them.
 
 use super::source::confirm_leaderships;
 use crate::Backup;
@@ -28,8 +29,8 @@ impl HeldLog {
     }
 }
 
-/// The holds that this member took when the latest backup round read its log starts. They keep deleted records readable
-/// until that round's upload.
+/// The holds that this member took when the latest backup round read the log start offsets of the member's partitions.
+/// They keep deleted records readable until that round's upload.
 #[derive(Default)]
 pub(crate) struct Holds {
     logs: Mutex<BTreeMap<PartitionId, HeldLog>>,

@@ -95,8 +95,8 @@ impl Source {
         }
     }
 
-    /// Reads the first batches in `offsets`, up to about `max_bytes`. The chunk begins later if the first offsets are
-    /// deleted, and is `None` if all are deleted.
+    /// Reads the first batches in `offsets`, up to about `max_bytes`. Skips deleted offsets at the start of `offsets`,
+    /// and returns `None` if all of them are deleted.
     pub async fn read(&self, offsets: Range<i64>, max_bytes: usize) -> Result<Option<Chunk>> {
         let Some(held_log) = self.held_log.clone() else {
             return Ok(None);

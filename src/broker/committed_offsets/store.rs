@@ -43,7 +43,7 @@ impl OffsetStore {
         }
     }
 
-    /// Changes a reader's committed offsets with one entry in the log of the database's coordinator range. Either all
+    /// Changes a reader's committed offsets with one entry in the log of the scope's coordinator range. Either all
     /// changes apply or none. Conditions are checked against the state before the command. Committed offsets in dropped
     /// topics are ignored.
     pub async fn change(
@@ -113,14 +113,14 @@ impl OffsetStore {
     }
 
     /// Everything that is stored about a reader. Fails with [`ProposeError::NotLeader`] unless this node leads the
-    /// database's coordinator range.
+    /// coordinator range of `scope`.
     pub async fn reader(&self, scope: ScopeKey, name: &str) -> Result<ConsumerOffsets, OffsetStoreError> {
         let find = |committed_offsets: &OffsetTable| committed_offsets.reader(scope, name).cloned();
         Ok(self.read_scope(scope, find).await?.unwrap_or_default())
     }
 
-    /// Lists up to `most` readers of a database whose names are at least `from`, each with the result of `select`.
-    /// Reads this node's replica.
+    /// Lists up to `most` readers of a group scope in name order, starting at the name `from`. Each name comes with the
+    /// result of `select`. Reads this node's replica.
     pub fn local_page<T>(
         &self,
         scope: ScopeKey,
@@ -135,14 +135,14 @@ impl OffsetStore {
         page.unwrap_or_default()
     }
 
-    /// Confirms that this node leads the database's coordinator range, and waits until it has applied every entry
+    /// Confirms that this node leads the coordinator range of `scope`, and waits until it has applied every entry
     /// committed before the call. Waits briefly for a range that is starting.
     pub async fn read_barrier(&self, scope: ScopeKey) -> Result<(), OffsetStoreError> {
         self.read_scope(scope, |_| ()).await
     }
 
-    /// The names of the database's readers for which `matches` is true, in this node's replica of the coordinator
-    /// range.
+    /// The names of the readers in the group scope `scope` for which `matches` is true. Reads this node's replica of
+    /// the coordinator range.
     pub fn local_readers(&self, scope: ScopeKey, matches: impl Fn(&ConsumerOffsets) -> bool) -> Vec<String> {
         let names = self.read_local(scope, |committed_offsets| {
             let readers = committed_offsets.readers(scope).filter(|(_, reader)| matches(reader));
@@ -164,8 +164,8 @@ impl OffsetStore {
         })
     }
 
-    /// Reads this node's replica of a database's coordinator range, without a read barrier. Returns `None` if the node
-    /// has no such replica.
+    /// Reads this node's replica of the coordinator range of `scope`, without a read barrier. Returns `None` if the
+    /// node has no such replica.
     fn read_local<T>(&self, scope: ScopeKey, read: impl FnOnce(&OffsetTable) -> Option<T>) -> Option<T> {
         let replica = self.ranges.get(self.coordinator_range(scope).ok()?)?;
         read(&replica.view.committed_offsets.lock())
@@ -178,7 +178,8 @@ impl OffsetStore {
             .collect()
     }
 
-    /// The committed offsets of a reader from [`Self::led_readers`], without commits that are still in flight.
+    /// The committed offsets of one of the readers that [`Self::led_readers`] returns. Excludes commits that are still
+    /// in flight.
     pub fn led_offsets(&self, scope: ScopeKey, reader: &str) -> Vec<(PartitionId, Offset)> {
         let offsets = self.read_local(scope, |committed_offsets| {
             let own = committed_offsets.reader(scope, reader)?.committed_offsets.iter();
@@ -200,8 +201,8 @@ impl OffsetStore {
             .collect())
     }
 
-    /// The committed offsets in a topic of all readers in these databases. Each coordinator range gets one request. If
-    /// a request fails, the list is incomplete, and the error is returned with it.
+    /// Lists the offsets that the readers of the group scopes `scopes` have committed in `topic`. Each coordinator
+    /// range gets one request. If a request fails, the list is incomplete, and the error is returned with it.
     ///
     /// Most readers belong to the topic's database, but a Kafka group may also read topics of other databases.
     pub async fn in_scopes(
@@ -241,7 +242,7 @@ impl OffsetStore {
             .ok_or(OffsetStoreError::NoDatabase)
     }
 
-    /// A query for the readers of a database.
+    /// A query for the readers of a scope.
     fn query(&self, scope: ScopeKey) -> Result<CommittedOffsetQuery, OffsetStoreError> {
         Ok(CommittedOffsetQuery {
             range: self.coordinator_range(scope)?.0,
@@ -270,7 +271,7 @@ impl OffsetStore {
         .await
     }
 
-    /// Reads from a database's coordinator range, if this node leads it. Waits briefly for a range that is starting.
+    /// Reads from the coordinator range of `scope`, if this node leads it. Waits briefly for a range that is starting.
     async fn read_scope<T>(
         &self,
         scope: ScopeKey,

@@ -34,7 +34,8 @@ impl GrantedReadLeases {
 }
 
 impl FollowerReads {
-    /// Serves another member's `CommitQuery`.
+    /// Responds to another member that asks for the commit indexes of ranges that this node leads. If the query is a
+    /// watch, keeps sending the index as it advances.
     pub(crate) async fn respond(&self, query: &CommitQuery, response: &ResponseSender) {
         if query.purpose() != Purpose::Watch {
             let commits = self.commits(query).await;

@@ -127,8 +127,8 @@ impl FollowerReads {
         }
     }
 
-    /// The members that may hold a read lease that was granted before the Raft log entry at `index`. `None` if they are
-    /// unknown.
+    /// The members that may still hold a read lease from before the Raft log entry at `index`. `None` if they are
+    /// unknown, for example because the range's current leader does not respond.
     async fn lease_holders(&self, range: RangeId, index: LogIndex) -> Option<Vec<NodeId>> {
         let leader = match self.ranges.leader(range).await.ok()? {
             LeaderLocation::Here => self.ranges.node,

@@ -29,7 +29,7 @@ const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);
 /// for them. The reference count shows whether any reader is left.
 #[derive(Default)]
 pub(super) struct Watchers {
-    /// Whether a new reader has arrived since the last check.
+    /// Whether a new reader has arrived since the task that receives the commit indexes last checked.
     has_new: AtomicBool,
 }
 

@@ -21,8 +21,8 @@ struct AppendContext<'c> {
     leader_epoch: i32,
     /// Whether this member leads the range, and so counts the batches in its metrics.
     leads: bool,
-    /// One buffer for the headers of all batches in the command, which are copied to fill in their offsets and leader
-    /// epoch.
+    /// One buffer for the headers of all batches in the command. Each header is copied here, so that its offset and
+    /// leader epoch can be filled in.
     heads: BytesMut,
 }
 
@@ -57,8 +57,8 @@ impl PartitionMachine {
     }
 
     /// Returns the outcome for a batch that must not be stored, because it is a retry or is refused. Returns `None` if
-    /// the batch must be stored. Does not create the partition's state, which must exist only once it has stored a
-    /// record.
+    /// the batch must be stored. Does not create the partition's state, because a partition must have none until its
+    /// first record is stored.
     fn verdict_without_storing(&self, batch: &IncomingBatch, context: &AppendContext<'_>) -> Option<BatchVerdict> {
         let known = self.partitions.get(&batch.id);
         let is_dropped = known.is_none() && self.view.dropped.lock().contains(&batch.id.topic);
@@ -147,9 +147,9 @@ impl PartitionMachine {
 
     /// Evicts idempotent producers until at most `most` remain in the range.
     ///
-    /// The victims come from the namespace with the most producers, and within it from the database with the most. So a
-    /// tenant that creates very many producers loses only its own. Each of that database's largest producer tables
-    /// loses its least recently active half. Evicting so many at once keeps evictions rare.
+    /// Each step picks the namespace with the most producers, and in it the database with the most. A tenant that
+    /// creates very many producers thus loses only its own. In that database, each of the partitions with the most
+    /// producers loses the least recently active half of them. Evicting so many at once keeps evictions rare.
     fn bound_producers(&mut self, most: usize) {
         while self.producers > most {
             let partitions = self.partitions.iter_mut();
@@ -172,8 +172,9 @@ impl PartitionMachine {
     }
 }
 
-/// Keeps only the producer tables of the owner that has the most producers. `id_of` selects whether the owner is the
-/// namespace or the database. The result does not depend on the order of the tables.
+/// Finds the namespace or database that has the most producers, and keeps only its entries in `tables`. `id_of` chooses
+/// which of the two to group by: it returns the namespace id or the database id. The result does not depend on the
+/// order of the tables.
 fn keep_largest_owner(tables: &mut Vec<(PartitionId, &mut ProducerTable)>, id_of: fn(TopicOwner) -> u32) {
     let mut counts = BTreeMap::<_, usize>::new();
     for (_, table) in tables.iter() {

@@ -26,7 +26,7 @@ impl PartitionMachine {
         let mut rows = CheckpointRows::new(self.range, marker);
         let state = rows.add_snapshot(snapshot, self.parts.meta.version())?;
         self.view.is_installing.store(true, Release);
-        // Partitions that were dropped since the last checkpoint still have files to delete.
+        // Partitions that were dropped since the last checkpoint still have files, which must be deleted too.
         let mut gone = BTreeSet::from_iter(std::mem::take(&mut self.unsaved).dropped_partitions);
         gone.extend(self.partitions.keys());
         let passed = self.splits.last_child();

@@ -26,15 +26,16 @@ use storage::ids::{NodeId, PartitionId, RangeId, TopicId};
 use storage::machine::{EntryPosition, LogIndex};
 use storage::planted::{self, Bug};
 
-/// A range's record of its splits: the newest child range, and the children that still have to be checkpointed.
+/// What a range remembers of its splits: the newest child range, and the children whose initial state still has to be
+/// saved in a checkpoint.
 #[derive(Default)]
 pub(super) struct Splits {
-    /// The state of the range's newest split, in the form that checkpoints store. Its list of moved partitions is
-    /// empty, because the in-memory list is in `RangeView::moved`.
+    /// The state of the range's newest split, in the form that checkpoints store. The row's list of moved partitions is
+    /// left empty here: in memory, that list is kept in `RangeView::moved`.
     row: SplitRow,
     /// Whether `row` or the list of moved partitions has changed since the last checkpoint.
     pub(super) is_changed: bool,
-    /// The Raft log index of the range's last split, according to the catalog when this replica was started.
+    /// The Raft log index of the range's last split, as the catalog showed it when this replica was started.
     known_index: LogIndex,
     /// The child ranges whose initial state may not be in a durable checkpoint yet. There can be several, because a
     /// replay can apply several splits before the next checkpoint.
@@ -57,13 +58,13 @@ pub(super) struct NewChildren {
 }
 
 impl NewChildren {
-    /// Lets the new child ranges start on this node. Before the call, the parent's checkpoint must be durable, and the
-    /// partition logs that it no longer lists must be dropped.
+    /// Lets the new child ranges start on this node. The parent's checkpoint must already be durable. The partition
+    /// logs that this checkpoint no longer lists must already have been dropped.
     pub(super) fn announce(self) {
         if self.view.saved_child.load(Acquire) < self.last_child.0 {
-            // Add the children to `stored_ranges` before publishing `saved_child`, which lets ranges start. A child may
-            // itself have been split. The grandchild must then wait for it, and does so only if `stored_ranges` lists
-            // the child.
+            // Add the children to `stored_ranges` before storing `saved_child`, which lets the new ranges start. A
+            // child may itself have been split already. Its own child must then wait for it, but waits only if it finds
+            // it in `stored_ranges`.
             self.stored_ranges.add(&self.ids);
             self.view.saved_child.store(self.last_child.0, Release);
             self.stored_ranges.notify();
@@ -158,7 +159,7 @@ impl PartitionMachine {
         self.view.moved.load().contains(&id) && !planted::has(Bug::SplitKeepsAppending)
     }
 
-    /// Forgets which partitions of a dropped topic have moved.
+    /// Forgets which partitions of a dropped topic were given to other ranges by splits.
     pub(super) fn forget_moved(&mut self, topic: TopicId) {
         let moved = self.view.moved.load();
         let kept: BTreeSet<PartitionId> = moved.iter().filter(|id| id.topic != topic).copied().collect();
@@ -218,9 +219,11 @@ impl PartitionMachine {
         }
     }
 
-    /// After a snapshot was restored, returns the initial state of the newest child range in it, and adds that child to
-    /// `children`. `passed` is the newest child that this replica knew before the snapshot. Returns `None` if the
-    /// snapshot has no newer child, or if `ReleaseChild` has already discarded the child's state.
+    /// Call this after restoring a snapshot, which may include a split that this replica has missed. Returns the
+    /// initial state of that split's child range, and adds the child to `children`.
+    ///
+    /// `passed` is the newest child that this replica knew before the snapshot. Returns `None` if the snapshot has no
+    /// newer child, or if `ReleaseChild` has already discarded the child's state.
     pub(super) fn unreleased_child(
         &self,
         passed: RangeId,

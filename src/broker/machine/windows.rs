@@ -1,4 +1,4 @@
-//! Applies the commands of queues.
+//! Applies commands to windows. A window is the state of a queue in one partition.
 
 use super::PartitionMachine;
 use crate::checkpoint::CheckpointRows;
@@ -23,7 +23,7 @@ impl PartitionMachine {
         QueuePartitionResponse::from(result).encode_to_vec().into()
     }
 
-    /// Adds the windows that have changed since the last checkpoint.
+    /// Adds to `rows` the queue windows that have changed since the last checkpoint.
     pub(super) fn save_windows(&self, rows: &mut CheckpointRows) {
         let mut windows = self.view.windows.lock();
         for target in windows.take_changed() {

@@ -59,7 +59,8 @@ pub(crate) struct Compactor {
 }
 
 impl Compactor {
-    /// Repairs, compacts and relocates in a loop, until the future is dropped.
+    /// Repairs damaged segments, compacts logs, and copies extents out of the write-ahead log. Repeats this until the
+    /// future is dropped.
     pub async fn run(self, interval: Duration, mut repairer: Repairer) {
         let mut failed: HashMap<PartitionId, Instant> = HashMap::new();
         loop {
@@ -144,8 +145,8 @@ impl Compactor {
                 Err(error) => {
                     tracing::warn!(partition = %id, %error, "compaction failed, will retry");
                     self.metrics.compaction_failures.inc();
-                    // On a full disk, retry without a pause: the space that the pass has freed so far becomes available
-                    // in a moment.
+                    // If the disk is full, do not delay the retry. This compaction pass may already have freed space,
+                    // which becomes available in a moment.
                     if !is_full {
                         failed.insert(id, Instant::now());
                     }
@@ -168,7 +169,7 @@ impl Compactor {
         }
     }
 
-    /// The topic of a partition, if it is compacted now.
+    /// The topic of a partition, if the topic's current cleanup policy includes compaction.
     fn compacted_topic(&self, id: PartitionId) -> Option<Arc<Topic>> {
         let topic = self.catalog.view().topic_by_id(id.topic).cloned();
         topic.filter(|topic| topic.cleanup.policy.compacts())
@@ -235,8 +236,9 @@ impl Compactor {
         }
     }
 
-    /// For each partition, the offset below which tombstones may be removed. Below it, every replica is compacted, and
-    /// the tombstones have expired in all other replicas. Empty if a member does not respond.
+    /// For each partition, the offset below which tombstones may be removed. Below that offset, every replica is
+    /// compacted, and the other members' replicas have kept their tombstones for the full retention time. Returns an
+    /// empty map if a member does not respond.
     async fn compacted_everywhere(
         &self,
         replica: &LocalRange,

@@ -1,11 +1,11 @@
 //! Repairs the damaged segments of this member from other replicas, and serves batches for the repairs of other
 //! members.
 //!
-//! `Compactor::run` calls [`Repairer::run`] before each of its rounds, because both replace segments.
+//! A read or the scrubber notes the damage. A repair then builds a new segment from this member's intact batches, and
+//! from batches that it fetches from another replica.
 //!
-//! ```text
-//!   a read or the scrubber notes damage --> Repairer::run --> begin --> own intact batches --> chunks of another replica --> commit
-//! ```
+//! Repairs and compaction both replace segments, so they take turns: `Compactor::run` calls [`Repairer::run`] before
+//! each of its rounds.
 
 use crate::maintenance::throttle::Throttle;
 use crate::ranges::{LocalRange, Ranges};
@@ -29,7 +29,7 @@ use tokio::time::Instant;
 /// Pause before a repair that failed is tried again.
 const BACKOFF: Duration = Duration::from_secs(15);
 
-/// How long another member may take to send a chunk.
+/// The time limit for one request to another member for the batches that a repair needs.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Repairs the replicas on this member.
@@ -163,8 +163,8 @@ impl Repairer {
         replicas.into_iter().chain(others).collect()
     }
 
-    /// Fetches the requested batches from the first member that has them. A response that has lost the batches' append
-    /// times is used only if no member has the times. As a last resort, asks members that failed to start to salvage
+    /// Fetches the requested batches from the first member that has them. A copy that lacks the batches' append times
+    /// is used only if no member has a copy with them. As a last resort, asks members that failed to start to salvage
     /// the batches from their damaged data directories.
     async fn fetch(&self, replica: &LocalRange, query: ChunkQuery) -> io::Result<Bytes> {
         let mut refusals = Vec::new();
@@ -224,10 +224,10 @@ async fn step<T: Send + 'static>(
     threads::blocking(move || step(&mut repair).map(|result| (repair, result))).await?
 }
 
-/// Serves another member's [`ChunkQuery`]. Blocks on the disk.
+/// Reads the batches that another member has requested with `query`. Blocks on the disk.
 ///
 /// # Errors
-/// These logs don't have the batches, or can't read them.
+/// `logs` does not have the batches, or can't read them.
 pub fn read_chunk(logs: &Logs, query: ChunkQuery) -> io::Result<Bytes> {
     let log = logs.get(PartitionId::new(query.topic, query.index));
     let log = log.ok_or_else(|| io::Error::other("the partition is not stored there"))?;

@@ -16,11 +16,12 @@ use tokio::time::MissedTickBehavior;
 
 /// Maximal number of partitions that one command trims.
 const MAX_TRIMS: usize = 1000;
-/// The maximum number of groups of dropped databases or namespaces that one retention pass deletes in a range.
+/// The maximum number of orphaned groups that one retention pass deletes in a range. A group is orphaned if its
+/// database or namespace was dropped.
 const MAX_DELETED_READERS: usize = 10_000;
 
-/// Retention deletes only whole segments, so a topic's retention must span at least this many. A segment is closed once
-/// it reaches the retention time or size divided by this number.
+/// The minimum number of segments over which a topic's retained records are spread, because retention deletes only
+/// whole segments. A segment is closed once its age or size reaches the retention limit divided by this number.
 pub(crate) const MIN_SEGMENTS: u64 = 8;
 
 /// Deletes the records that exceed their topic's retention time or size.

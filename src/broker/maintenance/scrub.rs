@@ -15,9 +15,9 @@ use tokio::time::{Instant, sleep};
 /// as much CPU time as verifying that amount.
 const MIN_STEP_BYTES: usize = 256 << 10;
 
-/// Slows the scrubber on a member with many small partitions, where scanning would otherwise cost much CPU time. Each
-/// read is charged to the rate limit with at least this many bytes for every partition on the member. That minimum
-/// charge is capped at [`SLOWEST_STEP_BYTES`].
+/// Each read of the scrubber counts towards its rate limit as at least this many bytes times the number of partitions
+/// on the member. That minimum is capped at [`SLOWEST_STEP_BYTES`]. It slows the scrubber on a member with many small
+/// partitions, where scanning would otherwise cost much CPU time.
 const STEP_BYTES_PER_PARTITION: usize = 256;
 const SLOWEST_STEP_BYTES: usize = 4 << 20;
 
@@ -138,7 +138,7 @@ struct Round {
     min_step_bytes: usize,
     logs: Vec<Arc<PartitionLog>>,
     current: Option<Arc<PartitionLog>>,
-    /// The offsets of `current` that are not verified yet.
+    /// The offsets that remain to be verified in the partition log that is being scrubbed.
     offsets: Range<Offset>,
 }
 

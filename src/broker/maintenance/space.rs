@@ -19,7 +19,7 @@ use tokio::time::{timeout, timeout_at};
 /// The longest pause between two checks of the disk.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Maximum number of partitions in one query.
+/// The maximum number of partitions whose offsets are requested from their leaders at a time.
 const MAX_QUERIES: usize = 1000;
 
 /// Watches the disk of this member.
@@ -31,8 +31,8 @@ pub(crate) struct SpaceWatch {
 }
 
 impl SpaceWatch {
-    /// Watches the disk until the future is dropped. Also reports the compacted topics to the logs, so that space is
-    /// reserved for their compaction.
+    /// Watches the disk's free space until the future is dropped. Also tells `Logs` which topics are compacted, so that
+    /// it reserves space for their compaction.
     pub async fn run(self, interval: Duration) {
         let mut changed = self.catalog.changed();
         let mut known = Arc::default();

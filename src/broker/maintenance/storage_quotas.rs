@@ -14,7 +14,7 @@ use storage::clock::next_tick;
 use storage::ids::PartitionId;
 use tokio::time::{sleep, sleep_until};
 
-/// The time between two measurements.
+/// The time between two measurements of the partitions' sizes.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of partitions in one query.
 const MAX_QUERIES: usize = 1000;
@@ -64,7 +64,7 @@ pub(crate) struct StorageMeter {
 }
 
 impl StorageMeter {
-    /// Measures at each `INTERVAL`, until the future is dropped.
+    /// Measures the stored bytes of each scope with a storage quota, once per `INTERVAL`, until the future is dropped.
     pub async fn run(mut self) {
         loop {
             sleep_until(next_tick(INTERVAL)).await;
@@ -87,8 +87,9 @@ impl StorageMeter {
         }
     }
 
-    /// Closes the active segments that have grown large relative to their storage quota. Space is freed only in whole
-    /// segments, so deleted records in large active segments could otherwise use up the quota.
+    /// Closes the active segments that have grown large relative to the storage quota that applies to their topic.
+    /// Space is freed only in whole segments, so deleted records in large active segments could otherwise use up the
+    /// quota.
     fn roll_segments(&self, partitions: &[PartitionQuery], quotas: &BTreeMap<Scope, u64>) {
         let mut counts = BTreeMap::<Scope, u64>::new();
         for scope in partitions.iter().flat_map(|partition| scopes_of(&partition.topic)) {
@@ -103,7 +104,7 @@ impl StorageMeter {
         }
     }
 
-    /// The bytes in each scope of `quotas`.
+    /// Measures the stored bytes of each scope that has an entry in `quotas`.
     async fn measure(&mut self, catalog: &CatalogState, quotas: &BTreeMap<Scope, u64>) -> BTreeMap<Scope, u64> {
         let known = std::mem::take(&mut self.sizes);
         let mut bytes: BTreeMap<Scope, u64> = quotas.keys().map(|scope| (*scope, 0)).collect();

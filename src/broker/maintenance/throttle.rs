@@ -1,4 +1,5 @@
-//! Limits the work that replaces segments: compaction, relocation and repair.
+//! Limits the background work that rewrites segments: compaction, repair, and relocation (copying records out of the
+//! write-ahead log).
 
 use crate::ranges::LocalRange;
 use partition_log::{Logs, RewriteError, RewriteResult};
@@ -9,7 +10,7 @@ use storage::ids::PartitionId;
 use storage::threads;
 use tokio_util::sync::CancellationToken;
 
-/// The maximum read rate, so that clients keep most of the disk's bandwidth.
+/// The maximum rate at which background rewrites read segments. It leaves most of the disk's bandwidth to clients.
 const BYTES_PER_SECOND: f64 = 200e6;
 
 #[derive(Clone)]
@@ -42,8 +43,8 @@ impl Throttle {
         }
     }
 
-    /// A function to call with the size of each read while a segment is replaced. It limits the rate, and fails when
-    /// the node stops or disk space runs out.
+    /// Returns a function to call with the size of each read while a segment is rewritten. That function sleeps to
+    /// limit the read rate. It fails if the node is stopping, or if the disk is almost full.
     pub fn steady(&self, replica: &LocalRange) -> impl Fn(usize) -> RewriteResult<()> + Clone + Send + use<> {
         let stop = self.stop.clone();
         let logs = self.logs.clone();

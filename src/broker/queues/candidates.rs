@@ -1,5 +1,5 @@
-//! Decides which records of a window a worker may get. It applies the queue's limits, and keeps records that often fail
-//! apart from other records.
+//! Decides which records of a window a worker may get. It applies the queue's limits. Records that have failed often
+//! are delivered in small groups or alone.
 
 use super::led::LedWindow;
 use super::spans::RECORD_BYTES;
@@ -7,8 +7,8 @@ use super::window::Window;
 use super::{RecordState, Span, WindowCommand};
 use std::ops::Range;
 
-/// The maximum number of records in one delivery if these records have already used half of their allowed delivery
-/// attempts. On its last attempt, a record is delivered alone. Otherwise a record that crashes its worker would also
+/// The maximum number of records in one delivery, once these records have used half of their allowed delivery attempts.
+/// On its last attempt, a record is delivered alone. Without these limits, a record that crashes its worker would also
 /// use up the attempts of all records delivered with it (KAFKA-17541).
 const SUSPECT_RECORDS: i64 = 16;
 
@@ -52,8 +52,8 @@ impl Candidates {
             let capacity = (limit - in_flight(window, led.max_unfinished, stored.start)).min(stored.end - next);
             let affordable = (table.remaining_capacity(window, led.command.max_bytes) / RECORD_BYTES) as i64;
             // Limit how many records are redelivered, so that workers never hold more than the queue's limit on
-            // unfinished records. More than that may be waiting, after redelivery delays have ended or the limit was
-            // lowered. A Kafka share group is exempt, because it acquires whole batches.
+            // unfinished records. The records that wait for redelivery can exceed that limit, after redelivery delays
+            // have ended or the limit was lowered. A Kafka share group is exempt, because it acquires whole batches.
             let free = if led.is_share_group {
                 i64::MAX
             } else {
@@ -73,13 +73,15 @@ impl Candidates {
         self.available.is_empty() && self.capacity <= 0
     }
 
-    /// Narrows the candidates, so that records that have failed often are not delivered together with other records.
-    /// `has_records` says whether the worker already gets other records. Returns a limit on the number of records if
-    /// the remaining candidates are such failing records, and otherwise `None`.
+    /// Narrows the candidates for delivery, so that *suspects* (records whose delivery has failed often) are not
+    /// delivered together with other records. `has_records` says whether the worker already gets other records.
+    ///
+    /// If the remaining candidates are suspects, returns how many of them may be delivered at once. Otherwise returns
+    /// `None`.
     pub fn isolate_suspects(&mut self, command: &WindowCommand, has_records: bool) -> Option<i64> {
         let max_deliveries = command.max_deliveries?;
-        // As in Kafka, a share group (whose workers have sessions) isolates a record only after at least two failed
-        // deliveries.
+        // As in Kafka, a record of a share group needs at least two failed deliveries to be a suspect. Only the workers
+        // of share groups have sessions.
         let least = if command.worker.session.is_some() { 2 } else { 1 };
         let is_suspect = |span: &Span| span.deliveries >= max_deliveries.div_ceil(2).max(least);
         let first = self.available.iter().position(is_suspect)?;
@@ -95,7 +97,7 @@ impl Candidates {
     }
 }
 
-/// The number of unfinished records that count towards the queue's limit.
+/// The number of the window's records that count towards `limit`, the queue's limit on unfinished records.
 fn in_flight(window: &Window, limit: i64, log_start: i64) -> i64 {
     // After the queue was reset to an earlier offset, unfinished records may lie beyond its next new offset,
     // `window.next`. They will be delivered as new records, so they must not count against the capacity for new

@@ -1,4 +1,4 @@
-//! Builds the commands of a window. `proto/tessaridb/queues/v1/windows.proto` defines them.
+//! Builds the Raft commands that change a queue's window. `proto/tessaridb/queues/v1/windows.proto` defines them.
 
 use super::generated::{AcknowledgedRun, Change};
 use super::{Acknowledgement, Acknowledgements, OffsetRun, QueuePartition, WindowChange, Worker};
@@ -61,7 +61,7 @@ impl Acknowledgements {
         all
     }
 
-    /// Accepts the held records that have these ids.
+    /// Acknowledges the held records that have these Redis entry ids, with the outcome `Accept`.
     pub fn accept_ids(ids: &[EntryId]) -> Self {
         let runs = ids.iter().filter_map(|id| {
             let start = offset_of(*id)?.0;
@@ -78,7 +78,8 @@ impl Acknowledgements {
         }
     }
 
-    /// Adds an outcome for a range of offsets. An adjacent run with the same outcome is extended.
+    /// Adds an outcome for a range of offsets. If the previously added range ends at `start` and has the same outcome,
+    /// the two are merged.
     pub fn push(&mut self, outcome: Acknowledgement, Range { start, end }: Range<i64>) {
         match self.runs.last_mut() {
             Some(last) if last.end == start && last.outcome() == outcome => last.end = end,

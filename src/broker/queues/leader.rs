@@ -1,4 +1,4 @@
-//! Serves requests about the windows that this node leads, and ends their expired locks.
+//! Serves queue requests for the partitions that this node leads, and ends the expired locks on their records.
 
 use super::generated::queue_request::Operation;
 use super::generated::{QueuePartitionResponse, QueueRequest, Ready, WaitRequest};
@@ -36,7 +36,7 @@ pub(super) struct QueueLeader {
     pub clock: Arc<Clock>,
     pub planner: Planner,
     pub metrics: Arc<BrokerMetrics>,
-    /// Signals that a window or a leadership has changed.
+    /// Signals that a queue's window, or the leadership of a range, has changed.
     pub changes: watch::Sender<()>,
 }
 
@@ -53,7 +53,7 @@ impl QueueLeader {
         LedWindow::find(&self.local.ranges, target, worker, self.clock.now_ms())
     }
 
-    /// Returns a response for each target.
+    /// Executes the request, and returns one response for each queue partition in it.
     pub async fn serve(&self, request: QueueRequest) -> Vec<QueuePartitionResponse> {
         let targets = request.targets.clone();
         let has_replica = request.has_replica.clone();
@@ -224,8 +224,8 @@ impl QueueLeader {
         Ok(led.with_window(|window, _| window.spans.within(ALL).filter(Span::is_dead).take(most).collect()))
     }
 
-    /// Ends locks and delays when they are due, and deletes the windows of dropped queues, until the future is dropped.
-    /// No timer is set while no record is held or delayed.
+    /// Releases records whose lock or redelivery delay has expired, and deletes the windows of dropped queues. Runs
+    /// until the future is dropped. No timer is set while no record is locked or delayed.
     pub async fn run(&self) {
         let mut changes = self.changes.subscribe();
         let mut catalog = self.local.ranges.catalog.changed();
@@ -253,7 +253,8 @@ impl QueueLeader {
             replica.view.windows.lock().note_leadership(term);
             for (target, window) in replica.view.windows.lock().iter() {
                 let topic = target.partition().topic;
-                // The backup still reads these windows. They are deleted with their topic.
+                // Skip the windows of a dropped topic that the backup still reads. They are deleted together with the
+                // topic.
                 if catalog.kept_topic(topic).is_some() || replica.view.is_closed(topic) {
                     continue;
                 }
@@ -279,7 +280,8 @@ impl QueueLeader {
         if commands.is_empty() {
             return next_due_ms;
         }
-        // The next sweep repeats failed commands. A range without a majority must not delay the other ranges for long.
+        // Limit the wait, so that a range without a majority does not delay the other ranges for long. Failed commands
+        // are repeated by the next call of `sweep`.
         let deadline = Instant::now() + 4 * SWEEP_PAUSE;
         let commands = commands.into_iter().take(MAX_SWEPT);
         join_all(

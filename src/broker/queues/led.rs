@@ -112,7 +112,7 @@ impl LedWindow {
         })
     }
 
-    /// Records the time at which the worker last requested records.
+    /// Records that the worker has just requested records.
     pub fn note_seen(&self) {
         let WindowCommand {
             target, worker, now_ms, ..
@@ -141,7 +141,8 @@ impl LedWindow {
         start.0..end.0
     }
 
-    /// Submits a change. Once this function returns, the change is ordered before later changes.
+    /// Submits a change to the window, and returns a future for its result. The order of changes is fixed as soon as
+    /// that future is returned.
     pub async fn submit(
         &self,
         change: Option<WindowChange>,
@@ -190,8 +191,8 @@ impl LedWindow {
         }
     }
 
-    /// Reads the records in the spans of `query`, on a blocking thread. The callback `more` then runs on that thread,
-    /// and may select further records.
+    /// Reads the records in the offset spans of `query`, on a blocking thread. The callback `more` then runs on that
+    /// thread, and may select further records.
     pub async fn read(
         &self,
         query: ReadRequest,
@@ -276,7 +277,7 @@ fn summary(window: &Window, stored: std::ops::Range<i64>, now_ms: i64) -> Window
     }
 }
 
-/// The held records and the workers that an inspection asks for.
+/// Lists the window's workers and the records that they hold, as far as `inspection` selects them.
 fn list(window: &Window, inspection: Inspection, now_ms: i64) -> InspectedWindow {
     let mut response = InspectedWindow::default();
     let mut left = inspection.records.min(MAX_RECORDS as u64) as i64;

@@ -38,14 +38,14 @@ pub(super) struct Planner {
     wakeups: Arc<Wakeups>,
 }
 
-/// The acquisitions that wait or are in flight for one window.
+/// The workers' requests to acquire records from one queue partition that are waiting or in flight.
 struct ReservationQueue {
     permit: Arc<Semaphore>,
     reserved: Vec<Reserved>,
 }
 
-/// Registers an acquire request with its window, and keeps the offsets chosen for it from being chosen for other
-/// workers. Dropping it frees those offsets.
+/// Registers a worker's request to acquire records from a queue partition. The offsets chosen for the request are not
+/// given to other workers until this value is dropped.
 struct Reservation<'p> {
     planner: &'p Planner,
     target: QueuePartition,
@@ -105,8 +105,8 @@ impl Planner {
         if runs.is_empty() {
             return Ok(ok(acquired).boxed());
         }
-        // Only Redis consumers have `is_listed`. They need an id for each record, so fail if the time part of an id was
-        // lost.
+        // `is_listed` marks a Redis consumer, which needs an entry id for each record. Fail if the timestamp that the
+        // id begins with was lost.
         if worker.is_listed && acquired.records.batches.iter().any(|batch| batch.id_ms.is_none()) {
             return Err(QueueError::Unreadable);
         }
@@ -129,8 +129,8 @@ impl Planner {
         }))
     }
 
-    /// Finds the records that a worker could get now, skipping those reserved for other workers. Stops collecting
-    /// records for redelivery once it has `records` of them.
+    /// Finds the records that a worker could get now, skipping those reserved for other workers. `records` limits how
+    /// many records are collected for redelivery.
     fn candidates(&self, led: &LedWindow, records: i64) -> Candidates {
         // Read the reserved offsets before reading the window. An acquisition that is applied between the two reads is
         // then seen in both places. In the opposite order, it would be seen in neither.
@@ -226,7 +226,7 @@ impl Drop for Reservation<'_> {
             queues.remove(&self.target);
         }
         drop(queues);
-        // Wake the waiting workers, because the reservation may have hidden records from them.
+        // Wake the waiting workers. They may have skipped records because these were reserved until now.
         if self.reserved.is_some() {
             self.planner.wakeups.wake(&[self.target.partition()]);
         }

@@ -117,8 +117,8 @@ impl Selection {
         }
     }
 
-    /// Returns consecutive offsets from `wanted.start` on that either all have a record or all have none. `None` if
-    /// taking another batch would exceed the byte limit.
+    /// Returns a span of offsets that begins at `wanted.start`. Either every offset in the span has a record, or none
+    /// has. `None` if reading another batch would exceed the byte limit.
     fn run_at(&mut self, wanted: Range<i64>) -> Result<Option<OffsetRun>, QueueError> {
         let start = wanted.start;
         let run = |end, is_gone| {
@@ -167,7 +167,7 @@ impl Selection {
             Err(ReadError::OutOfRange { log_start, .. }) if log_start.0 > wanted.start => {
                 return Ok((VecDeque::new(), log_start.0));
             }
-            // The log itself reports any damage, so the cause is dropped here.
+            // The read error need not be passed on, because the partition log itself reports any damage.
             Ok(_) | Err(_) => return Err(QueueError::Unreadable),
         };
         let mut batches = VecDeque::new();

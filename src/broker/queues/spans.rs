@@ -121,7 +121,7 @@ impl Spans {
             })
     }
 
-    /// The number of records in a state.
+    /// The number of records whose state is `state`.
     pub fn count(&self, state: RecordState) -> i64 {
         self.by_state[state as usize]
     }
@@ -154,8 +154,8 @@ impl Spans {
     /// Stores `span`, replacing the previous state of its records. If a worker holds the span, `add_worker` must have
     /// been called for that worker.
     pub fn put(&mut self, span: Span) {
-        // Count the new span before removing the old state of its records. Otherwise a worker that keeps these records
-        // could briefly hold none, and would be forgotten.
+        // Add the new span to the totals before removing the old state of its records. Otherwise, if the same worker
+        // held these records before, its count could briefly drop to zero, and the worker would be forgotten.
         self.add_to_totals(span, span.records());
         self.remove(span.offsets());
         self.by_start.insert(span.start, span);
@@ -263,7 +263,7 @@ impl Spans {
         assert_eq!(*self, recounted, "the totals match the spans");
     }
 
-    /// Forgets a worker that holds nothing.
+    /// Forgets a worker. The worker must not hold any records.
     pub fn remove_worker(&mut self, key: u64) {
         if let Some(known) = self.workers.remove(&key) {
             self.worker_bytes -= worker_bytes(&known.worker);

@@ -49,7 +49,7 @@ impl WindowTable {
         self.windows.get(&target)
     }
 
-    /// Notes that the workers with these keys have asked the leader for records.
+    /// Records that workers have asked the leader for records of `target` at `now_ms`. `keys` identifies these workers.
     pub(super) fn note_seen(&mut self, target: QueuePartition, keys: &[u64], now_ms: i64) {
         if let Some(window) = self.windows.get_mut(&target) {
             keys.iter().for_each(|key| window.spans.note_seen(*key, now_ms));

@@ -28,7 +28,7 @@ const MAX_PERMIT_TIME: Duration = Duration::from_millis(100);
 /// The minimum time between two reports that tell the partition leaders which Redis consumers are waiting for records.
 const REPORT_PAUSE: Duration = Duration::from_millis(100);
 
-/// A record count that wakes every worker of a wait queue.
+/// Pass this as the number of available records to wake every waiting worker.
 const ALL_RECORDS: i64 = i64::MAX;
 
 /// Given to a worker that was woken because records are ready. While the permit exists, other workers are not woken for
@@ -38,7 +38,8 @@ pub struct WakePermit {
     _receiver: Option<watch::Receiver<()>>,
 }
 
-/// The wait queues of this node, keyed by their sorted partitions.
+/// This node's lines of workers that wait for records. Each line is keyed by the sorted list of partitions that its
+/// workers wait on.
 #[derive(Default)]
 pub(super) struct WaitQueues(Mutex<BTreeMap<Vec<QueuePartition>, Arc<WaitQueue>>>);
 
@@ -123,8 +124,8 @@ impl Queues {
         }
     }
 
-    /// Returns how many records are ready at the first leader that responds. An error yields `ALL_RECORDS`, so that
-    /// every worker wakes and sees it.
+    /// Waits for records at the leaders of the queue's partitions, and returns how many are ready at the first leader
+    /// that responds. After an error, returns at least `ALL_RECORDS`, so that every worker wakes and sees the error.
     async fn wait_at_leaders(&self, wait_queue: &WaitQueue) -> i64 {
         let request = WaitRequest {
             wait_ms: MAX_WAIT.as_millis() as u64,
@@ -166,7 +167,7 @@ impl WaitQueues {
 }
 
 impl WaitQueue {
-    /// Wakes the workers that have waited longest, until their requests add up to `records`.
+    /// Wakes workers, longest waiting first, until they have together asked for at least `records` records.
     fn wake(&self, mut records: i64) {
         let mut state = self.state.lock();
         while records > 0

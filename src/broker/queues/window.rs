@@ -36,7 +36,7 @@ pub(crate) struct Window {
     pub(super) next: i64,
     pub(super) spans: Spans,
     pub(super) cursor: GroupCursor,
-    /// The number of rejected and exhausted records that are finished.
+    /// The number of archived records: those that are finished because they were rejected or used up their deliveries.
     pub(super) archived: i64,
     /// The Raft term in which Kafka share consumers acquired the records that they hold. Their locks end when the term
     /// changes. `None` if no share consumer holds records.
@@ -105,8 +105,8 @@ impl Window {
         self.spans.workers().get(&worker.key()).map(|known| &known.worker)
     }
 
-    /// Whether a lock or a delay has ended, or the clock was set back. Applying any command would then update the
-    /// window.
+    /// Whether the window is outdated: a record's lock or redelivery delay has ended, share consumers hold records from
+    /// a Raft term other than `term`, or the clock was set back. Applying any command would then update the window.
     pub(super) fn has_expired(&self, term: u64, now_ms: i64) -> bool {
         self.session_term.is_some_and(|own| own != term)
             || self.spans.next_due_ms().is_some_and(|due| due <= now_ms)
@@ -235,7 +235,7 @@ impl Window {
         for run in &acquisition.runs {
             let earlier = run.start..run.end.min(self.next);
             let mut spans = self.select(earlier, |span| span.state() == RecordState::Available);
-            // Take new records only if these offsets include `next`, the first undelivered offset. If they start beyond
+            // Take new records only if `run` includes `next`, the first undelivered offset. If `run` starts beyond
             // `next`, the leader expected an earlier acquisition to take the records in between, and that acquisition
             // failed. Moving `next` would then skip those records.
             if run.offsets().contains(&self.next) {
@@ -251,8 +251,8 @@ impl Window {
             }
             for mut span in spans {
                 if run.is_gone {
-                    // These offsets are skipped, so finish them, except for records that a worker still holds from
-                    // before the queue's position was reset. Those stay pending, as in Redis.
+                    // The queue skips these offsets, so mark them as finished. The exception is a record that a worker
+                    // acquired before the queue's position was reset, and still holds. It stays pending, as in Redis.
                     for unheld in self.select(span.offsets(), |span| span.holder.is_none()) {
                         self.spans.remove(unheld.offsets());
                     }
@@ -271,8 +271,9 @@ impl Window {
         acquired
     }
 
-    /// Updates what Redis reports about the group after `delivered`: the last delivered id and `entries_read`. As in
-    /// Redis, an unknown `entries_read` becomes known when a delivery includes the first or the last record of the log.
+    /// Updates what Redis reports about the group once the records in `delivered` were delivered: the last delivered id
+    /// and `entries-read`. As in Redis, an unknown `entries-read` becomes known when a delivery includes the first or
+    /// the last record of the log.
     fn advance_cursor(&mut self, delivered: Span, acquisition: &Acquisition) {
         let entries_read = match self.cursor.entries_read {
             _ if delivered.start <= acquisition.log_start => Some(delivered.end),

@@ -30,12 +30,13 @@ pub struct BatchQuery {
 /// The result of a [`BatchQuery`]: consecutive batches of one partition.
 #[derive(Clone, Debug)]
 pub struct BatchRun {
-    /// The partition's offsets, taken before the read.
+    /// The partition's log start, high watermark and log end, as they were just before the read.
     pub offsets: PartitionOffsets,
     /// The first offset read: the requested offset, or the log start if that is higher. In a backward read, the offset
     /// of the first batch.
     pub from: Offset,
-    /// Empty at the end of the log or, in a backward read, at its start.
+    /// The batches that were read. Empty if the read began at the end of the log or, for a backward read, at the log's
+    /// start.
     pub batches: Vec<StoredBatch>,
 }
 
@@ -131,7 +132,7 @@ impl LocalReader {
 
     fn read_slice(&self, partition: &ServedPartition, from: Offset, max_bytes: usize) -> Result<Slice, AccessError> {
         let read = self.read_within(partition, from, ReadLimit::at_least_one(max_bytes), DiskAccess::Wait)?;
-        // `DiskAccess::Wait` always gives a result.
+        // With `DiskAccess::Wait`, `read` is never `None`, so this error can't occur.
         read.map(|(_, slice)| slice).ok_or(AccessError::NotLeader)
     }
 
@@ -176,7 +177,7 @@ impl LocalReader {
                 }
                 match with_times(log, &header, batch) {
                     Some(batch) => batches.push(batch),
-                    // The batch was deleted after the read.
+                    // The log start has advanced since the batch was read, so the batch may be deleted. Read again.
                     None if log.log_start() > offsets.log_start => continue 'read,
                     None => return Err(AccessError::NotLeader),
                 }
@@ -195,7 +196,8 @@ impl LocalReader {
         offsets: &PartitionOffsets,
     ) -> Result<Bytes, AccessError> {
         let stored = (offsets.high_watermark - offsets.log_start) as u64;
-        // Estimate how many records of average size fit into `max_bytes`. If the last records are larger, fewer fit.
+        // Estimate how many records fit into `max_bytes`, from their average size. The loop lowers the estimate if the
+        // last records are larger than average.
         let mut count = (query.max_bytes as u64).saturating_mul(stored) / offsets.size.max(1);
         loop {
             count = count.clamp(1, stored);

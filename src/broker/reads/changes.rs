@@ -42,7 +42,7 @@ impl ChangeTrackers {
         }
     }
 
-    /// Records that any partition may have changed. [`Self::signal_all`] must follow.
+    /// Records that any partition may have changed. The caller must call [`Self::signal_all`] afterwards.
     pub fn mark_all(&mut self) {
         for tracked in self.by_number.values_mut() {
             tracked.is_all_changed = true;
@@ -143,7 +143,7 @@ impl ChangeTracker {
 impl Drop for ChangeTracker {
     fn drop(&mut self) {
         let tracked = self.trackers().lock().by_number.remove(&self.number);
-        // Appends wait for the lock, so it is released after each partition.
+        // Take the lock separately for each partition, because holding it for the whole loop would delay appends.
         for id in tracked.into_iter().flat_map(|tracked| tracked.all) {
             self.trackers().lock().unchanged.remove(&(id, self.number));
         }

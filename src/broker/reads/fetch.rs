@@ -1,6 +1,7 @@
 //! Serves fetches from the log of a partition's leader.
 //!
-//! Cold data is loaded on blocking threads, so that async workers don't wait for it. See [`MAX_WARM_PASSES`].
+//! Data that is not in memory is *cold*. It is loaded on blocking threads, so that async workers don't wait for the
+//! disk. See [`MAX_WARM_PASSES`].
 //!
 //! ```text
 //!   a pass over the partitions of a fetch, DiskAccess::Avoid --> all in memory: respond
@@ -18,7 +19,8 @@ use partition_log::{DiskAccess, Offset, PlannedRead, ReadError, ReadLimit, Slice
 use std::collections::BTreeSet;
 use storage::ids::PartitionId;
 
-/// Maximum number of concurrent cold reads. Further reads wait, so that other blocking work gets threads, too.
+/// Maximum number of concurrent reads that wait for the disk (cold reads). Further reads are queued, so that other
+/// blocking work gets threads, too.
 pub(crate) const MAX_COLD_READS: usize = 32;
 
 /// Maximum number of concurrent read-aheads. Further read-aheads are skipped.
@@ -74,7 +76,8 @@ pub struct ReadPass {
     left: ReadLimit,
     disk: DiskAccess,
     cold: Vec<PlannedRead>,
-    /// The reads that the next fetch will make, in partitions that have more records.
+    /// The reads that the client's next fetch is expected to make: one for each partition that has more records than
+    /// this pass has read.
     next: Vec<PlannedRead>,
     /// Whether any read in `next` begins with data that is not in memory.
     is_next_cold: bool,

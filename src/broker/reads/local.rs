@@ -1,4 +1,5 @@
-//! Reads stored bytes and a partition's offsets, and finds the ends of epochs.
+//! Reads from the partitions on this node: their stored batches, their offsets, and the offset at which a leader epoch
+//! ends.
 
 use crate::machine::MachineParts;
 use crate::ranges::Ranges;
@@ -30,7 +31,7 @@ impl ServedPartition {
     pub fn epoch_end(&self, epoch: i32) -> Option<(i32, Offset)> {
         let log_end = self.offsets().log_end;
         if epoch >= self.leader_epoch {
-            // The current epoch may have no record yet. Later epochs are unknown.
+            // The current epoch ends at the log end, even if it has no record yet. Later epochs are unknown.
             return (epoch == self.leader_epoch).then_some((epoch, log_end));
         }
         let log = self.log.as_ref()?;

@@ -19,7 +19,7 @@ pub enum OffsetQuery {
     /// Like `Offsets`, but without a read barrier, so the offsets may be too low. Never return them to a client as a
     /// final result.
     Unconfirmed,
-    /// The log start, and the epoch of its record.
+    /// The log start offset, and the leader epoch of the record at that offset.
     Earliest,
     /// The first record at or after a timestamp.
     ByTimestamp(i64),
@@ -57,7 +57,7 @@ impl OffsetQuery {
 /// The result of an [`OffsetQuery`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffsetQueryResult {
-    /// The partition's own offsets, taken before the search.
+    /// The partition's offsets, such as its log start and end, as they were before the search.
     pub offsets: PartitionOffsets,
     /// The match of the search. `None` if nothing matched or the query has no search.
     pub found: Option<OffsetMatch>,
@@ -194,7 +194,7 @@ fn find_max_timestamp(log: &PartitionLog) -> Result<Option<OffsetMatch>, ReadErr
 /// `BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES` of each batch.
 fn find(log: &PartitionLog, mut offset: Offset, timestamp: i64) -> Result<Option<OffsetMatch>, ReadError> {
     let limit = BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES;
-    // A second batch is needed only if the matching records of the first batch lie below the log start.
+    // The loop reads a second batch only if the first batch's matching records lie below the log start.
     while let Some((header, batch)) = read_batch(log, offset)? {
         let found = find_by_timestamp(&batch, log.log_start(), timestamp, limit);
         if let Some((offset, timestamp)) = found.map_err(|why| storage(header.base_offset, why))? {

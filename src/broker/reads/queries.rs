@@ -100,7 +100,7 @@ impl Queries {
         self.remote.read_batch_runs(&queries, results).await
     }
 
-    /// Reads the partitions that this node leads, and the followed partitions whose replicas are current enough.
+    /// Reads the partitions that this node leads, and those for which its follower replica is sufficiently up to date.
     async fn read_current(&self, queries: &[BatchQuery]) -> Vec<Result<BatchRun, AccessError>> {
         let followed: BTreeSet<RangeId> = queries
             .iter()
@@ -119,8 +119,8 @@ impl Queries {
         results
     }
 
-    /// Whether read leases cover all results that came from follower replicas. Requests the leases that are missing or
-    /// old.
+    /// Returns whether every result that was read from a follower replica is covered by a read lease. Also requests the
+    /// read leases that are missing or need renewal.
     fn use_leases(&self, queries: &[BatchQuery], results: &[Result<BatchRun, AccessError>]) -> bool {
         let mut is_covered = true;
         for (query, result) in queries.iter().zip(results) {

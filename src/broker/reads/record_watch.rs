@@ -8,7 +8,7 @@ use std::time::Duration;
 use storage::ids::PartitionId;
 use tokio::sync::watch;
 
-/// A subscription to the records and the leaders of some partitions.
+/// Watches some partitions for new records and for leader changes.
 pub struct RecordWatch<'b> {
     local: Subscription,
     remote: &'b RemoteReader,

@@ -225,8 +225,8 @@ impl MemberServer {
             if over && (pass.failed || pass.seen != reported) {
                 self.send(pass, &requested, named, sender).await?;
             } else if !over && pass.seen.available > reported.available {
-                // Update only the byte count, because only that is sent now. `reported.offsets` stays as last sent, so
-                // that a changed high watermark or log start is still noticed and sent when the fetch ends.
+                // Only the number of available bytes is sent now, so update only that. `reported.offsets` stays as last
+                // sent, so that a changed high watermark or log start is still noticed and sent when the fetch ends.
                 reported.available = pass.seen.available;
                 sender.send(Part::Available(reported.available as u64)).await;
             }
@@ -261,7 +261,7 @@ impl MemberServer {
         Ok(())
     }
 
-    /// Reads all partitions of the fetch. Cold data is first loaded on a blocking thread.
+    /// Reads all partitions of the fetch. Data that is not in memory is first loaded on a blocking thread.
     async fn read_pass(&self, requested: &RemoteFetchRequest) -> PassResults {
         let limit = ReadLimit {
             max_bytes: requested.max_bytes,
@@ -301,7 +301,7 @@ impl MemberServer {
 /// the reads.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct FetchProgress {
-    /// Bytes that count towards `min_bytes`.
+    /// The bytes that count towards the fetch request's `min_bytes`.
     available: usize,
     /// The sum of the partitions' high watermarks, and the sum of their log starts. Offsets only grow, so a change in
     /// any partition changes a sum.

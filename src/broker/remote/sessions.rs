@@ -18,10 +18,11 @@ use std::time::Duration;
 use storage::ids::PartitionId;
 use tokio::time::Instant;
 
-/// Maximum total size of a leader's sessions, in partitions: about 32 MiB. Beyond it, the least recently used sessions
-/// are evicted.
+/// The maximum number of partitions in all fetch sessions of a leader together, which take about 32 MiB of memory.
+/// Beyond this limit, the least recently used sessions are evicted.
 const MAX_TOTAL_SIZE: usize = 160_000;
-/// The fixed memory cost of a fetch session, expressed as a number of partitions. It counts towards `MAX_TOTAL_SIZE`.
+/// The fixed memory cost of a fetch session, expressed as the number of partitions that would take as much memory. It
+/// counts towards `MAX_TOTAL_SIZE`.
 const SESSION_SIZE: usize = 16;
 /// A session that has been unused for this long is removed the next time any session is used.
 const EXPIRY: Duration = Duration::from_secs(120);
@@ -52,15 +53,15 @@ impl RemoteSession {
         self.added.insert(id, (from, log_start));
     }
 
-    /// Removes a partition that was added.
+    /// Removes an idle partition from the session, so that the leader stops watching it.
     pub fn remove(&mut self, id: PartitionId) {
         if self.added.remove(&id).is_none() {
             self.removed.insert(id);
         }
     }
 
-    /// Takes the changes to send with the next fetch. If that fetch gets no response, the session must not be used
-    /// again.
+    /// Takes the added and removed partitions that must be sent with the next fetch. If that fetch gets no response,
+    /// the session must not be used again.
     pub fn take_changes(&mut self) -> Self {
         let changes = std::mem::replace(self, Self::new(self.id));
         self.is_new = false;
@@ -90,7 +91,7 @@ pub(super) struct LeaderSession {
 
 impl LeaderSession {
     /// Adds and removes the session's partitions as `update` says. Applying an update twice is harmless. Returns the
-    /// session's memory cost: its number of partitions plus `SESSION_SIZE`.
+    /// session's memory cost, measured in partitions: their number, plus a fixed overhead of `SESSION_SIZE`.
     fn apply(&self, local: &LocalReader, update: FetchSessionUpdate) -> usize {
         let mut idle = self.idle.lock();
         for id in crate::command::from_columns(update.removed_topics, update.removed_indexes) {

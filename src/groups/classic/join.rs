@@ -28,8 +28,8 @@ impl ClassicGroup {
             self.join_new(join, waiter, now);
         } else if self.pending.contains_key(&id) {
             if join.instance.is_some() {
-                // Only dynamic members get an id through MEMBER_ID_REQUIRED, so a static member can't join with such an
-                // id.
+                // This id is pending: it was handed out with MEMBER_ID_REQUIRED. Only dynamic members get such ids, so
+                // refuse a static member.
                 return self.refuse_join(waiter, GroupError::UnknownMember, id);
             }
             self.admit(id, join, waiter, now);
@@ -194,8 +194,9 @@ impl ClassicGroup {
     }
 }
 
-/// Whether the new member subscribes to the same topics as its predecessor. The metadata itself may differ: sticky
-/// assignors include the owned partitions. Metadata that can't be decoded counts as equal.
+/// Whether `join` subscribes to the same topics as `member`, the static member that it replaces. The rest of the
+/// metadata may differ, because sticky assignors include the owned partitions in it. Metadata that can't be decoded
+/// counts as equal.
 fn same_topics(member: &ClassicMember, join: &JoinRequest, protocol: Option<&str>) -> bool {
     let Some(protocol) = protocol.filter(|_| &*join.protocol_type == consumer_protocol::CONSUMER) else {
         return true;

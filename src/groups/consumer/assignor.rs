@@ -155,7 +155,8 @@ impl<'p> PoolShares<'p> {
         }
     }
 
-    /// Keeps a partition with its current member. Returns `false` if the member may no longer have it.
+    /// Keeps a partition with its current member. Returns `false` if the partition no longer exists or is already kept,
+    /// or if the member no longer subscribes to its topic.
     fn keep(&mut self, member: usize, partition: PartitionId) -> bool {
         let exists = partition.index < self.pool.topics[&partition.topic];
         let stays = exists && self.pool.members.binary_search(&member).is_ok() && self.kept.insert(partition);
@@ -199,7 +200,7 @@ impl<'p> PoolShares<'p> {
         while let (Some((most, giver)), Some(&(least, taker))) = (by_load.pop_last(), by_load.first())
             && most > least + 1
         {
-            // Skip a member that has no partition of this pool's topics to give away.
+            // Skip a member that has no partition to give away among the topics that are being balanced.
             let Some(partition) = self.shares.get_mut(&giver).and_then(Vec::pop) else {
                 continue;
             };

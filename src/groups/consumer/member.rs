@@ -22,7 +22,7 @@ pub(super) struct ConsumerMember {
     pub(super) assignor: Option<Assignor>,
     /// The assignment protocols of a classic member. Empty for a KIP-848 member.
     pub(super) protocols: Vec<AssignmentProtocol>,
-    /// In milliseconds.
+    /// The session timeout, in milliseconds.
     pub(super) session_timeout: u32,
     /// In milliseconds.
     pub(super) rebalance_timeout: u32,
@@ -75,8 +75,8 @@ impl ConsumerMember {
     }
 
     /// Whether the member holds exactly the partitions of its target assignment. A KIP-848 member must also have
-    /// reached `assignment_epoch`. A classic member need not, because it rejoins, and so gets a new epoch, only if its
-    /// partitions change.
+    /// reached `assignment_epoch`. A classic member is exempt from that: it gets a new epoch only when its partitions
+    /// change.
     pub(super) fn is_reconciled(&self, assignment_epoch: i32) -> bool {
         // A member that has reached the assignment epoch has no assigned partition outside its target assignment, so
         // comparing the sizes is enough.

@@ -16,7 +16,8 @@ use std::collections::BTreeSet;
 use storage::ids::PartitionId;
 
 /// The assignors that come with Kafka's clients. A classic group that uses one of them can be converted to KIP-848 even
-/// if its assignments have user data. The conversion loses that data, but librdkafka, which adds it, does not need it.
+/// if its assignments have user data. The conversion loses that data. This is harmless: librdkafka adds such data, but
+/// does not need it.
 const STANDARD_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
 
 /// Maximum size of a classic group that can be converted to KIP-848. It is limited because the group is decoded while

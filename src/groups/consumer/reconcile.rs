@@ -163,7 +163,7 @@ impl ConsumerGroup {
         has_changed
     }
 
-    /// Restarts a member's session.
+    /// Restarts a member's session timeout.
     pub(super) fn renew(&mut self, id: &str, now: Millis) {
         if let Some(member) = self.members.get_mut(id) {
             member.session_deadline = now + Millis::from(member.session_timeout);

@@ -41,8 +41,8 @@ impl ConsumerGroup {
                 target: decode(&row.target).into_keys().collect(),
                 assigned: decode(&row.assigned),
                 revoking: decode(&row.revoking),
-                // Whether the member has reported its assignment is not stored, and the member may never report it
-                // again. So repeat the assignment for one session timeout.
+                // The stored group does not say whether the member has confirmed its assignment, and the member may
+                // never confirm it again. So include the assignment in its heartbeat responses for one session timeout.
                 repeat_assignment_until: now + Millis::from(row.session_timeout_ms),
                 session_deadline: now + Millis::from(row.session_timeout_ms),
                 ..ConsumerMember::new(id, row.instance.as_deref().map(Arc::from), client)

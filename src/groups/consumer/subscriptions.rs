@@ -1,6 +1,8 @@
-//! The distinct subscriptions of a group's members, and their topics. Most groups have a single subscription.
+//! The distinct subscriptions of a group's members, and the topics that each one matches. Most groups have a single
+//! subscription.
 //!
-//! Topics are not stored. They are resolved again when the catalog changes, and by each new coordinator.
+//! The matching topics are kept only in memory. They are resolved again when the catalog changes, and by each new
+//! coordinator.
 
 use crate::topics::{NAME_BYTES, Subscription, TopicView, Topics};
 use std::collections::{BTreeMap, HashMap};
@@ -68,7 +70,7 @@ pub(crate) struct ResolveJob {
 /// The result of a [`ResolveJob`].
 pub(crate) struct ResolvedTopics {
     version: u64,
-    /// The topics of each subscription. `None` if the job gave up because they exceeded its memory limit.
+    /// The topics of each subscription. `None` if the job gave up because the topics exceeded its memory limit.
     topics: Option<Vec<(Arc<Subscription>, Topics)>>,
 }
 
@@ -178,7 +180,7 @@ impl Subscriptions {
     }
 
     /// Looks up the topics of each subscription that is new, or was last resolved with an older catalog than `view`.
-    /// Slow lookups are left to a background job. The topics may take up to `capacity` more bytes.
+    /// Slow lookups are left to a background job. The memory of the subscriptions may grow by at most `capacity` bytes.
     pub(super) fn refresh(&mut self, view: &TopicView, capacity: usize) {
         if self.is_job_running || self.version >= Some(view.version) {
             return;

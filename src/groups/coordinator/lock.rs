@@ -7,8 +7,8 @@ use std::ops::{Deref, DerefMut};
 #[derive(Default)]
 pub(crate) struct GroupsLock(Mutex<LiveGroups>);
 
-/// The guard of [`GroupsLock`]. When dropped, it logs the members that were removed. It releases the lock for that,
-/// because logging can block.
+/// The guard of [`GroupsLock`]. When dropped, it writes a log message for each group member that was removed. It
+/// releases the lock first, because logging can block.
 pub(crate) struct GroupsGuard<'l>(MutexGuard<'l, LiveGroups>);
 
 impl GroupsLock {

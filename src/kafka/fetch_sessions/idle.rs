@@ -29,8 +29,8 @@ pub(crate) enum ReadSource {
     Remote(NodeId),
 }
 
-/// The range of a partition, and the replica that serves a fetch of it. All partitions of a range usually have the same
-/// route.
+/// The route of a fetch for one partition: the partition's range, and the replica that serves the fetch. All partitions
+/// of a range usually have the same route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ReadRoute {
     pub range: RangeId,
@@ -52,8 +52,8 @@ pub(crate) struct IdlePartitions {
     by_route: BTreeMap<ReadRoute, BTreeSet<PartitionId>>,
     topics: BTreeMap<TopicId, IdleTopic>,
     topic_ids: BTreeMap<TopicKey, TopicId>,
-    /// The catalog version and the user at the last check that the idle partitions' topics are unchanged and may be
-    /// read.
+    /// The catalog version and the user for which the idle partitions were last checked. The check verifies that their
+    /// topics are unchanged, and that the user may read them.
     checked: Option<(u64, Subject)>,
     tracker: Option<ChangeTracker>,
     remote: BTreeMap<NodeId, RemoteSession>,
@@ -78,8 +78,8 @@ impl IdlePartitions {
         self.max_bytes
     }
 
-    /// Each route (a range and the replica that serves it) that has idle partitions, with the number of these
-    /// partitions.
+    /// Each route of the idle partitions, with the number of idle partitions that use it. A route is a range and the
+    /// replica that serves it.
     pub fn routes(&self) -> impl Iterator<Item = (ReadRoute, usize)> {
         self.by_route.iter().map(|(route, ids)| (*route, ids.len()))
     }
@@ -184,8 +184,9 @@ impl IdlePartitions {
         self.tracker.as_ref().map(ChangeTracker::changed).unwrap_or_default()
     }
 
-    /// The idle partitions whose range or serving replica (their route) has changed. To save time, calls `route_of` for
-    /// only one partition of each route. If its route has changed, all partitions of that route are returned.
+    /// The idle partitions whose route has changed. A route is a partition's range and the replica that serves it. To
+    /// save time, calls `route_of` for only one partition of each route. If that partition's route has changed, all
+    /// partitions that shared the route are returned.
     pub fn with_changed_route(
         &self,
         route_of: impl Fn(&Topic, u32, &RequestedPartition) -> Option<ReadRoute>,
@@ -200,8 +201,8 @@ impl IdlePartitions {
         changed
     }
 
-    /// The idle partitions of the topics for which `resolve` now fails or returns a changed declaration. Checks nothing
-    /// if the catalog `version` and `caller` are the same as in the last call.
+    /// Returns the idle partitions whose topic has changed, or can no longer be found by `resolve`. Returns none if the
+    /// catalog `version` and `caller` are the same as in the last call.
     pub fn with_changed_topic<'s>(
         &mut self,
         version: u64,
@@ -222,9 +223,9 @@ impl IdlePartitions {
         changed
     }
 
-    /// Takes the partitions that the leader `node` must start or stop watching for this session, and that it has not
-    /// been told about yet. They are sent with the next fetch to `node`. A remote leader watches idle partitions in
-    /// order to report when they change.
+    /// The remote leader `node` watches this session's idle partitions, and reports when they change. This takes the
+    /// additions to and removals from that watch list that `node` has not been told about yet. The caller sends them
+    /// with its next fetch to `node`.
     pub fn take_remote_changes(&mut self, node: NodeId) -> Option<RemoteSession> {
         self.remote.get_mut(&node).map(RemoteSession::take_changes)
     }

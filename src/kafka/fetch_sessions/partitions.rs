@@ -12,9 +12,9 @@ use uuid::Uuid;
 /// The memory that a fetch session needs for an idle partition (one that was read to its end), including its entries in
 /// lookup maps. An active partition is charged as much, because it may become idle.
 pub(super) const PARTITION_BYTES: usize = 384;
-/// The memory of a topic in a session, without its name.
+/// The bytes of memory that a topic takes in a fetch session, not counting its name.
 const TOPIC_BYTES: usize = 256;
-/// The longest possible full name of a topic. A request with a longer name gets no session.
+/// The length of the longest possible full name of a topic. A fetch with a longer name gets no fetch session.
 const MAX_NAME_BYTES: usize = 2 * MAX_NAME + MAX_TOPIC_NAME + 2;
 
 /// A topic as named by the client: by name before version 13, then by id.
@@ -25,8 +25,8 @@ pub(crate) struct TopicKey {
 }
 
 impl TopicKey {
-    /// The memory that a session needs for the topic. If the name is too long, the result exceeds the limit of all
-    /// sessions, so that the request gets no session.
+    /// The bytes of memory that a fetch session needs for the topic. For a name that is too long, returns more than all
+    /// sessions together may use, so that the request gets no session.
     pub(super) fn bytes(&self) -> usize {
         if self.name.len() > MAX_NAME_BYTES {
             MAX_TOTAL_BYTES + 1
@@ -75,8 +75,8 @@ impl RequestedPartitions {
         wants
     }
 
-    /// Sorts the partitions by topic and index, then rotates them so that the partition at index `first` is served
-    /// first.
+    /// Sorts the partitions by topic and partition number. Then rotates the list so that it begins with the element at
+    /// position `first`, which is served first.
     pub(crate) fn sort(&mut self, first: usize) {
         self.partitions
             .sort_by_key(|wanted| (&self.topics[wanted.topic], wanted.partition));

@@ -146,7 +146,8 @@ impl GroupRequest for DeleteGroupsRequest {
     }
 
     fn only(&self, groups: &[usize]) -> Option<Self> {
-        // A repeated group gets one result, as in a request that is not split.
+        // A group that the request names twice gets one result, just as when the request is not split among
+        // coordinators.
         let names = select(&self.groups_names, groups).into_iter().unique().collect();
         Some(self.clone().with_groups_names(names))
     }

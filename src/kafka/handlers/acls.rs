@@ -32,7 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Approximate memory of an ACL in a response, without its names.
 const ACL_BYTES: usize = 512;
 
-/// Fails unless the caller manages some users.
+/// Fails if the store has no users, or if the caller may not manage users in any scope.
 fn check_owner(access: &Access<'_>) -> Result<(), AdminError> {
     if access.state().is_open() {
         return Err(AdminError::new(

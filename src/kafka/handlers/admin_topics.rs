@@ -169,8 +169,8 @@ async fn create(
     Err(AdminError::new(ResponseError::RequestTimedOut, why))
 }
 
-/// The replication factors that matter for a new topic. A topic always gets its namespace's factor, whatever the
-/// request says.
+/// A namespace's actual replication factor, and the largest that it could have. They are used to check a request for a
+/// new topic. The topic always gets its namespace's factor, whatever the request says.
 struct NamespaceReplicas<'a> {
     namespace: &'a str,
     own: usize,
@@ -229,8 +229,8 @@ fn counts(requested: &CreatableTopic, default: u32, replicas: &NamespaceReplicas
     Ok(partitions)
 }
 
-/// The partition count of a request that assigns replicas. The store places replicas itself, but the assignment must be
-/// valid.
+/// Returns the partition count of a new topic whose request assigns replicas to brokers. The assignment is validated
+/// but not followed, because the store places replicas itself.
 fn assigned(
     state: &CatalogState,
     requested: &CreatableTopic,

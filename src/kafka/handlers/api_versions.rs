@@ -1,4 +1,4 @@
-//! ApiVersions (18): reports the API table.
+//! ApiVersions (18): reports the request types and versions that the node supports.
 
 use crate::call::KafkaCall;
 use crate::client_library::ClientLibrary;
@@ -8,7 +8,7 @@ use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatu
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 use kafka_protocol::protocol::StrBytes;
 
-/// The feature by which tools recognise a broker's release. Clients ignore it.
+/// The name of the feature from which Kafka's admin tools infer a broker's release. Producers and consumers ignore it.
 const METADATA_VERSION: &str = "metadata.version";
 /// The levels of `metadata.version` in Kafka 4.4: the oldest supported level and the current level.
 const METADATA_VERSION_LEVELS: (i16, i16) = (7, 33);

@@ -24,8 +24,8 @@ use kafka_protocol::protocol::StrBytes;
 use std::sync::Arc;
 use storage::ids::NodeId;
 
-/// The endpoint type for brokers (KIP-919). Each member is both a broker and a controller, but only this type is
-/// served.
+/// The endpoint type with which DescribeCluster asks for brokers (KIP-919). It is the only type that is served,
+/// although each member is also a controller.
 const BROKERS: i8 = 1;
 /// The endpoint type for controllers (KIP-919).
 const CONTROLLERS: i8 = 2;
@@ -153,8 +153,8 @@ pub(crate) async fn list_partition_reassignments(
         .with_topics(topics))
 }
 
-/// The requested topics that exist, with their names and partitions. If `requested` is `None`, all topics that have a
-/// name on this port.
+/// The requested topics that exist, with their names and partitions. If `requested` is `None`, all topics for which
+/// this client has a name.
 fn selected<'s>(
     access: &Access<'s>,
     requested: Option<impl Iterator<Item = (TopicName, Vec<i32>)>>,

@@ -52,7 +52,7 @@ fn unknown_kind(kind: i8) -> AdminError {
     invalid_request(format!("resource type {kind} has no configuration here"))
 }
 
-/// A name, its value, and the source of the value.
+/// A configuration key's name, its value, and where that value was set.
 type NamedValue = (&'static str, (String, ConfigSource));
 
 /// A configuration key with its value, as DescribeConfigs reports it for a resource.
@@ -101,8 +101,9 @@ pub(crate) async fn describe_configs(
     Ok(DescribeConfigsResponse::default().with_results(results.collect()))
 }
 
-/// Approximate memory, in bytes, of one resource's part of the response. Each value that a client has set is counted
-/// four times, because the response may hold that many copies of it.
+/// Approximate memory, in bytes, of one resource's part of the response. `key_bytes` is the memory for each
+/// configuration key. Each value that was set on a topic counts four times, because the response may hold four copies
+/// of it.
 fn response_bytes(access: &Access<'_>, resource: &DescribeConfigsResource, key_bytes: usize) -> usize {
     let topic = access.names.topic(access.state(), &resource.resource_name).ok();
     let values = topic.iter().flat_map(|topic| topic.kafka_configs.values());
@@ -238,7 +239,7 @@ pub(crate) async fn incremental_alter_configs(
     IncrementalAlterConfigsResponse::default().with_responses(responses.collect())
 }
 
-/// Replaces the whole configuration: keys that are missing get the node's default.
+/// Replaces the whole configuration. Settings that the request omits get the node's default.
 pub(crate) async fn alter_configs(call: &KafkaCall, request: AlterConfigsRequest) -> AlterConfigsResponse {
     let resources = request.resources.into_iter().map(|resource| {
         let configs = resource.configs.into_iter().map(|config| {

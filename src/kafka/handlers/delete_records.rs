@@ -43,7 +43,8 @@ pub(crate) async fn delete_records(call: &KafkaCall, mut request: DeleteRecordsR
     DeleteRecordsResponse::default().with_topics(topics.collect())
 }
 
-/// Raises the log start offset of a partition to `offset`, and returns the new log start. -1 means the high watermark.
+/// Raises the log start offset of a partition to `offset`, and returns the new log start. An `offset` of -1 means the
+/// high watermark.
 async fn trim(
     call: &KafkaCall,
     topic: Result<Arc<Topic>, ResponseError>,

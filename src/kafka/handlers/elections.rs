@@ -1,8 +1,10 @@
 //! ElectLeaders (43, KIP-183 and KIP-460): transfers the leadership of partitions to their preferred leaders now.
 //!
-//! Leadership also returns to the preferred member automatically, but a member that has lost a leadership must first
-//! stay connected for a while (its hold-down period). All partitions of a range have one leader, so partitions that the
-//! request does not name may change their leader, too.
+//! Without this request, leadership also returns to the preferred member. But a member that has lost a leadership must
+//! first stay connected for a while (its hold-down period).
+//!
+//! All partitions of a range have one leader, so partitions that the request does not name may change their leader,
+//! too.
 
 use crate::access::Access;
 use crate::call::KafkaCall;

@@ -48,10 +48,11 @@ struct FetchLimits {
 struct FetchPass {
     responses: Vec<FetchPartitionResponse>,
     bytes: usize,
-    /// Bytes that count towards the fetch's `min_bytes`. A partition with more records than were read counts at least
-    /// its whole fetch limit (see `Fetched::available`).
+    /// The bytes that count towards the fetch's `min_bytes`. If a partition has more records than were read, it counts
+    /// with at least its whole byte limit in this fetch (see `Fetched::available`).
     available: usize,
-    /// A partition has an error, a redirect or a diverging epoch, so the client must not wait.
+    /// Whether a partition has an error, a redirect to another replica, or a diverging epoch. The response is then sent
+    /// without waiting for more records.
     needs_reaction: bool,
     /// Another member must serve a partition, or confirm that this member's replica is current.
     needs_leader: bool,
@@ -123,9 +124,9 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
             return write(&head, &[], Vec::new()).map(|pieces| KafkaResponse::Pieces(pieces, BytePermit::default()));
         }
     };
-    // Without a fetch session, clients rotate the order of their partitions with each fetch, so that none starves. A
-    // quota leaves some fetches empty, so the same partitions may lose their turn again and again. For a client with a
-    // quota and no session, this member therefore rotates the partitions itself.
+    // Clients without a fetch session rotate the order of their partitions with each fetch, so that no partition
+    // starves. But a quota leaves some fetches empty, and these may always be the fetches in which the same partitions
+    // come first. So if such a client has a quota, this member rotates the partitions itself.
     let must_rotate = session.is_none() && allowed_bytes != Some(usize::MAX);
     let first_index = call.peer.next_fetch_index.load(Relaxed).min(wants.partitions.len());
     if must_rotate {

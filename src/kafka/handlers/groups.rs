@@ -100,8 +100,8 @@ fn find_group(call: &KafkaCall, access: &Access<'_>, action: Action, name: &str)
     }
 }
 
-/// Reserves the memory for a copy of a group's state and its encoding. A group that would make the response too large
-/// gets an error, and clients request that group again.
+/// Reserves memory to add a group to the response: enough for a copy of the group's state and for its encoding. Fails
+/// if the response would become too large. Clients then request that group again.
 async fn reserve_for_group(call: &KafkaCall, stored_bytes: usize) -> Result<(), ResponseError> {
     const MAX_LIST_BYTES: usize = 64 << 20;
     let reserved = match call.reservation.bytes() {
@@ -117,7 +117,10 @@ fn own_group(call: &KafkaCall, name: &str) -> Result<GroupAddress, GroupError> {
 }
 
 /// Fails if the caller lost its permission for the group while the request waited. Checks nothing if `result` is
-/// already an error. The caller stays a member until its session times out, because its heartbeats fail, too.
+/// already an error.
+///
+/// A caller that fails this check is not removed from the group at once. Its heartbeats fail too, so its session times
+/// out.
 fn check_still_authorized(call: &KafkaCall, group: &str, result: Option<GroupError>) -> Result<(), GroupError> {
     match result {
         Some(_) => Ok(()),
@@ -125,7 +128,8 @@ fn check_still_authorized(call: &KafkaCall, group: &str, result: Option<GroupErr
     }
 }
 
-/// Copies a text out of the request. A slice would keep the whole frame in memory as long as the group exists.
+/// Copies a string out of the request. A slice would keep the request's whole buffer in memory for as long as the group
+/// exists.
 fn text(text: &StrBytes) -> Arc<str> {
     Arc::from(text.as_str())
 }
@@ -146,7 +150,8 @@ pub(super) fn string(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// Finds coordinators. Transactions are not supported, so transactional producers fail at once.
+/// Responds to FindCoordinator. Transactions are not supported, so a request for a transaction coordinator gets an
+/// error that makes the producer fail at once.
 pub(crate) async fn find_coordinator(call: &KafkaCall, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
     const GROUP: i8 = 0;
     const TRANSACTION: i8 = 1;

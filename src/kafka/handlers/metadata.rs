@@ -112,7 +112,8 @@ fn find<'s>(access: &Access<'s>, topic: &MetadataRequestTopic) -> Option<&'s Arc
     }
 }
 
-/// Approximate memory of the existing topics in the response. `None`: all topics are requested.
+/// The approximate memory that the response needs for the requested topics that exist. If `requested` is `None`, all
+/// topics are requested.
 fn response_bytes(access: &Access<'_>, requested: Option<&[MetadataRequestTopic]>) -> usize {
     let is_visible = |topic: &&Arc<Topic>| access.may(Action::Describe, AccessTarget::Topic(topic));
     let find = |topic| find(access, topic);

@@ -36,7 +36,8 @@ use validate::validate;
 /// Minimum wait for the result, whatever `timeout_ms` says, because each write needs a disk sync.
 const MIN_WAIT: Duration = Duration::from_secs(1);
 
-/// A partition of the request, and the indexes of its entry in the response.
+/// A partition of the produce request. `entry` locates its result in the response: the index of the topic, and then
+/// that of the partition.
 struct Target {
     entry: (usize, usize),
     topic: Arc<Topic>,
@@ -75,7 +76,7 @@ pub(crate) async fn submit(
     let validated = validate(&call, received).await;
     let (batches, submitted) = admit(&call, &state, acks, validated, &mut response).await;
     let deadline = Instant::now() + wait;
-    // `None` if the batches could not be submitted before the deadline, for lack of capacity.
+    // `None` if there are no batches, or if the appender had no capacity for them before the deadline.
     let pending = if batches.is_empty() {
         None
     } else {
@@ -100,8 +101,8 @@ pub(crate) async fn submit(
     Ok(completion.boxed())
 }
 
-/// The time that remote leaders may need, after a timeout, until they are certain to refuse the forwarded batches (the
-/// fence). The response must wait for that. Zero if this member leads all partitions.
+/// How long it may take, after a timeout, until remote leaders are certain to refuse the forwarded batches (the fence).
+/// The response must wait that long. Zero if this member leads the partitions of all `batches`.
 fn fence_time(call: &KafkaCall, batches: &[ReceivedBatch]) -> Duration {
     let ranges = &call.broker().ranges;
     let mut targets = batches.iter().map(|batch| &batch.target);
@@ -122,8 +123,8 @@ fn result_wait(timeout_ms: i32, fence: Duration) -> Duration {
     (timeout - fence.min(timeout / 2)).max(MIN_WAIT)
 }
 
-/// With acks=0 there is no response. Kafka closes the connection after an error, so that the client refreshes its
-/// metadata.
+/// Finishes a produce request with acks=0, which gets no response. If any partition has failed, closes the connection
+/// as Kafka does, so that the client refreshes its metadata.
 fn without_response(response: &ProduceResponse) -> KafkaResponse {
     let failed = response
         .responses
@@ -137,7 +138,8 @@ fn without_response(response: &ProduceResponse) -> KafkaResponse {
     }
 }
 
-/// Prepares the response and lists the batches of existing partitions.
+/// Adds an entry to `response` for each partition in the request. Returns the batches for the partitions that exist and
+/// that the caller may write to.
 fn resolve(
     call: &KafkaCall,
     state: &CatalogState,

@@ -1,4 +1,5 @@
-//! DescribeClientQuotas (48), AlterClientQuotas (49): KIP-546. Only the byte rates of users and client ids exist.
+//! DescribeClientQuotas (48), AlterClientQuotas (49): KIP-546. The only supported quotas are byte rates for users and
+//! client ids.
 
 use super::configs::invalid_request;
 use crate::access::Access;
@@ -51,7 +52,7 @@ pub(crate) async fn describe_client_quotas(
     if checked.is_ok() {
         call.reservation.reserve(state.quotas().count() * ENTITY_BYTES).await?;
     }
-    // Leave out the quotas of a scope, because Kafka's clients know no entity type for a database.
+    // Leave out the quotas of databases and namespaces, because Kafka's clients know no entity type for them.
     let found = state
         .quotas()
         .filter(|(entity, _)| entity.scope.is_none() && matches(&request, entity));

@@ -15,7 +15,8 @@ use kafka_protocol::protocol::StrBytes;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The only mechanism: the store keeps Argon2id hashes, and SCRAM would need a second secret per password.
+/// The only supported SASL mechanism. The store keeps Argon2id hashes, and SCRAM would need a second secret per
+/// password.
 const PLAIN: &str = "PLAIN";
 /// Delay of the response to a failed authentication (`connection.failed.authentication.delay.ms`).
 const REFUSAL_DELAY: Duration = Duration::from_millis(100);
@@ -63,15 +64,15 @@ pub(crate) async fn token(call: &KafkaCall, token: Bytes) -> Result<KafkaRespons
     check(call, token)
         .await?
         .map_err(|_| RequestError::AuthenticationRefused)?;
-    // A frame of length 0.
+    // Success is an empty frame: only the four bytes of its length, 0.
     Ok(KafkaResponse::Whole(BytesMut::zeroed(4)))
 }
 
 /// Checks the name and password in a SASL PLAIN token. Returns the lifetime of the authentication in milliseconds, or
 /// the message of the refusal. The message may describe a transient problem, such as an overload.
 ///
-/// Clients do not retry after a refusal. So if this member's catalog may be too old to have the password, returns the
-/// outer error instead, which closes the connection.
+/// If this member's catalog may be too old to have the password, returns `RequestError`, which closes the connection. A
+/// refusal would be wrong then, because clients do not retry after one.
 async fn check(call: &KafkaCall, token: Bytes) -> Result<Result<i64, String>, RequestError> {
     let authentication = &call.peer.authentication;
     // A failed authentication gets a delayed response, to slow down password guessing. The delay is skipped if the

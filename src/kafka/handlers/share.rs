@@ -64,7 +64,7 @@ impl<'s> ShareAccess<'s> {
         self.settings().share_rules().lock_ms.unwrap_or_default() as i32
     }
 
-    /// Takes the member's session from the connection.
+    /// Takes the share session of `member` out of the connection's table of sessions.
     fn session(&self, call: &KafkaCall, member: Option<&StrBytes>, epoch: i32) -> Result<ShareSession, ResponseError> {
         let member = member
             .filter(|member| is_member_id(member))
@@ -75,7 +75,7 @@ impl<'s> ShareAccess<'s> {
     }
 }
 
-/// Whether a text may be the id of a member.
+/// Whether `id` is valid as the id of a share group member.
 pub(crate) fn is_member_id(id: &str) -> bool {
     !id.trim().is_empty() && id.len() <= MAX_WORKER_NAME
 }
@@ -86,8 +86,8 @@ fn group_id(id: Option<&GroupId>) -> Result<&str, ResponseError> {
         .ok_or(ResponseError::InvalidRequest)
 }
 
-/// The value for the leader id and the leader epoch in a partition's response: -1 (unknown) with
-/// NOT_LEADER_OR_FOLLOWER, otherwise 0. Clients read these fields only after that error. The real leader is never
+/// The value to report as both the leader id and the leader epoch of a partition. It is -1 (unknown) if `error` is
+/// NOT_LEADER_OR_FOLLOWER, and otherwise 0. Clients read these fields only after that error. The real leader is never
 /// named, because any member forwards share requests to it.
 fn no_leader(error: i16) -> i32 {
     if error == ResponseError::NotLeaderOrFollower.code() {

@@ -8,17 +8,17 @@ use bytes::BufMut;
 /// The values with which the fields of a generated request are filled.
 #[derive(Clone, Copy)]
 pub struct Filling<'t> {
-    /// The value of each string and each blob.
+    /// The value of every string field and every bytes field.
     pub text: &'t str,
-    /// Overrides `text` for a single string field. Has the field's index, counting only strings outside of lists, and
-    /// its value (`None` for null).
+    /// Overrides `text` for a single string field. The pair is the field's index and its value (`None` for null). The
+    /// index counts only string fields outside of lists.
     pub exception: Option<(usize, Option<&'t str>)>,
     /// The value of each boolean and each one-byte code.
     pub code: u8,
-    /// The value of each larger number outside of lists. Numbers in lists are 0.
+    /// The value of each number field of two to eight bytes that is not in a list. Such fields in lists are 0.
     pub number: i64,
     /// `largest_frames` fills one list of each request with copies of an entry. This is the maximum number of copies.
-    /// The list gets fewer if `guard.rs` would refuse the request.
+    /// The list gets fewer if the request would exceed the decoding limits in `guard.rs`.
     pub repeats: usize,
 }
 
@@ -52,7 +52,7 @@ pub fn largest_frames(api: &'static Api, version: i16, filling: Filling<'_>) -> 
     })
 }
 
-/// Maximum size in bytes of the list that is filled with repeated entries.
+/// Maximum size in bytes of the one list that a generated request fills with copies of an entry.
 const MAX_LIST_BYTES: usize = 24 << 20;
 
 struct BodyWriter<'t> {

@@ -1,4 +1,4 @@
-//! The topic keys that have an effect: fields of [`TopicSpec`] under Kafka's names.
+//! The topic configuration keys that have an effect: fields of [`TopicSpec`] under Kafka's names.
 
 use super::keys::*;
 use super::values::ratio;

@@ -136,7 +136,7 @@ pub(crate) const BROKER_KEYS: &[ConfigKey] = &[
     key("transaction.max.timeout.ms", Int(0, INT_MAX), "900000", None, "Unused: transactions are refused."),
 ];
 
-/// The group keys, sorted by name. Their intervals and timeouts may be shorter than Kafka allows.
+/// The config keys of groups, sorted by name. They accept shorter intervals and timeouts than Kafka does.
 #[rustfmt::skip]
 pub(crate) const GROUP_KEYS: &[(GroupSetting, ConfigKey)] = &[
     (AssignmentInterval, key("consumer.assignment.interval.ms", Int(0, 15_000), "0", None,

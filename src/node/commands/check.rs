@@ -70,8 +70,8 @@ pub(crate) async fn open_files(
     Storage::open(files, dir, node, settings, None).await
 }
 
-/// Returns the catalog after applying all of the node's log. Also replays the deletions of records since the last
-/// checkpoints.
+/// Applies the system range's whole local log, and returns the resulting catalog. Also replays the deletions of records
+/// since the ranges' last checkpoints.
 pub(crate) fn stored_catalog(Storage { host, meta, logs }: &Storage) -> anyhow::Result<CatalogState> {
     let mut catalog = CatalogMachine::open(meta.clone())?;
     host.apply_all(SYSTEM_RANGE, &mut catalog)?;

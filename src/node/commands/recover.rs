@@ -264,8 +264,8 @@ impl Recovery<'_> {
             return Ok(String::new());
         }
         let id = Uuid::new_v4();
-        // Record the new incarnation first, so that the node can't reach the old incarnation even if the recovery is
-        // interrupted.
+        // Record the new incarnation first. Even if the recovery is interrupted, this node then can't connect to
+        // members of the old incarnation.
         adoption::record(self.files, self.dir, id)?;
         pending::set(self.meta, &BTreeSet::new())?;
         force_data_ranges(self.host, self.meta, state, ranges).await?;
@@ -348,8 +348,8 @@ fn follows_parent(state: &CatalogState, row: &RangeRow, parents: &BTreeSet<Range
     row.ancestors.last().is_some_and(|parent| parents.contains(parent)) && state.awaits_split(row)
 }
 
-/// Returns the ranges that can't reach a quorum without the `lost` nodes. This node must become their only voter. If
-/// such a range has other surviving voters, the error names the range and these voters.
+/// Returns the ranges that can't reach a quorum without the `lost` nodes. The recovery makes `node` their only voter.
+/// Fails if such a range has other surviving voters: the error names the range and these voters.
 fn alone(
     node: NodeId,
     ranges: &[SurvivingReplica],

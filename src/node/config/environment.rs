@@ -10,7 +10,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, CommandFactory, FromArgMatches};
 use std::ffi::{OsStr, OsString};
 
-/// Flags that make the process a node.
+/// The flags that open a port. With any of them, the process runs as a node.
 const PORTS: [&str; 4] = ["serve", "kafka", "resp", "cluster_address"];
 /// Flags of a process that runs TessariQL and exits.
 const SCRIPT: [&str; 4] = ["execute", "file", "format", "parameters"];

@@ -66,7 +66,7 @@ pub struct GiveUp {
     #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..i64::MAX))]
     pub to: i64,
 
-    /// The node's bucket. The command then reports which of the records are in the backup.
+    /// The node's backup bucket. If given, the command reports which of the records to give up are in the backup.
     #[arg(long, value_name = "URL", env = "TESSARIDB_BUCKET", hide_env_values = true)]
     pub bucket: Option<String>,
 }
@@ -90,7 +90,7 @@ pub struct UnsafeRecover {
     #[arg(long)]
     pub accept_files: bool,
 
-    /// Declare the members lost, although they have the only replicas of some ranges.
+    /// Declare the members lost even if they have the only replicas of some ranges.
     #[arg(long, alias = "give-up-only-copies")]
     pub give_up_only_replicas: bool,
 

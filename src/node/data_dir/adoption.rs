@@ -48,7 +48,7 @@ pub(crate) fn adopted(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<Opti
     }
 }
 
-/// Fails if the `cluster` file is damaged.
+/// Fails if the data directory's `cluster` file, which holds the store's id, is damaged.
 pub(crate) fn verify(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
     read(files, dir).map(drop)
 }

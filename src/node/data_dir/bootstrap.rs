@@ -1,12 +1,13 @@
 //! Decides whether a node with an empty data directory creates a store or waits to join one. The node may be a member
-//! that lost its disk. If it created a store, clients could write data to it that is lost later.
+//! that lost its disk. Such a node must not create a store: what clients wrote to it would be lost when the node
+//! rejoins its real store.
 //!
 //! ```text
-//!   members of another store treat this node as their own         --> wait for that store
-//!   --cluster-members: one of them has declarations, or damage    --> wait for its store
-//!                      one of them does not respond               --> ask again
-//!                      all of them are empty, too                 --> create a store, as they do
-//!   without the flag:  no member calls this node for a while      --> create a store
+//!   members of an existing store treat this node as one of them       --> wait to join that store
+//!   --cluster-members: a listed node has declarations or damaged data --> wait to join its store
+//!                      a listed node does not respond                 --> ask again
+//!                      all listed nodes are empty, too                --> create a store, as they do
+//!   without the flag:  no member calls this node for a while          --> create a store
 //! ```
 
 use crate::data_dir::adoption;
@@ -19,7 +20,8 @@ use std::time::Duration;
 use storage::ids::NodeId;
 use tokio::time::sleep;
 
-/// Interval between rounds of requests to the other members.
+/// How often a node with an empty data directory repeats its requests to the other members, while it decides whether to
+/// create a store.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a new node without `--cluster-members` waits before it creates a store, in case the members of an existing
 /// store call it. This is enough for one of their attempts: they retry a broken connection within 300 ms, and abandon
@@ -76,8 +78,8 @@ pub(crate) async fn settle(
     Ok(())
 }
 
-/// Returns once all `members` have responded, and all have an empty data directory. Reports in `reason` why it still
-/// waits.
+/// Waits until all `members` have responded, and all have an empty data directory. Meanwhile, sets `reason` to what it
+/// is waiting for.
 async fn contact(peers: &Peers, members: &[String], reason: &NotReadyReason) {
     loop {
         let responses = members

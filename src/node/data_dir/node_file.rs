@@ -66,7 +66,8 @@ impl NodeFile {
         Self { version, ..self }
     }
 
-    /// Registers a callback with `meta`, which rewrites the `node` file when a higher store version is persisted.
+    /// Registers a callback with `meta`. The callback rewrites the `node` file when a higher store version is
+    /// persisted.
     pub fn attach_to(self, meta: &MetaStore, files: Arc<dyn FileSystem>, dir: PathBuf) {
         let write = move |version| self.with_version(version).write(&*files, &dir);
         meta.version().attach(self.version, write);
@@ -113,7 +114,7 @@ pub(super) fn check_version(dir: &Path) -> anyhow::Result<()> {
 }
 
 /// Resets an emptied data directory to the first store version. An unreadable `node` file is ignored here, because the
-/// following start reports it.
+/// node reports it when it next starts.
 pub(super) fn reset_version(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
     match NodeFile::read(files, dir) {
         Ok(file) if file.version != FIRST_STORE_VERSION => NodeFile::new(file.ids).write(files, dir),

@@ -148,7 +148,8 @@ fn io_causes(error: &anyhow::Error) -> impl Iterator<Item = &io::Error> {
     })
 }
 
-/// Adds [`Damaged`] to an error of opening a data directory, if the error was caused by the content of the files.
+/// Takes an error from opening a data directory. If the content of the files caused it, adds [`Damaged`] as its
+/// context.
 pub(crate) fn mark_damage(error: anyhow::Error) -> anyhow::Error {
     let is_damage = |cause: &(dyn std::error::Error + 'static)| {
         let kind = cause.downcast_ref().map(io::Error::kind);

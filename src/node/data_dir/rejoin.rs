@@ -1,13 +1,13 @@
-//! A member that can't open its data directory returns as a new node, like one that lost its disk.
+//! Lets a member that can't open its data directory rejoin its store as a new node, as if it had lost its disk.
 //!
-//! ```text
-//!   damage --> serve peers under a new id --> members ban the old id --> they adopt the new id --> empty directory
-//!              the directory stays unchanged  only if the directory belongs to their store, and may be given up
-//! ```
+//! 1. The node serves its peers under a new id, and leaves the damaged directory unchanged.
+//! 2. The other members check that the directory belongs to their store, and that it can't have the last replica of
+//!    any range. They take the next step only if both are true.
+//! 3. They ban the old id, and adopt the new one. The member may have lost records and votes, so it must never use the
+//!    old id again.
+//! 4. Once it is adopted, the node empties the directory.
 //!
-//! The member may have lost records and votes, so it never again acts under its old id. If the data directory may have
-//! the last replica of any range, the other members do not adopt the node, and the data directory stays unchanged.
-//! Meanwhile the other members may read its intact batches to repair their own replicas.
+//! Until then, the other members may read the directory's intact batches to repair their own replicas.
 
 use crate::StoreSettings;
 use crate::data_dir::adoption::{self, CLUSTER};

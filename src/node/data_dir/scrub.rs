@@ -25,7 +25,7 @@ use storage::wal::Wal;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Maximum bytes that are read from one of the small files.
+/// The maximum number of bytes that are read from the data directory's `cluster` file.
 const SMALL_FILE_BYTES: u64 = 4096;
 /// How long to wait for the ranges to purge their Raft entries from a damaged segment of the write-ahead log.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(10);

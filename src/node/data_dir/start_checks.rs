@@ -31,7 +31,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// The result of the `Hello` call to each address.
 type Greetings = Vec<(String, Result<Greeting, PeerError>)>;
 
-/// Runs the checks. Also passes the store's id and the members' addresses from the local catalog to `peering`.
+/// Checks that the data directory may still take part in its store. Also passes the store's id and the members'
+/// addresses from the local catalog to `peering`.
 pub(crate) async fn run(
     storage: &Storage,
     node: NodeId,

@@ -1,4 +1,4 @@
-//! Registers the metrics of the modules below the protocol servers, with their current values.
+//! Registers the metrics of the node's modules, other than the protocol servers, with their current values.
 
 use crate::Node;
 use crate::monitoring::cluster_metrics;
@@ -9,7 +9,7 @@ use metrics::{ClusterMetrics, Collector, Durations, NodeMetrics};
 use tokio::time::Instant;
 
 impl Node {
-    /// Registers all metrics except those by topic and group.
+    /// Returns the collector of the node's metrics, except the per-topic and per-group metrics.
     pub(crate) fn collector(&self, budget: &MemoryBudget) -> Collector {
         let broker = self.broker.clone();
         let auth = self.auth.clone();
@@ -69,8 +69,8 @@ impl Node {
         })
     }
 
-    /// Registers the metrics by topic and group. With `by_partition`, each partition gets its own series. Needs a tokio
-    /// runtime.
+    /// Returns the collector of the metrics that are labelled with topic or group names. With `by_partition`, each
+    /// partition gets its own series. Needs a tokio runtime.
     pub(crate) fn named_collector(&self, by_partition: bool) -> Collector {
         let broker = self.broker.clone();
         let logs = self.store.logs.clone();

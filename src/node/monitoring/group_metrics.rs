@@ -28,7 +28,7 @@ use tokio::time::Instant;
 const MEASURE_INTERVAL: Duration = Duration::from_secs(15);
 /// Measuring pauses if the metrics were not read for this long. Prometheus reads them at least every two minutes.
 const READ_TIMEOUT: Duration = Duration::from_secs(180);
-/// Maximum number of committed offsets that one measurement covers.
+/// Maximum number of committed offsets that one measurement of consumer lag covers.
 const MAX_OFFSETS: usize = 50_000;
 
 /// Measures the lag of groups in a background task, which stops when the monitor is dropped.

@@ -111,7 +111,7 @@ impl LoadMeter {
         meter
     }
 
-    /// Adds the traffic of a client port.
+    /// Registers a client port, so that its traffic is included in the measurements.
     pub fn add_port(&self, port: TrafficMeter) {
         self.ports.lock().push(port);
     }

@@ -5,7 +5,7 @@ use crate::monitoring::collector::max_series;
 use broker::Broker;
 use metrics::{GroupMetrics, escape};
 
-/// Maximum number of partitions that one measurement covers.
+/// Once the measured queues have this many partitions in total, further queues are left out of the metrics.
 const MAX_PARTITIONS: usize = 50_000;
 
 /// Adds the metrics of the queues to `metrics`. A queue is left out while the leader of one of its partitions does not

@@ -1,11 +1,13 @@
-//! Carries out the splits of the ranges that this node leads. Also decides when a replica may start on a node that has
-//! replicas of the ranges that it was split from.
+//! Carries out the splits of the ranges that this node leads. Also decides when the replica of a child range may start
+//! on a node that has replicas of the child's ancestors.
+//!
+//! Each row shows a step of a split: where it happens, its command, and its effect.
 //!
 //! ```text
-//!   catalog   BeginSplit     the controller: names the child and its partitions. Both ranges keep their voters
+//!   catalog   BeginSplit     the controller names the child and its partitions. Both ranges keep their voters
 //!   parent    SplitOff       each replica writes the child's first checkpoint, and starts the child
 //!   child                    elects a leader, which commits an entry
-//!   parent    ReleaseChild
+//!   parent    ReleaseChild   the parent discards its copy of the child's initial state
 //!   catalog   FinishSplit    clients are sent to the child
 //! ```
 //!
@@ -24,7 +26,7 @@ use tokio::time::{sleep, timeout};
 
 /// The time limit of one attempt to split a range. After it, the steps are repeated.
 const SPLIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause before a failed attempt to split a range, or to raise its Raft term, is repeated.
+/// The pause before retrying a failed attempt to split a range or to raise its Raft term.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Runs the splits of the ranges that this node leads. Returns when the catalog stops.
@@ -95,8 +97,8 @@ pub(super) fn may_start(
         return Ok(true);
     }
     // This node may already have a child that was split off from this range. The new replica must not claim that
-    // child's partitions. So wait if the node has the child of a split that is still running. Also wait if it has a
-    // range that is newer than the local catalog, because that range may be such a child.
+    // child's partitions. So wait if the node has the child of a split that is still running. Also wait if the node has
+    // a range that its catalog does not know yet, because that range may be such a child.
     let is_unknown = |id: &RangeId| view.predates(*id) || row.split.as_ref().is_some_and(|split| split.child == *id);
     if local_ranges(host, broker)?.iter().any(is_unknown) {
         return Ok(false);

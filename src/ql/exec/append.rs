@@ -23,8 +23,8 @@ use storage::ids::PartitionId;
 /// A message with more bytes of text than this is encoded on a blocking thread, so that it does not delay other tasks.
 const MAX_INLINE_BYTES: usize = 256 << 10;
 
-/// The lowest size limit, in bytes, for a batch that a statement builds. If the topic's size limit is lower, it applies
-/// only to each message, because a batch also needs space for its header.
+/// A statement may build batches of this many bytes even if the topic's size limit is lower, because a batch also needs
+/// space for its header. The topic's limit then applies only to each message.
 const MIN_BATCH_LIMIT: usize = 64 << 10;
 /// The highest size limit, in bytes, for a batch that a statement builds, even if the topic allows more. Consumers
 /// based on librdkafka get stuck at a batch of 100 MB.
@@ -173,7 +173,8 @@ fn has_capacity(builder: &BatchBuilder, key: Option<&[u8]>, document: &Document,
     builder.uncompressed_len() + record <= limit.clamp(MIN_BATCH_LIMIT, MAX_BATCH_LIMIT)
 }
 
-/// The error of the statement, or `None` if all batches were stored. `partitions` has the partition of each batch.
+/// The statement's error, or `None` if all its batches were stored. `partitions` gives the partition index for each
+/// entry of `results`.
 fn failure(partitions: &[u32], results: &[Result<Appended, AppendError>]) -> Option<ErrorKind> {
     let errors = || results.iter().filter_map(|result| result.as_ref().err());
     // If the outcome of any batch is unknown, the outcome of the whole statement is unknown.

@@ -198,8 +198,8 @@ impl ScriptRun<'_> {
     }
 }
 
-/// Expands the topic names of a restore to full names. Their databases need not exist. A new name without a database
-/// stays in the topic's database.
+/// Expands the topic names of a restore to full names. Their databases need not exist. If the new name includes no
+/// database, it gets the database of the original topic.
 fn resolve_names(
     statement: &mut RestoreStatement,
     permissions: &StatementPermissions<'_>,

@@ -52,9 +52,8 @@ fn consistency(statement: &Statement, permissions: &StatementPermissions<'_>) ->
     }
 }
 
-/// Whether the local catalog, which may be outdated, has the topic, partition and message group of a read, and permits
-/// the read. False if `group` is given but is not a known message group: the local catalog may just not have received
-/// its declaration yet.
+/// Whether the local catalog, which may be outdated, permits a read and knows its topic, partition and message group.
+/// An unknown `group` gives false, because the local catalog may not have received its declaration yet.
 fn may_read(
     permissions: &StatementPermissions<'_>,
     topic: &TopicName,
@@ -119,9 +118,9 @@ fn mark_unconfirmed(value: &mut Value) {
     }
 }
 
-/// An append may be refused as invalid only because `topic` is an outdated definition. After such a refusal, this
-/// checks the definition with a read barrier, and returns `Retry` if it was outdated. Any other result is returned
-/// unchanged.
+/// Checks whether an append was refused because of an outdated topic definition. If `appended` is an Invalid error,
+/// does a read barrier, and returns `Retry` if the catalog's definition differs from `topic`. Otherwise returns
+/// `appended` unchanged.
 pub(super) async fn confirm_refusal(
     broker: &Broker,
     topic: &Arc<Topic>,

@@ -29,7 +29,7 @@ pub(super) fn message_key(topic: &Topic, message: &Object) -> Result<Option<Vec<
     }
 }
 
-/// The error for a message without a key.
+/// The error for writing a message without a key to a compacted topic.
 pub(super) fn key_required(topic: &Topic, advice: &str) -> ErrorKind {
     let name = &topic.name;
     ErrorKind::InvalidValue(format!("{name} is compacted, and each message needs a key; {advice}"))

@@ -162,8 +162,9 @@ impl StatementPermissions<'_> {
         })
     }
 
-    /// Refuses a name for a new topic if Kafka clients could not use it: without plain names, it must not contain a dot
-    /// or be too long. A dot usually means that the user put a whole full name in one pair of backticks.
+    /// Refuses a name for a new topic if Kafka clients could not use it. Unless the node uses plain names, the name
+    /// must not contain a dot or be too long. A dot usually means that the user put a whole full name in one pair of
+    /// backticks.
     pub(super) fn check_reachable(&self, name: &str) -> Result<(), ErrorKind> {
         if self.names.plain_database().is_none() && !is_part(name) {
             return Err(ErrorKind::InvalidValue(format!(
@@ -175,7 +176,7 @@ impl StatementPermissions<'_> {
     }
 
     /// Checks the caller's permissions for a change of members, users or grants, and converts the change to a catalog
-    /// command. The command contains only the hash of a password.
+    /// command. A password is hashed before it goes into the command.
     pub(super) async fn administer(
         &self,
         change: Administration,
@@ -292,7 +293,7 @@ impl StatementPermissions<'_> {
         Ok(CatalogCommand::Member(command))
     }
 
-    /// Hashes a password. Fails first if this member is not writable, so that the expensive hashing is not wasted.
+    /// Hashes a password. If this member lacks the role `writable`, fails before the expensive hashing.
     async fn hash(&self, broker: &Broker, auth: &Auth, password: &SecretText) -> Result<PasswordHash, ErrorKind> {
         check_writable(broker)?;
         Ok(auth

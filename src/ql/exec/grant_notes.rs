@@ -34,8 +34,8 @@ fn kept_by_role(user: &User, revoked: &[Grant]) -> Option<String> {
     allowed_by_role(user, "still", revoked.iter())
 }
 
-/// Builds a sentence for the user that lists those operations in `grants` which the user's role already allows. All
-/// `grants` must have the same resource.
+/// Builds a note that lists the operations in `grants` that the user's role allows anyway. `None` if there are none.
+/// All `grants` must have the same resource.
 fn allowed_by_role<'g>(user: &User, adverb: &str, grants: impl Iterator<Item = &'g Grant>) -> Option<String> {
     let allowed: Vec<&Grant> = grants.filter(|grant| role_allows(user, grant)).collect();
     let condition = match (user.role, allowed.first()?.resource.kind) {

@@ -11,7 +11,7 @@ use cluster::catalog::{Grant, Resource, ResourceKind, User};
 use std::collections::BTreeMap;
 
 impl StatementPermissions<'_> {
-    /// The catalog's grants for a GRANT or a REVOKE, one for each operation.
+    /// Converts a GRANT or REVOKE statement to grants as the catalog stores them, one for each operation.
     pub(super) fn grants(&self, statement: &ast::Grant) -> Result<Vec<Grant>, ErrorKind> {
         let resource = self.resource(statement)?;
         Ok(statement
@@ -62,7 +62,7 @@ pub(super) fn revoked_with(grant: Grant) -> Vec<Grant> {
         .collect()
 }
 
-/// The `ON` clause that names a resource in full, independent of the selected namespace and database.
+/// Converts a resource to the `ON` clause of a GRANT. The clause uses full names, so it does not depend on `USE`.
 pub(super) fn target(Resource { kind, is_prefix, name }: Resource) -> GrantTarget {
     let topic = match name.splitn(3, '.').collect::<Vec<_>>()[..] {
         [namespace, database, name] if !namespace.is_empty() && !database.is_empty() => Some(TopicName {

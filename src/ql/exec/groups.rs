@@ -36,7 +36,7 @@ const BACKLOG_BYTES: usize = 256;
 /// One row of INFO FOR GROUPS.
 #[derive(Clone, Debug, Default)]
 pub(super) struct GroupRow {
-    /// The group's name, without the prefix `kafka:`.
+    /// The group's name, without the prefix `kafka:` that a Kafka group has as a reader.
     pub(super) name: String,
     pub(super) namespace: Option<String>,
     pub(super) state: String,
@@ -416,8 +416,8 @@ fn is_visible(group: &GroupSummary, permissions: &StatementPermissions<'_>) -> b
 /// Whether the caller may describe all existing topics that the group's members subscribe to. If not, the group is
 /// hidden from the caller, as in the Kafka protocol.
 ///
-/// This node may be unable to parse a subscribed name that is valid on a node with other naming flags. The topic is
-/// then unknown, so the caller must be allowed to see everything in the group scope.
+/// A subscribed name may be invalid on this node, but valid on a node with other flags for topic names. This node can't
+/// tell which topic such a name means, so it requires permission to see everything in the group scope.
 fn may_see(group: &GroupSummary, permissions: &StatementPermissions<'_>) -> bool {
     let group_scope = AccessTarget::of_scope(permissions.state, group_scope_of(group)).unwrap_or(AccessTarget::Store);
     let names = member_names(group, permissions);

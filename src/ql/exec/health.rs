@@ -196,7 +196,8 @@ fn stopped_connector(GroupRow { name, lag, .. }: GroupRow) -> Problem {
     Problem::new(WARNING, &format!("group {name}"), what, advice)
 }
 
-/// The groups that are furthest behind.
+/// Warnings about groups whose oldest unread message is older than `MAX_BACKLOG_AGE`. Only the `MAX_GROUPS` groups that
+/// are furthest behind are reported.
 fn late_groups(rows: Vec<GroupRow>, now_ms: i64) -> Vec<Problem> {
     let late = rows.into_iter().filter_map(|row| {
         let age_ms = now_ms.saturating_sub(row.behind_since?);
@@ -218,7 +219,7 @@ fn late_groups(rows: Vec<GroupRow>, now_ms: i64) -> Vec<Problem> {
 }
 
 fn member_problems(ObservedMember { member, observed, load }: &ObservedMember, no_majority: bool) -> Vec<Problem> {
-    // The node of a store without declared members has no name.
+    // If the store has no declared members, its only node has no name.
     let name = member.name.as_deref().unwrap_or("this node");
     let subject = format!("{}{name}", if member.name.is_some() { "member " } else { "" });
     let mut problems = Vec::new();

@@ -9,7 +9,7 @@ use super::super::ast::{Info, Statement};
 use auth::topic_names::TopicNames;
 use cluster::catalog::{CatalogCommand, CatalogState};
 
-/// A stand-in for the default database of plain names, used while the catalog does not have that database yet.
+/// With plain names: a stand-in for the default database, used until that database is declared in the catalog.
 pub(super) struct ImpliedDatabase {
     /// The catalog as it would be if the database were declared.
     pub(super) state: CatalogState,

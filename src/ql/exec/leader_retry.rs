@@ -23,13 +23,13 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Waits for the result of a command that was handed to a leader. The command can't be withdrawn.
 ///
 /// # Errors
-/// The outcome is unknown after 30 s: without a majority there may never be a result.
+/// `OutcomeUnknown` if there is no result after 30 s. Without a majority, a result might never come.
 pub async fn with_commit_timeout<T>(result: impl Future<Output = T>) -> Result<T, ErrorKind> {
     let why = || ErrorKind::OutcomeUnknown(format!("no majority of the members responded in {COMMIT_TIMEOUT:?}"));
     timeout(COMMIT_TIMEOUT, result).await.map_err(|_| why())
 }
 
-/// Repeats an operation that failed for lack of a leader, until the time is up.
+/// Runs `operation`, and repeats it for a limited time while it fails for lack of a leader.
 pub async fn retry_without_leader<T, F>(broker: &Broker, operation: impl Fn() -> F) -> Result<T, ErrorKind>
 where
     F: Future<Output = Result<T, ErrorKind>>,

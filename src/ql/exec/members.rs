@@ -146,7 +146,8 @@ fn describe(ObservedMember { member, observed, load }: &ObservedMember, no_major
     ])
 }
 
-/// A member's load as a value: totals since its start, and its current disk, memory and scrub state.
+/// Converts a member's load to a TessariQL value: the totals since the member started, and the current state of its
+/// disk, memory and scrubber.
 fn load_of(load: &MemberLoad) -> Value {
     // If the member has no bytes to scrub, the percentage is undefined. Show 0 % until the scrubber has completed its
     // first pass, and 100 % afterwards.

@@ -1,4 +1,4 @@
-//! Records as messages: their TessariQL value, their key, and the conditions of WHERE.
+//! Presents records as TessariQL messages: derives a message's value and key, and evaluates the conditions of WHERE.
 
 use super::super::ast::Filter;
 use super::super::json::{Document, TYPES_HEADER};
@@ -61,7 +61,8 @@ pub fn record_value(record: &RecordView<'_>, header: &BatchHeader) -> Value {
     ])
 }
 
-/// The value of a message that TessariQL or a Redis client wrote.
+/// Decodes the value of a message that TessariQL or a Redis client wrote. `None` for any other message, or if the value
+/// can't be decoded.
 fn document(record: &RecordView<'_>, header: &BatchHeader) -> Option<Value> {
     let mut headers = record.headers;
     let types = headers.find(|one| one.key == TYPES_HEADER.as_bytes());
@@ -83,7 +84,7 @@ pub(super) struct MessageFilter {
     /// The key that a message must have, if there is such a condition. `Some(None)` matches messages without a key.
     key: Option<Option<Vec<u8>>>,
     contains: Option<String>,
-    /// The topic's BY field, which is the key of messages that TessariQL wrote.
+    /// The name of the topic's BY field. In messages that TessariQL wrote, the value of this field is the key.
     by: Option<String>,
 }
 

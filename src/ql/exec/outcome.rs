@@ -94,7 +94,7 @@ const HOW_TO_CONTINUE: &str = "; AFTER with the positions of `next` continues it
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, derive_more::Display)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Note {
-    /// Retention removed messages before the reader read them. Only one read reports each such loss.
+    /// Retention removed messages before the reader read them. Each such loss is reported only once.
     #[display("lapsed: retention removed {passed_over} messages of partition {partition} before {consumer} read them")]
     Lapsed {
         consumer: String,
@@ -113,7 +113,7 @@ pub enum Note {
         partition: u32,
         /// The reader's committed offset before the reset, as a message position.
         position: MessagePosition,
-        /// The position of the last message.
+        /// The position of the partition's last message.
         last: MessagePosition,
     },
     /// A READ with WHERE reached its limit of time or bytes before it had checked all messages, so more messages may

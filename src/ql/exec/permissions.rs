@@ -139,7 +139,7 @@ impl<'v> StatementPermissions<'v> {
         })
     }
 
-    /// How the caller's Kafka clients name topics.
+    /// The rules by which topic names are resolved when the calling user connects with a Kafka client.
     pub(super) fn own_names(&self) -> Cow<'v, TopicNames> {
         self.names.for_scope(self.state, self.access.scope())
     }
@@ -251,7 +251,7 @@ impl<'v> StatementPermissions<'v> {
         user.map(|user| &**user).ok_or_else(|| unknown(ObjectKind::User, name))
     }
 
-    /// Finds a user that is the caller, or that the caller may administer.
+    /// Finds the user `name`, who must be either the caller or a user that the caller may administer.
     pub(super) fn own_user(&self, name: &str) -> Result<&'v User, ErrorKind> {
         match self.state.user(name) {
             Some(user) if self.access.name() == Some(name) => Ok(user),

@@ -12,7 +12,8 @@ pub(super) struct Placement {
 }
 
 impl Placement {
-    /// The partition of a message. `key` is the key that is stored with it, if any.
+    /// Chooses a message's partition: by `key` if it has one, otherwise by the topic's `BY` field in `value`, and
+    /// otherwise round-robin.
     pub(super) fn partition(&self, topic: &Topic, key: Option<&[u8]>, value: &Object) -> u32 {
         if key.is_some() {
             return self.partition_of_key(topic, key);
@@ -22,7 +23,7 @@ impl Placement {
         self.partition_of_key(topic, text.as_deref().map(str::as_bytes))
     }
 
-    /// The partition of a record with this key.
+    /// The partition for a record with this key. Records without a key are spread round-robin.
     pub(super) fn partition_of_key(&self, topic: &Topic, key: Option<&[u8]>) -> u32 {
         // Partition counts fit a u32 and are at least one.
         let partitions = (topic.partitions.len() as u32).max(1);

@@ -15,8 +15,9 @@ use broker::StorageUse;
 use cluster::catalog::{CatalogState, QuotaKind};
 use std::time::Duration;
 
-/// Waits out the throttle of the user's earlier reads, and charges the script's writes to the user's quota. Returns how
-/// long the response must be delayed.
+/// Applies the user's quotas to a script. If the script reads, waits until the user's earlier reads are no longer
+/// throttled. Charges the script's writes to the write quota, and returns how long the response must be delayed for
+/// them.
 pub(super) async fn admit(
     engine: &Engine,
     caller: &Caller,

@@ -45,9 +45,10 @@ struct TopicRead<'r> {
 }
 
 impl Read {
-    /// Whether this READ needs the permission to change a reader's position. That is so in two cases. The READ gives a
-    /// named reader an explicit start, as with AFTER or LAST. Or it reads under the name of a Kafka group, so that the
-    /// group's own consumers miss these messages.
+    /// Whether this READ needs the permission to change a reader's position. It does in two cases:
+    ///
+    /// - It gives a named reader an explicit start, as with AFTER or LAST.
+    /// - It reads under the name of a Kafka group, which makes the group's own consumers miss these messages.
     pub(super) fn moves_reader(&self) -> bool {
         let sets_position = self.start.is_some() || self.last.is_some();
         self.consumer
@@ -61,7 +62,7 @@ impl Read {
     }
 }
 
-/// Runs READ statements once, without waiting for messages.
+/// Runs READ statements. It returns the messages that exist now, and does not wait for new ones.
 pub(super) struct MessageReader {
     broker: Arc<Broker>,
     groups: GroupDirectory,

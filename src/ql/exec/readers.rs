@@ -31,8 +31,8 @@ pub(super) fn committed_offset_at(next: Offset, commit_ms: i64) -> CommittedOffs
     }
 }
 
-/// The keys of the other group scopes in which a Kafka group may read `topic`: every group scope within the caller's
-/// scope, except the topic's own database.
+/// The keys of all group scopes within the caller's scope, except the database of `topic`. Kafka groups of these scopes
+/// may also read the topic.
 fn other_group_scopes(permissions: &StatementPermissions<'_>, topic: &Topic) -> BTreeSet<ScopeKey> {
     let group_scopes = permissions
         .state

@@ -81,7 +81,8 @@ async fn reset_once(
             let message = format!("the position {target} does not exist yet; the last is {end}");
             return Err(ErrorKind::InvalidPosition(message));
         }
-        // Stay within the stored offsets: consumers treat a committed offset before the oldest message as an error.
+        // Clamp the target to the offsets that the partition has. Consumers treat a committed offset before the oldest
+        // message as an error.
         let to = target.max(offsets.log_start).min(end);
         let from = group
             .committed_offsets

@@ -25,11 +25,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 
-/// Bytes to read from each partition in the first round. Each further round reads four times as much.
+/// How many bytes a scan reads from each partition in its first round of reads. Each further round reads four times as
+/// much as the one before.
 const FIRST_ROUND_BYTES: usize = 32 << 10;
-/// Maximum bytes that one round reads from all partitions together, unless single batches are larger.
+/// A scan reads in rounds. One round reads at most this many bytes from all partitions together, unless single batches
+/// are larger.
 const ROUND_BYTES: usize = 4 << 20;
-/// Maximum number of partitions that one round reads.
+/// A scan reads in rounds. This is the maximum number of partitions that it reads in one round.
 const ROUND_PARTITIONS: usize = 64;
 
 /// The approximate memory that a scan needs to track one partition, in bytes.
@@ -65,7 +67,7 @@ pub(super) struct Scan {
     /// The total size of the found messages in the response, in bytes.
     bytes: usize,
     /// The lowest sort key among the messages that were dropped because the response was full. Messages that sort after
-    /// it are refused too, so that the result has no holes.
+    /// this key are dropped too, so that the result has no holes.
     cut: Option<Rank>,
     /// The deadline of a scan with a filter. The scan continues past the deadline until it has read something, so that
     /// it always makes progress.
@@ -91,9 +93,9 @@ pub(super) struct PartitionScan {
     floor: Offset,
     /// The lowest offset of a message that was found, but dropped because the response was full.
     dropped: Option<Offset>,
-    /// A bound on the append times of this partition's unread messages: none of them sorts before it. The scan uses it
-    /// to skip partitions that can't contribute to the response. As in `Rank`, it is bit-inverted if the scan returns
-    /// the newest messages first.
+    /// A bound on the append times of this partition's unread messages: none of them sorts before this value. The scan
+    /// uses it to skip partitions that can't contribute to the response. If the scan returns the newest messages first,
+    /// the value's bits are inverted, so that later times sort first.
     edge: i64,
     is_done: bool,
 }
@@ -171,8 +173,8 @@ impl Scan {
         has_capacity && self.cut.is_none_or(|cut| rank < cut)
     }
 
-    /// Sets where the scan begins and ends in each partition. For each partition, `edges` has its first and last
-    /// offsets, and the append time of the message at which the scan begins.
+    /// Sets where the scan begins and ends in each partition. For each partition, `edges` has its log start, its high
+    /// watermark, and the append time of the message at which the scan begins.
     fn begin(&mut self, edges: Vec<Result<OffsetQueryResult, AccessError>>) -> Result<(), ErrorKind> {
         for (index, edge) in edges.into_iter().enumerate() {
             let OffsetQueryResult { offsets, found } = edge?;
@@ -279,7 +281,7 @@ impl Scan {
                 return Ok(false);
             }
             // The scan wants only the newest `limit` records before `wanted.end`, so skip the batch's older records.
-            // Compute their number from the record count, because offsets may have gaps.
+            // Compute how many to skip from the record count, because offsets may have gaps.
             let beyond = (header.base_offset + header.offset_count() - wanted.end).max(0);
             let surplus = (i64::from(header.record_count) - beyond).saturating_sub_unsigned(self.limit as u64);
             for _ in 0..surplus {
@@ -295,8 +297,9 @@ impl Scan {
                 if self.newest {
                     continue;
                 }
-                // This record sorts too late for the response. Move the cursor exactly to it, past any gap in the
-                // offsets. `may_rank` then refuses the same sort key, so the scan does not read this partition again.
+                // This record sorts after all records that fit in the response. Move the cursor exactly to it, past any
+                // gap in the offsets. The scan then sees from the cursor alone (`may_rank`) that it need not read this
+                // partition again.
                 self.partitions[index].at = record.offset;
                 return Ok(false);
             }

@@ -44,7 +44,7 @@ impl RangeReplicas {
         }
     }
 
-    /// Whether a replica is missing or behind, though there is a leader.
+    /// Whether the range has a leader, but fewer in-sync replicas than it should have.
     pub(super) fn is_under_replicated(&self) -> bool {
         self.leader.is_some() && self.in_sync.len() < self.wanted
     }

@@ -8,7 +8,8 @@ use super::{MAX_SCRIPT, MAX_VALUES};
 /// `BTreeMap` allocates space for eleven entries, about 700 bytes.
 pub(super) const VALUES_PER_OBJECT: usize = 16;
 
-/// The size of a script or a value, counted against the limits on values and on copied bytes.
+/// The size of a script or of one value in it, measured in the two ways that the parser limits: the number of values,
+/// and the bytes copied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct ScriptSize {
     pub(super) values: usize,
@@ -43,7 +44,7 @@ impl ScriptSize {
         script_size
     }
 
-    /// The approximate bytes that the values take in memory, plus their printed text.
+    /// The approximate memory in bytes of the script's values, including the text that they are printed as.
     pub(super) fn memory(self) -> usize {
         2 * size_of::<Value>() * self.values + 2 * self.copied
     }

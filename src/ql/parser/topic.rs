@@ -110,7 +110,8 @@ impl Parser<'_> {
         Ok(Declaration::AlterTopic { name, change })
     }
 
-    /// Parses the rest of the cleanup clause that begins with `keyword`.
+    /// Parses the rest of a clause about compaction or segments, such as `MIN LAG`. `keyword` is the clause's first
+    /// word.
     fn cleanup_change(&mut self, keyword: &str) -> Result<CleanupChange, Error> {
         Ok(match keyword {
             "COMPACT" if self.eat("NONE")? => CleanupChange::Policy(CleanupPolicy::Delete),

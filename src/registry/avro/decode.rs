@@ -9,7 +9,7 @@ use crate::temporal::Temporal;
 use serde_json::{Map, Value};
 
 impl AvroSchema {
-    /// Decodes one datum that fills `bytes`.
+    /// Decodes one Avro value, which must take up all of `bytes`.
     pub(crate) fn decode(&self, bytes: &[u8]) -> Result<Value, String> {
         let mut reader = Reader {
             nodes: &self.nodes,

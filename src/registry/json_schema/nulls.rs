@@ -1,20 +1,21 @@
 //! Java's serializers write `null` for an unset field, even if the schema forbids `null`. Validation treats such a
-//! member as absent.
+//! field as absent.
 
 use jsonschema::error::ValidationErrorKind::{AnyOf, OneOfNotValid};
 use jsonschema::{ValidationError, Validator};
 use serde_json::Value;
 
-/// `value` without the members that are `null` although the schema does not allow it.
+/// Returns `value` without the object fields that are `null` where the schema does not allow `null`.
 pub(super) fn without_unset(validator: &Validator, mut value: Value) -> Value {
-    // Removing all null members makes most records valid, and is much cheaper than listing the validation errors.
+    // First try removing all null fields. That makes most records valid, and is much cheaper than listing the
+    // validation errors.
     let mut without_any = value.clone();
     remove_all(&mut without_any);
     if without_any == value || validator.is_valid(&without_any) {
         return without_any;
     }
-    // Removing all nulls left the value invalid, perhaps because a required member may be null. So remove only the
-    // nulls that the schema refuses.
+    // The value is invalid without any nulls, perhaps because the schema requires a field and allows `null` in it.
+    // Remove only the nulls that the schema refuses.
     let errors = validator.iter_errors(&value);
     let pointers: Vec<String> = errors.filter_map(|error| refused_nulls(&error)).flatten().collect();
     for (parent, name) in pointers.iter().filter_map(|pointer| pointer.rsplit_once('/')) {

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 const TYPES: [&str; 7] = ["null", "boolean", "integer", "number", "string", "array", "object"];
 
-/// A schema of draft 7 that accepts at least the values that `schema` accepts.
+/// Simplifies `schema` to a JSON Schema of draft 7 that accepts every value that `schema` accepts, and possibly more.
 pub(super) fn outline(schema: &Value) -> Value {
     let is_type = |name: &Value| TYPES.iter().any(|known| name == known);
     let mut kept = Map::new();

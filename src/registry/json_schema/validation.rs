@@ -14,7 +14,7 @@ pub(super) const REFERENCES: &str = "registry://references/";
 
 #[derive(Debug)]
 pub(super) struct Validation {
-    /// `None` if neither the schema nor its simplified form (see `outline`) can be compiled.
+    /// `None` if neither the schema nor a simplified form of it can be compiled.
     validator: Option<Validator>,
 }
 
@@ -64,8 +64,8 @@ impl Validation {
         Ok(Self { validator })
     }
 
-    /// Validates the value of a consumed record. A member that is `null` although the schema forbids `null` counts as
-    /// absent, because Java's serializers write unset fields that way.
+    /// Validates the value of a consumed record. A JSON property that is `null` although the schema forbids `null`
+    /// counts as absent, because Java's serializers write unset fields as `null`.
     pub fn check_consumed(&self, value: &RawValue) -> Result<(), String> {
         let Some(validator) = &self.validator else {
             return Ok(());

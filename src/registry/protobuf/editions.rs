@@ -1,8 +1,10 @@
-//! Files with `edition = "2023"` and later, lowered to proto2. `prost-reflect` knows only proto2 and proto3.
+//! Translates `.proto` files with `edition = "2023"` or later to proto2, because `prost-reflect` knows only proto2 and
+//! proto3.
 //!
-//! Two features change which bytes are valid: delimited messages become groups, and required fields get their label.
-//! Other features need no translation: decoders accept both packed and expanded lists, and encoders omit the zero value
-//! of a field with implicit presence. <https://protobuf.dev/editions/features/>
+//! Only two features change which bytes are valid, and are translated: a delimited message becomes a proto2 group, and
+//! a required field gets the label `required`. Other features need no translation: decoders accept both packed and
+//! expanded lists, and encoders omit the zero value of a field with implicit presence.
+//! <https://protobuf.dev/editions/features/>
 
 use super::is_map_entry;
 use prost::Message;

@@ -1,4 +1,4 @@
-//! Encodes typed JSON as Protobuf messages.
+//! Encodes JSON values as Protobuf messages of a given type.
 
 use super::json::is_decimal;
 use super::link::declared_name;

@@ -10,7 +10,8 @@ use prost_reflect::{
 };
 use serde_json::{Map, Value};
 
-/// The JSON of `message`, which was decoded from `len` bytes.
+/// Converts `message` to JSON. `len` is the message's encoded size in bytes, from which the limit on the output is
+/// derived.
 pub(super) fn canonical(message: &DynamicMessage, len: usize) -> Result<Value, String> {
     let mut writer = Writer {
         budget: Budget::new(len),

@@ -84,12 +84,13 @@ pub(super) fn pool(root: &FileDescriptorProto, references: &[FileDescriptorProto
     Ok(pool)
 }
 
-/// The field's name as the schema declares it: the name in the pool without the `#` suffix that resolves clashes.
+/// Returns a field's name as the schema declares it. In the descriptor pool, a name that clashes with another has a
+/// suffix that begins with `#`. This function removes that suffix.
 pub(super) fn declared_name(name: &str) -> &str {
     name.split_once('#').map_or(name, |(declared, _)| declared)
 }
 
-/// The full name of a type in the pool.
+/// The full name under which a type is registered in the Protobuf descriptor pool.
 fn pool_name(symbols: &Symbols<'_>, id: SymbolId) -> String {
     let name = &symbols.types[id].full_name;
     match symbols.types[id].definition {

@@ -187,7 +187,8 @@ fn add_field(parent: &mut DescriptorProto, statement: &Statement<'_>) -> Result<
             label = Some(Label::Repeated);
             new_field(&entry_name, name, number)
         }
-        // A group has a capitalized name or a body. Without either, `group` is the name of the field's message type.
+        // A field of protobuf's `group` syntax has a capitalized name or a body. If it has neither, this is an ordinary
+        // field whose message type is named `group`.
         ["group"] if name.starts_with(char::is_uppercase) || !statement.body.is_empty() => {
             parent.nested_type.push(message(name, &statement.body)?);
             let mut field = new_field(name, &name.to_ascii_lowercase(), number);

@@ -22,7 +22,7 @@ use std::sync::Arc;
 /// Approximate memory of a row in a reply.
 const ROW_BYTES: usize = 512;
 
-/// The groups of a stream that the caller may describe, sorted by name.
+/// Those groups of the stream that the caller may describe, sorted by name.
 pub(crate) fn groups_of(call: &RespCall<'_>, stream: &StreamPartition) -> Result<Vec<Arc<Queue>>, RespError> {
     let view = call.shared.view();
     let permissions = permissions_of(&view, &call.peer.subject())?;

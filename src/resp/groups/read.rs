@@ -20,8 +20,8 @@ struct GroupRead<'r> {
     protocol: RespVersion,
     /// The size of the reply so far.
     bytes: usize,
-    /// True if the reply contains entries whose delivery has failed repeatedly. These entries may crash the consumer.
-    /// No further new entries are then added to the reply, so that they don't fail with them.
+    /// Whether the reply contains entries whose delivery has failed repeatedly, and which may crash the consumer. If
+    /// so, no further new entries are added to the reply, because such a crash would fail their delivery too.
     is_isolated: bool,
 }
 
@@ -82,9 +82,9 @@ impl<'r> GroupRead<'r> {
     /// they are now pending for the consumer, so it must receive them.
     async fn run(mut self, groups: &[StreamGroup<'_>]) -> Result<Vec<(&'r [u8], EncodedEntries)>, RespError> {
         let mut found = BTreeMap::new();
-        // In a group with a delivery limit, an entry that has failed repeatedly is added only to an empty reply. In a
-        // fixed order, a busy first stream would keep such entries of later streams waiting forever. So start at a
-        // random stream.
+        // Start at a random stream if a group has a delivery limit. In such a group, an entry that has failed
+        // repeatedly is delivered only if the reply is still empty. With a fixed order, a busy first stream would keep
+        // these entries of later streams waiting forever.
         let first = if groups.iter().any(limits_deliveries) {
             rand::random_range(0..groups.len())
         } else {

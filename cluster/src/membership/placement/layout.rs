@@ -9,7 +9,8 @@ use std::collections::BTreeSet;
 use storage::ids::NodeId;
 use storage::machine::RangeUsage;
 
-/// If a member's stored bytes differ from its even share by no more than this, a reassignment is not worth its cost.
+/// If a member's stored bytes are within this distance of its fair share of the store's data, a reassignment is not
+/// worth its cost.
 const BYTES_SLACK: u64 = 32 << 20;
 /// Leaderships are moved away from a member if its traffic exceeds 1.5 times the average, and also exceeds the average
 /// by this many bytes per second.
@@ -115,8 +116,8 @@ impl<'s> Layout<'s> {
             may_reassign: seen.range(row.id).is_some() && !state.is_splitting(row) && !state.reassignments().is_paused,
         };
         let ranges: Vec<Placed> = state.ranges().map(|row| placed(row)).collect();
-        // When checking that all sizes are known, ignore empty ranges and ranges without a live majority. They may have
-        // no leader to report on them for a long time.
+        // `knows_bytes` and `knows_traffic` ignore empty ranges and ranges without a live majority. Such ranges may be
+        // without a leader for a long time, and only a leader reports a range's usage.
         let working = || {
             state
                 .ranges()
@@ -198,9 +199,13 @@ impl<'s> Layout<'s> {
         )
     }
 
-    /// How the leaderships are distributed over the members. A member's load is measured in five ways, in order of
-    /// priority: the number of ranges that it leads, if it has a `LEADS` setting; the partitions that it leads; the
-    /// namespaces whose groups it coordinates; its traffic; and the number of ranges that it leads.
+    /// How the leaderships are distributed over the members. A member's load has five measures, in order of priority:
+    ///
+    /// 1. the number of ranges that it leads (only for a member with a `LEADS` setting)
+    /// 2. the number of partitions that it leads
+    /// 3. the number of namespaces whose groups it coordinates
+    /// 4. its traffic
+    /// 5. the number of ranges that it leads (for any member)
     fn leaders(&self) -> Spread<5> {
         self.spread(
             |range| Vec::from_iter(range.leader),
@@ -266,8 +271,8 @@ impl<'s> Layout<'s> {
                 } else {
                     site.row.holds_data()
                 };
-                // Prefer replicas that already vote. If a range needs fewer voters, this drops the replicas that are
-                // still being copied first, and so cancels their reassignments.
+                // Prefer replicas that already vote. If a range needs fewer voters, the first replicas to be dropped
+                // are then those that are still being copied, which cancels their reassignments.
                 let votes = seen
                     .replica(placed.row.id, site.node)
                     .is_some_and(|replica| replica.voter);
@@ -302,8 +307,8 @@ impl<'s> Layout<'s> {
         self.reassign_replicas(replicas);
     }
 
-    /// Plans reassignments that balance the replicas, starting from the placement `before`. A move must not make a
-    /// range's replicas less evenly spread over racks. A range with a silent voter is not moved.
+    /// Plans reassignments that balance the replicas, starting from the placement `before`. No move may worsen the
+    /// spread of a range's replicas over racks. A range is not moved unless all its voters are live.
     fn reassign_replicas(&mut self, before: Spread<3>) {
         let targets = |now: &Spread<3>, range: usize, from: usize| {
             let voters = &now.members[range];
@@ -410,8 +415,8 @@ impl<'s> Layout<'s> {
         chosen
     }
 
-    /// Simulates a split that moves `partitions` partitions of a range to a new child. The partitions are assumed to
-    /// have average weight.
+    /// Simulates a split that moves `partitions` partitions of a range to a new child. Each partition is assumed to
+    /// have an equal part of the range's bytes and traffic.
     pub fn split(&mut self, range: usize, partitions: u64) {
         let parent = &mut self.ranges[range];
         let share = |weight: u64| (u128::from(weight) * u128::from(partitions) / u128::from(parent.partitions)) as u64;

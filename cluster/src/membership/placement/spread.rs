@@ -3,7 +3,7 @@
 //! A range has a weight in each of several dimensions, and adds that weight to the load of each of its members. A
 //! member should carry an even share of each dimension, within a tolerance. The dimensions are in order of priority.
 
-/// A store is balanced while each member is within this percentage of its even share.
+/// A store is balanced while each member's load is within this percentage of an even share of the total load.
 const TOLERANCE_PERCENT: u64 = 20;
 /// Once a store is unbalanced, rebalancing tries to bring each member within this percentage of its even share. It is
 /// tighter than `TOLERANCE_PERCENT`, so that a small change in load does not trigger rebalancing again.
@@ -22,8 +22,8 @@ pub(super) enum Share {
     Any,
     /// The minimum and the maximum load.
     Between(u64, u64),
-    /// An even share: `total / members`, within a tolerance in percent. A difference of up to `slack` is accepted even
-    /// if it exceeds that tolerance.
+    /// Each member should have the load `total / members`, within a tolerance in percent. A difference of up to `slack`
+    /// is accepted even if it exceeds that tolerance.
     Even {
         total: u64,
         members: u64,
@@ -99,8 +99,8 @@ impl<const D: usize> Spread<D> {
             .collect();
     }
 
-    /// Removes the percentage tolerance for one dimension of load, so that all members must have an equal load in it.
-    /// Only rounding and the fixed allowance `slack` remain.
+    /// Removes the percentage tolerance for one dimension of load, so that all members must have an equal load in that
+    /// dimension. Loads may then differ only by rounding and by a fixed allowance (the field `slack`).
     pub fn tighten(&mut self, dimension: usize) {
         for shares in &mut self.shares {
             let (least, most) = shares[dimension].bounds(0);
@@ -180,8 +180,8 @@ impl<const D: usize> Spread<D> {
         }
     }
 
-    /// Makes the one move of a range that reduces the imbalance most. If no single move helps, makes a shortest
-    /// sequence of moves that does. Returns false if nothing helps.
+    /// Moves one range to another member, choosing the move that reduces the imbalance most. If no single move helps,
+    /// makes the shortest sequence of moves that does. Returns false if nothing helps.
     fn improve(&mut self, targets: Targets<'_, D>, longest_chain: usize) -> bool {
         let cost = self.cost();
         let outcomes = self.shifts(None, targets).into_iter().map(|shift| {

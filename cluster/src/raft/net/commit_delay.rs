@@ -1,5 +1,5 @@
-//! Saves messages in a busy range: the next request with entries carries the commit index, instead of a separate
-//! request.
+//! Reduces the number of Raft messages in a busy range: the commit index is sent with the next request that has
+//! entries, instead of in a separate request.
 //!
 //! After each commit, openraft sends a request without entries. Such requests would be half of a range's messages.
 //! Leaving them out is safe: consumers on a follower learn of commits through separate notices, every later request has
@@ -11,13 +11,15 @@ use openraft::raft::AppendEntriesRequest;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// A request that only announces a commit is held back, so that a later request can replace it. It is held until this
-/// long after the previous such announcement. In a quiet range that time has already passed, so there is no delay.
+/// The longest delay of a request that only announces a commit. Such a request is held back until this long after the
+/// previous one, so that a later request can replace it. In a quiet range that time has already passed, so there is no
+/// delay.
 const MAX_DELAY: Duration = Duration::from_millis(10);
 
 type Request = AppendEntriesRequest<Types>;
 
-/// Passes on the requests of one session, but drops a request without entries if another request soon follows it.
+/// Passes on the requests of one replication session. A request without entries only announces a commit, so it is
+/// dropped if another request soon follows it.
 pub(super) fn delay_commits(requests: impl Stream<Item = Request> + Unpin) -> impl Stream<Item = Request> {
     stream::unfold((requests.fuse(), None), |(mut requests, mut last_commit)| async move {
         let mut request = requests.next().await?;

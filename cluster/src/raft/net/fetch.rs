@@ -19,7 +19,7 @@ use storage::wal::{self, Wal};
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 
-/// Time limit for one chunk.
+/// How long a member may take to return one chunk of a snapshot's records.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The first and the longest pause after all members have failed to deliver a chunk of a snapshot's records.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
@@ -135,7 +135,8 @@ impl Fetcher {
         done.ok_or_else(|| io::Error::new(io::ErrorKind::Interrupted, "the range is stopping"))
     }
 
-    /// Switches to the next member. Once all members have failed, pauses for a time that grows with each round.
+    /// Switches to the next member after a failed request. Each time all members have failed, pauses for longer than
+    /// the time before, up to a limit.
     fn next_member(&mut self) -> io::Result<()> {
         self.members.rotate_left(1.min(self.members.len()));
         self.failures += 1;
@@ -154,8 +155,8 @@ impl Fetcher {
 
 impl BulkFetcher for Fetcher {
     fn fetch(&mut self, chunk: Bytes) -> io::Result<Option<Bytes>> {
-        // Pauses while the disk is full. Fetched records bypass the write-ahead log, so its check for free space does
-        // not stop them.
+        // Pause while the disk is full. The write-ahead log's check for free space does not cover fetched records,
+        // because they bypass that log.
         let for_space = self.wal.space().full.then_some(BACKOFF.0);
         if let Some(delay) = for_space.or_else(|| self.throttle.delay(self.is_reassignment)) {
             self.wait(sleep(delay))?;

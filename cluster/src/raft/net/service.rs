@@ -24,7 +24,7 @@ const MAX_CHUNK_READS: usize = 4;
 
 struct Service {
     host: RangeHost,
-    /// Limits the chunks read concurrently.
+    /// Limits how many chunks of record data are read from disk at once for other members.
     permits: Semaphore,
 }
 
@@ -234,8 +234,8 @@ impl RaftRpc for Service {
             leader,
         } = request.into_inner();
         let missing = || Status::not_found(format!("this node has no data of range {range}"));
-        // If the requested range does not run here, another range's source is tried: a split may have moved the records
-        // to another range.
+        // If the requested range does not run here, try to read the records through any other range. A split may have
+        // moved them to a range that does run here.
         let bulk = self.host.bulk(RangeId(range)).or_else(|| self.host.any_bulk());
         let bulk = bulk.ok_or_else(missing)?;
         let mut read = self.read_chunk(bulk.clone(), chunk.clone()).await;

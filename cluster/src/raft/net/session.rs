@@ -19,12 +19,12 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-/// The limit on the bytes of entries in flight to one follower of one range. The next request is sent once the total is
-/// below this limit.
+/// The limit on the bytes of entries in flight to one follower of one range. While the limit is reached, the next
+/// request waits.
 const WINDOW_BYTES: usize = 8 << 20;
 /// The most requests that one session has in flight.
 const MAX_IN_FLIGHT: usize = 64;
-/// Time limit for opening the session.
+/// Time limit for opening a replication session to a follower.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// A session ends if requests are in flight and the follower sends no response for this time. The time is long compared
 /// to the sync of a slow disk, and to the transfer of a large entry on a slow link.
@@ -53,8 +53,8 @@ struct Session<S> {
     last_response: Instant,
 }
 
-/// Opens a session. Polling the returned stream of responses drives the session. Dropping the stream ends the session,
-/// and drops `input`.
+/// Opens a replication session, which sends the append requests from `input` to another replica. It makes progress only
+/// while the returned stream of responses is polled. Dropping that stream ends the session, and drops `input`.
 pub(super) fn open<'s, S>(
     mut client: RaftClient<PeerChannel>,
     range: RangeId,
@@ -99,8 +99,8 @@ impl<S> Session<S>
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Unpin,
 {
-    /// Sends requests while the window allows, and returns the next response. `None` once the input has ended and no
-    /// request is in flight.
+    /// Sends requests as far as the limits on in-flight requests and bytes allow, and returns the next response.
+    /// Returns `None` once the input has ended and no request is in flight.
     async fn next(&mut self) -> Result<Option<AppendResult<Types>>, RPCError<Types>> {
         let Self {
             range,
@@ -118,8 +118,8 @@ where
                 return Ok(None);
             }
             let has_capacity = in_flight.len() < *max_in_flight && in_flight.iter().sum::<usize>() < WINDOW_BYTES;
-            // Cancel-safe: if this future is dropped, the channel gets its permit back, and no request of the input is
-            // lost.
+            // This future is cancel safe: if it is dropped, the slot reserved in `out` is released, and no request from
+            // `input` is lost.
             let request = async {
                 let input = input.as_mut()?;
                 // An error of `reserve` means that the connection is closed. It is ignored here, because the response
@@ -152,7 +152,8 @@ where
                     }
                     None => *input = None,
                 },
-                // `wait_for` fails once the range has stopped. Nothing is purged after that, so the error is ignored.
+                // `wait_for` fails once the range has stopped. A stopped range purges no more log entries, so the error
+                // is ignored.
                 Ok(_) = floor.wait_for(|floor| *match_index < *floor) => {
                     let why = "the entries that the follower lacks were purged; it needs a snapshot";
                     // Returns `NetworkError`, so that openraft retries at once. `RPCError::Unreachable` would start a

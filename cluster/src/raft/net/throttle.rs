@@ -1,4 +1,4 @@
-//! The rate at which a node fetches records from other replicas, all ranges together.
+//! Limits the rate at which a node fetches records from other replicas. All ranges of the node share the limit.
 
 use parking_lot::Mutex;
 use std::time::Duration;
@@ -9,13 +9,13 @@ const RECENT_SECONDS: f64 = 3.0;
 /// A throttled fetch checks the limits again after at most this time, because the settings may have changed.
 const LONGEST_WAIT: Duration = Duration::from_millis(250);
 
-/// Limits and measures the fetches of a node.
+/// Limits and measures the rate at which this node fetches the records of snapshots from other members.
 pub(in crate::raft) struct FetchThrottle(Mutex<Fetches>);
 
 struct Fetches {
-    /// The limit on all fetches, in bytes per second.
+    /// The rate limit for all records that this node fetches from other members, in bytes per second.
     rate: Option<u64>,
-    /// The limit on the fetches for new replicas. 0 while reassignments are paused.
+    /// The limit on the fetches for new replicas, in bytes per second. It is 0 while reassignments are paused.
     reassignment_rate: Option<u64>,
     /// Bytes that were fetched in excess of `rate`. Fetches wait until this debt is paid off.
     debt: f64,

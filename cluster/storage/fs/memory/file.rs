@@ -11,7 +11,7 @@ use std::io::{self, IoSlice};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// A crash keeps or loses whole sectors.
+/// The sector size in bytes. A simulated crash keeps or loses each sector as a whole.
 const SECTOR: usize = 512;
 /// Page size of the simulated page cache.
 const CACHE_PAGE: usize = 4096;
@@ -62,7 +62,7 @@ impl Content {
         self.bytes.len().saturating_sub(self.holes.len() * CACHE_PAGE) as u64
     }
 
-    /// Keeps what was synced, and any part of the later changes.
+    /// Simulates a crash: keeps the synced content, and a random subset of the later changes.
     pub fn crash(&mut self, random: &mut StdRng) {
         for change in self.unsynced.drain(..) {
             match change {

@@ -54,10 +54,10 @@ impl ListSum {
     }
 }
 
-/// Appends `claims` to a segment's extent list, after the rows that `sum` counts, and updates `sum`. Creates the list
-/// file if it is missing. The caller syncs the returned file.
+/// Appends `claims` as rows to the file that lists the extents of a write-ahead log segment, creating the file if it is
+/// missing. `sum` says how many rows the file already has, and is updated. The caller syncs the returned file.
 ///
-/// A WAL replay after a restart can append the same claims again. Such duplicates are harmless.
+/// A WAL replay after a restart can append the same rows again. Such duplicates are harmless.
 pub(super) fn append(
     fs: &dyn FileSystem,
     path: &Path,
@@ -88,11 +88,11 @@ pub(super) fn append(
     Ok(file)
 }
 
-/// Reads a segment's extent list: the rows that `expected` counts, and any valid rows after them. A missing file counts
-/// as an empty list.
+/// Reads the extent list of a write-ahead log segment, up to its first invalid row. A missing file counts as an empty
+/// list.
 ///
 /// # Errors
-/// `Damaged` if the list does not match `expected`.
+/// `Damaged` if the list does not begin with the rows that `expected` summarises. Further rows may follow them.
 pub(super) fn read(fs: &dyn FileSystem, path: &Path, seq: u64, expected: ListSum) -> Result<Vec<Claim>, ExtentError> {
     let bytes = match fs::read(fs, path, MAX_LEN) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Vec::new(),

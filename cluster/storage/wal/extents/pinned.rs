@@ -14,11 +14,11 @@ const MAX_FILES: usize = 32_768;
 /// the oldest files beyond `MAX_FILES`. This limits its disk reads, because it reads each file's list of extents.
 const LISTS_PER_CALL: usize = 256;
 
-/// Summarises one partition's extents in WAL files that should be deleted, because they are mostly holes or too
-/// numerous. The partition can free the files by copying these batches into its own segments.
+/// Summarises the extents that one partition has in unwanted WAL files. A file is unwanted if it is mostly holes, or if
+/// the node has too many files. The partition can free the files by copying its extents into its own segments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pinned {
-    /// The highest offset that the partition has in the WAL files that should be deleted.
+    /// The partition's highest offset in those write-ahead log files that should be deleted.
     pub last_offset: i64,
     /// Roughly how many bytes of WAL files the partition keeps from being deleted. Each file's length is divided among
     /// its partitions in proportion to the size of their extents in it. `u64::MAX` if one of the files must be deleted
@@ -27,11 +27,11 @@ pub struct Pinned {
 }
 
 impl Extents {
-    /// Returns the partitions whose extents keep unwanted files from being deleted: files that are mostly holes, and
-    /// the oldest files beyond `MAX_FILES`. Each call examines only some of these files, and the next call continues
-    /// with others.
+    /// Returns the partitions whose extents keep unwanted files from being deleted. A file is unwanted if it is mostly
+    /// holes, or if it is among the oldest and the node has more than `MAX_FILES`. Each call examines only some of
+    /// these files, and the next call continues with others.
     ///
-    /// `first_needed` returns the offset below which a partition needs no extents. Blocks.
+    /// `first_needed` returns the offset below which a partition needs no extents. This function blocks.
     pub fn pinned(&self, first_needed: &dyn Fn(PartitionId) -> i64) -> BTreeMap<PartitionId, Pinned> {
         let files: BTreeMap<u64, Option<u64>> = {
             let state = &mut *self.state.lock();

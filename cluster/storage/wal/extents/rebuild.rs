@@ -30,8 +30,8 @@ impl Extents {
         is_damaged
     }
 
-    /// Verifies the extent lists of the segments that are still in the WAL directory. Returns the error of each damaged
-    /// list, by the segment's sequence number. Blocks.
+    /// Verifies the files that list the extents of each write-ahead log segment that Raft has not released yet. Returns
+    /// the error of each damaged list, by the segment's sequence number. Blocks.
     pub(in crate::wal) fn verify_open_lists(&self) -> BTreeMap<u64, io::Error> {
         let open = self
             .state
@@ -42,8 +42,8 @@ impl Extents {
         self.damaged_among(open.collect())
     }
 
-    /// The segments whose extent lists are damaged, and can be rebuilt now because no extent can be added to them any
-    /// more. Blocks.
+    /// The write-ahead log segments whose extent lists are damaged and can be rebuilt now. A list can be rebuilt once
+    /// no more extents can be added to it. This function blocks.
     pub fn lists_to_rebuild(&self) -> Vec<u64> {
         let closed: Vec<u64> = {
             let state = self.state.lock();
@@ -71,8 +71,8 @@ impl Extents {
         }
     }
 
-    /// Writes the rebuilt extent list of a segment that Raft has released. Then renames the segment's file, because its
-    /// name contains the list's checksum. Only the sweeper thread may call this.
+    /// Writes the rebuilt extent list of a write-ahead log segment that Raft no longer needs. Then renames the
+    /// segment's file, because its name contains the list's checksum. Only the sweeper thread may call this.
     pub(super) fn write_rebuilt(&self, seq: u64, claims: &[Claim]) -> io::Result<()> {
         let path = self.list_path(seq);
         let mut sum = ListSum::default();

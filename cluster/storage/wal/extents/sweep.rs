@@ -1,6 +1,6 @@
 //! The sweeper frees unneeded space in the WAL segments that Raft has released. Two kinds of bytes are unneeded: small
-//! batches, which the partitions have copied, and extents that were deleted or compacted. The sweeper copies nothing,
-//! so it works on a full disk.
+//! batches, which have been copied to the partitions' own files, and extents that were deleted or compacted. The
+//! sweeper copies nothing, so it works on a full disk.
 //!
 //! A sweep of a segment depends only on the segment's list of extents, and on the first offset that each partition
 //! still needs. It can be repeated at any time. After the node starts, every file is swept once in the background.
@@ -152,8 +152,8 @@ impl Sweeper<'_> {
         Ok(())
     }
 
-    /// Writes the replacements for damaged extent lists of segments that Raft has released. After an error, a list
-    /// stays damaged, and is rebuilt again later.
+    /// Writes the rebuilt extent lists that replace the damaged lists of WAL segments that Raft no longer needs. If a
+    /// write fails, that list stays damaged, and is rebuilt again later.
     fn write_rebuilt_lists(&mut self) {
         let extents = self.extents;
         let rebuilt = std::mem::take(&mut extents.state.lock().rebuilt);
@@ -173,7 +173,8 @@ impl Sweeper<'_> {
         }
     }
 
-    /// Frees the bytes of a file that no partition needs. Returns its needed extents.
+    /// Frees the parts of the write-ahead log file `seq` that no partition needs. Returns the file's extents that are
+    /// still needed.
     fn sweep(&mut self, seq: u64) -> Vec<Claim> {
         let extents = self.extents;
         let mut needed = Vec::new();
@@ -221,7 +222,8 @@ impl Sweeper<'_> {
         Ok(())
     }
 
-    /// Frees the pages between the needed extents. `was_served` says whether clients may have read from these pages.
+    /// Punches holes in the file `seq` to free the pages between the `needed` extents. `was_served` says whether
+    /// clients may have read from these pages.
     fn punch(&mut self, seq: u64, needed: &[Claim], was_served: bool) -> Result<(), ExtentError> {
         let path = self.extents.moved_path(seq);
         let file = self.extents.fs.open(&path).map_err(|e| ExtentError::of(&path, e))?;

@@ -9,15 +9,15 @@ use std::time::{Duration, Instant};
 
 /// The minimum time between the starts of two WAL writes, while small writes are delayed to gather more appends.
 const INTERVAL: Duration = Duration::from_micros(1500);
-/// Small writes are no longer delayed, for a while, after this many useless waits. A wait is useless if no job arrives
-/// in its second half. Each useful wait cancels two useless ones.
+/// The writer delays small writes to gather more jobs. After this many useless delays, it stops delaying for a while. A
+/// delay is useless if no job arrives in its second half. Each useful delay cancels two useless ones.
 const MAX_USELESS_WAITS: u32 = 8;
 const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Gather {
-    /// The writer delays small writes to gather more jobs. This is the number of delays that may still prove useless
-    /// before it stops doing so. 0 while writes are not delayed.
+    /// The writer delays small writes to gather more jobs. It stops doing so when this credit reaches 0. A useless
+    /// delay costs 1, and a useful delay earns 2.
     credit: u32,
     paused_until: Option<Instant>,
     last_begun: Option<Instant>,
@@ -32,9 +32,9 @@ impl Gather {
         self.credit = 0;
     }
 
-    /// Notes a small write. If writes are frequent and have several entries, starts delaying them, so that each gathers
-    /// more appends. A lone producer that waits for its responses never has two entries in a write, so it is never
-    /// delayed.
+    /// Records that a small write began at `begun`. If such writes are frequent and have several entries, later writes
+    /// are delayed, so that each gathers more appends. A lone producer that waits for each response causes writes of
+    /// only one entry, so it is never delayed.
     pub fn note_small_write(&mut self, entries: usize, begun: Instant) {
         let is_frequent = self
             .last_begun
@@ -45,7 +45,7 @@ impl Gather {
         }
     }
 
-    /// How long the next write waits.
+    /// How long to delay the next write, so that more jobs can join it.
     pub fn delay(&self, now: Instant) -> Duration {
         match self.last_begun {
             Some(last) if self.is_on() => (last + INTERVAL).saturating_duration_since(now),

@@ -22,14 +22,13 @@ type PermitKey = (Instant, u64);
 pub(super) struct InFlightLimit {
     /// The wait queue. It lets commands get their permits in the order of their arrival.
     wait_queue: Semaphore,
-    /// The bytes of each current permit.
+    /// The size in bytes of each permit that is currently held.
     permits: Mutex<BTreeMap<PermitKey, usize>>,
     next_number: AtomicU64,
     ended: Notify,
 }
 
-/// A large command's share of the in-flight limit. The share is freed when the permit is dropped, or when the permit
-/// expires.
+/// A large command's share of the limit on writes in flight. The share is freed when the permit is dropped or expires.
 pub struct WritePermit {
     in_flight: Arc<InFlightLimit>,
     key: PermitKey,

@@ -7,8 +7,8 @@ use crate::wal::Body;
 use crate::wal::queue::{Job, LogOperation};
 use smallvec::SmallVec;
 
-/// Removes and returns the small appends that are written separately, before the other jobs. An append of `large` bytes
-/// or more is large. Returns no jobs if no large append is queued.
+/// Removes and returns the small appends that may overtake the large ones, to be written first. An append is large if
+/// it has at least `large` bytes. Returns nothing if no large append is queued.
 pub(super) fn take_small_appends(jobs: &mut Vec<Job>, large: usize) -> Vec<Job> {
     let is_large = |job: &Job| record_bytes(job).is_some_and(|bytes| bytes >= large);
     if !jobs.iter().any(is_large) {

@@ -1,5 +1,5 @@
-//! Copies the entries of idle groups forward, so that groups that rarely write don't keep old segments from being
-//! reused.
+//! Copies the entries of idle Raft groups from the oldest segment of the write-ahead log to the current one. Otherwise
+//! a group that rarely writes would keep old segments from being reused.
 
 use super::Writer;
 use crate::wal::format::RecordKind;
@@ -10,8 +10,9 @@ use std::io;
 /// Idle Raft groups' entries are not copied out of the oldest segment if they total more bytes than this. Groups with
 /// that much data were busy recently, so their next checkpoints will purge these entries anyway.
 const MAX_COPY_BYTES: u64 = 1 << 20;
-/// Once the log has more than this many times `live_segments` segments, the entries of idle Raft groups are copied out
-/// of the oldest segment whatever their size. Such groups may lack a quorum, and so be unable to purge their entries.
+/// Once the write-ahead log has more than `OVERLONG * live_segments` segments, the entries of idle Raft groups are
+/// copied out of the oldest segment, however large they are. Such groups may lack a quorum, and so be unable to purge
+/// their entries.
 const OVERLONG: usize = 4;
 
 impl Writer {

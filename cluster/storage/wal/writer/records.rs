@@ -66,7 +66,8 @@ impl Writer {
         self.continue_in(next)
     }
 
-    /// Begins the next segment if the current segment is damaged, and if the disk has space for another segment.
+    /// If the current segment of the write-ahead log is damaged, continues in a new segment. Stays in the damaged one
+    /// if the disk has no space for another.
     pub(super) fn leave_damaged_segment(&mut self) -> io::Result<()> {
         if !self.shared.segments.damaged.borrow().contains(&self.tail.seq) {
             return Ok(());

@@ -27,7 +27,7 @@ pub struct GroupDescription {
 pub struct GroupMember {
     pub client_id: String,
     pub host: String,
-    /// The topic of each assigned partition.
+    /// One topic name for each partition that is assigned to the member, so a name may repeat.
     pub topics: Vec<String>,
 }
 
@@ -65,11 +65,12 @@ impl<'c> Admin<'c> {
         }
     }
 
-    /// Requests all committed offsets of a group. A partition whose offset an open transaction changes gets the code
-    /// `UnstableOffsetCommit` (KIP-447).
+    /// Requests all committed offsets of a group. If an open transaction is changing a partition's offset, that
+    /// partition gets the error code `UnstableOffsetCommit` (KIP-447).
     pub fn group_offsets(self, id: &str) -> Pending<'c, Vec<GroupOffsets>> {
         let kind = RD_KAFKA_ADMIN_OP_LISTCONSUMERGROUPOFFSETS;
-        // SAFETY: the query copies the id, and the request copies the query. A query without partitions requests all.
+        // SAFETY: librdkafka copies `id` into `query`, and copies `query` into the request. The partition list may be
+        // null, which selects all partitions.
         unsafe {
             let query = rd_kafka_ListConsumerGroupOffsets_new(c_string(id).as_ptr(), std::ptr::null());
             let query = Owned::new(query, rd_kafka_ListConsumerGroupOffsets_destroy);
@@ -83,7 +84,7 @@ impl<'c> Admin<'c> {
 }
 
 unsafe fn decode_list(event: *const rd_kafka_event_t) -> GroupList {
-    // SAFETY: all that is read belongs to the event.
+    // SAFETY: every pointer that is read here points to memory that `event` owns.
     unsafe {
         let groups = list(rd_kafka_ListConsumerGroups_result_valid, event).iter();
         let errors = list(rd_kafka_ListConsumerGroups_result_errors, event).iter();

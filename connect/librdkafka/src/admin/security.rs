@@ -24,7 +24,7 @@ pub enum Operation {
 pub enum ReportedAccess {
     /// The codes of the allowed operations.
     Allowed(Vec<u32>),
-    /// The user may at least describe the resource. The cluster does not report the other operations.
+    /// The user may at least describe the resource. The cluster does not report which other operations are allowed.
     Unknown,
     /// The user may not describe the resource, or the resource does not exist.
     Refused(RDKafkaErrorCode),
@@ -82,7 +82,8 @@ impl<'c> Admin<'c> {
         }
     }
 
-    /// Requests all ACLs. librdkafka reports a refusal as an empty list, so first check for DESCRIBE on the cluster.
+    /// Requests all ACLs. If the cluster denies the request, librdkafka returns an empty list. The caller should
+    /// therefore first check that it has the DESCRIBE permission on the cluster.
     pub fn describe_acls(self) -> Pending<'c, Vec<SourceAcl>> {
         // SAFETY: the request copies the filter.
         unsafe {

@@ -21,7 +21,8 @@ pub struct TopicDescription {
     pub access: ReportedAccess,
 }
 
-/// Whether the end of a partition is its last stable offset or its high watermark (`isolation.level`).
+/// Kafka's `isolation.level`. It selects what counts as the end of a partition: the last stable offset or the high
+/// watermark.
 #[derive(Clone, Copy)]
 pub enum Isolation {
     ReadCommitted,
@@ -33,7 +34,7 @@ pub struct PartitionOffset {
     pub topic: String,
     pub partition: i32,
     pub code: RDKafkaErrorCode,
-    /// Negative if there is no such offset.
+    /// The requested offset. Negative if the partition has no such offset.
     pub offset: i64,
     /// The metadata of a committed offset. Empty for other offsets.
     pub metadata: String,
@@ -143,7 +144,7 @@ impl<'c> Admin<'c> {
 
 unsafe fn decode_topics(event: *const rd_kafka_event_t) -> BTreeMap<String, TopicDescription> {
     let mut topics = BTreeMap::new();
-    // SAFETY: all that is read belongs to the event.
+    // SAFETY: every pointer that is read here points to memory that `event` owns.
     unsafe {
         for &topic in list(rd_kafka_DescribeTopics_result_topics, event) {
             let uuid = rd_kafka_TopicDescription_topic_id(topic);

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
-/// The process exited before it responded. Any of the events that it had received may be the cause.
+/// The handler's process exited before it responded. Any of the events that it had received may have made it exit.
 #[derive(Debug)]
 pub(super) struct Interrupted;
 
@@ -36,7 +36,7 @@ impl PendingEvents {
         self.events.push_back(Sent { id, reply, since: now });
     }
 
-    /// When the oldest event's timeout began.
+    /// When the timeout of the oldest pending event started to run. `None` if no event is pending.
     pub fn since(&self) -> Option<Instant> {
         self.events.front().map(|event| event.since)
     }
@@ -94,7 +94,8 @@ impl PendingEvents {
     }
 
     /// Completes all pending events after the command's process has exited. If the process only ever received one
-    /// event, that event fails with `reason`. Otherwise the cause is unknown, and all get `Interrupted`.
+    /// event, that event fails with `reason`. Otherwise it is unknown which event caused the exit, and all get
+    /// `Interrupted`.
     pub fn end(self, reason: &str) {
         for event in self.events {
             let blamed = (self.received == 1).then(|| Verdict::no_response(reason));

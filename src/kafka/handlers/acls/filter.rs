@@ -13,7 +13,7 @@ const MATCH: i8 = 2;
 const MAX_RESOURCE_TYPE: i8 = 7;
 const MAX_OPERATION: i8 = 15;
 
-/// A filter with valid codes.
+/// An ACL filter whose resource type, pattern type, operation and permission type are known to be valid.
 pub(super) struct AclFilter(DeleteAclsFilter);
 
 impl AclFilter {

@@ -1,4 +1,5 @@
-//! The settings of consumer groups (KIP-848) and share groups (KIP-932). A group need not exist to have them.
+//! The settings of consumer groups (KIP-848) and share groups (KIP-932). Settings can be stored for a group that does
+//! not exist yet.
 
 use super::{APPEND, ConfigEntry, DELETE, SET, SUBTRACT, invalid_request};
 use crate::access::Access;
@@ -95,8 +96,8 @@ fn check_unambiguous(call: &KafkaCall, access: &Access<'_>, address: &GroupAddre
     )))
 }
 
-/// The name of a group's scope, and the commands that declare the scope if it is missing. The database for plain names
-/// is declared only at its first use.
+/// Returns the name of a group's scope, and the commands that declare the scope if it is missing. It can be missing
+/// because the database for plain names is declared only at its first use.
 fn declared_group_scope(
     access: &Access<'_>,
     address: &GroupAddress,
@@ -116,12 +117,11 @@ fn declared_group_scope(
     }
 }
 
-/// Checks the caller's permissions if `changes` choose a dead-letter topic or turn on copying, and the group will then
-/// copy records into its dead letters.
+/// Checks that the caller may make the group copy records into its dead letters. The check applies only if `changes`
+/// set the dead-letter topic or turn on copying, and the resulting settings have both.
 ///
-/// The caller must be allowed to copy those records itself. It needs write access to the dead-letter topic, and read
-/// access to all topics in the same database, because the group may subscribe to any of them later. Records of other
-/// databases are never copied.
+/// The caller needs write access to the dead-letter topic. It also needs read access to all topics in the same
+/// database, because the group may subscribe to any of them later. Records of other databases are never copied.
 fn check_dead_letter_copies(
     access: &Access<'_>,
     address: &GroupAddress,
@@ -151,8 +151,8 @@ fn check_dead_letter_copies(
     ) {
         return Err(access.refused(Action::Write, &chosen.name, ResponseError::TopicAuthorizationFailed));
     }
-    // Test for read access to the whole database with an empty topic name. Only a role, or a grant on all topics of the
-    // database, matches that name.
+    // To test for read access to the whole database, ask about the empty topic name. Only a role, or a grant on all
+    // topics of the database, matches that name.
     let all = TopicPath {
         namespace,
         database,

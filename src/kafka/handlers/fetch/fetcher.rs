@@ -105,11 +105,11 @@ impl<'c> Fetcher<'c> {
         Some(ReadRoute { range, epoch, source })
     }
 
-    /// Whether the client's offset is beyond the end of the local follower replica, so that the fetch must wait for
-    /// this replica to catch up. That is common, because a follower learns of commits later than its leader.
+    /// Whether the fetch must wait for the local follower replica to catch up, because the client's offset is beyond
+    /// the replica's end. That is common, because a follower learns of commits later than its leader.
     ///
-    /// The fetch is not sent to the leader instead. A consumer at the end of the log would then stay ahead of the
-    /// follower, and never read from it again.
+    /// Sending the fetch to the leader would avoid the wait. But a consumer at the end of the log would then stay ahead
+    /// of the follower, and never read from it again.
     fn must_catch_up(&self, range: RangeId, id: PartitionId, from: &FetchFrom) -> bool {
         !self.caught_up.contains(&range) && self.call.broker().local.is_replica_behind(id, from)
     }
@@ -163,8 +163,9 @@ impl<'c> Fetcher<'c> {
         self.call.broker().local.subscribe(&ids)
     }
 
-    /// Reads this member's replicas, and leaves the responses of remote partitions empty. The first batch is returned
-    /// whatever its size; the rest stays within the limits. Waits for the disk on another thread.
+    /// Reads the partitions that this member serves from its own replicas, and leaves the responses of the other
+    /// partitions empty. Stays within `bounds`, except that the first batch may exceed them if `bounds.first_whole` is
+    /// set. A read that must wait for the disk runs on another thread.
     pub async fn read(&mut self, bounds: &FetchLimits) -> FetchPass {
         let limit = ReadLimit {
             max_bytes: bounds.max_bytes,

@@ -1,4 +1,5 @@
-//! The part of a fetch that another member serves as leader: the request, the results so far, and their memory.
+//! Tracks the partitions of a fetch that another member leads: the request to that member, the results so far, and the
+//! memory that they hold.
 
 use super::SCARCE_MEMORY_LIMIT;
 use crate::call::KafkaCall;
@@ -33,14 +34,14 @@ pub(super) struct RemoteLeader {
     /// The stream of the leader's messages for this fetch. `None` once no more are expected.
     pub stream: Option<RemoteFetch>,
     pub results: Vec<Result<Fetched, AccessError>>,
-    /// Bytes of the responses that count towards `min_bytes`.
+    /// How many of the bytes received from this leader count towards the fetch's `min_bytes`.
     pub received_bytes: usize,
-    /// Bytes that the leader could return now and that count towards `min_bytes`.
+    /// The bytes that the leader could return now. Only bytes that count towards the fetch's `min_bytes` are included.
     pub bytes_at_leader: usize,
     pub needs_reaction: bool,
     /// Whether the records in `results` were dropped during a wait, to free their memory.
     pub is_released: bool,
-    /// Memory for the bytes in `results`.
+    /// The permit for the memory that `results` takes.
     pub permit: BytePermit,
     /// The memory permit for results that the leader has announced, but that have not arrived yet.
     taken: BytePermit,
@@ -148,9 +149,11 @@ impl RemoteLeader {
             Ok(Some(RemoteFetchPart::More(bytes))) => self.bytes_at_leader = bytes,
             Ok(Some(RemoteFetchPart::Begins(bytes))) => match memory.try_take(bytes) {
                 Some(taken) => self.taken = taken,
-                // There is no memory for the new results that the leader announces, so keep its previous results and
-                // close the stream. An announcement means that the leader has enough bytes for a response. Record it as
-                // having all requested bytes, so that the fetch stops waiting and requests the records again.
+                // There is no memory for the new results that the leader announces. Keep its previous results, and
+                // close the stream.
+                //
+                // The leader announces results only when it has enough bytes for a response. Count all requested bytes
+                // as available at the leader, so that the fetch stops waiting and requests the records again.
                 None => {
                     let woken = self.stream.as_ref().map(RemoteFetch::woken).unwrap_or_default();
                     let most = self.parts.iter().chain(woken).map(|(_, from)| from.max_bytes).sum();
@@ -170,7 +173,7 @@ impl RemoteLeader {
 /// The connection to a leader broke, or the leader does not respond.
 pub(super) struct LeaderLost;
 
-/// A part of a leader's response; `None` at its end.
+/// One part of a leader's response to a fetch. `Ok(None)` marks the end of the response.
 pub(super) type LeaderMessage = Result<Option<RemoteFetchPart>, LeaderLost>;
 
 async fn next(stream: &mut Option<RemoteFetch>) -> LeaderMessage {

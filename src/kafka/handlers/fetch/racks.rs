@@ -20,8 +20,8 @@ pub(super) enum ClientRack {
     Unknown,
     /// This member is in the client's rack.
     Near,
-    /// This member is in another rack. For each range that it leads, the map has a broker with a replica in the
-    /// client's rack, if there is one.
+    /// This member is outside the client's rack. The map has, for each range that this member leads, the id of a broker
+    /// in the client's rack with a replica of the range. Ranges without such a broker are left out.
     Far(BTreeMap<RangeId, i32>),
 }
 
@@ -55,7 +55,8 @@ impl ClientRack {
         Self::new(call, rack)
     }
 
-    /// The broker in the client's rack to which this member, as the partition's leader, redirects the client.
+    /// A broker in the client's rack that the client should fetch from instead of this member, which leads the
+    /// partition.
     pub fn preferred_replica(&self, topic: &Topic, index: u32) -> Option<i32> {
         let Self::Far(replicas) = self else { return None };
         replicas.get(&topic.partitions[index as usize]).copied()

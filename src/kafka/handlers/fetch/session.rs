@@ -9,8 +9,8 @@ use auth::Action;
 use storage::ids::PartitionId;
 
 impl Fetcher<'_> {
-    /// Adds those idle partitions of the session to the fetch whose topic, serving replica or log may have changed. The
-    /// caller must still choose the replicas to read them from.
+    /// Adds an idle partition of the fetch session to this fetch if its topic, its serving replica or its log may have
+    /// changed. The caller must still choose the replica to read each added partition from.
     pub fn wake_changed(&mut self) {
         if self.idle.is_empty() {
             return;
@@ -31,8 +31,8 @@ impl Fetcher<'_> {
         self.wake(changed);
     }
 
-    /// Appends the idle partitions in `ids` to the partitions that this fetch reads. Returns the route (range and
-    /// serving replica) that each had.
+    /// Adds the fetch session's idle partitions in `ids` to the partitions that this fetch reads. For each of them,
+    /// returns the range and the replica that served it until now.
     pub fn wake(&mut self, ids: Vec<PartitionId>) -> Vec<ReadRoute> {
         let routes = self.idle.wake(ids, &mut self.wants);
         self.look_up();

@@ -25,10 +25,11 @@ use storage::ids::{NodeId, PartitionId, RangeId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-/// How long after the deadline the fetch still waits for the leaders' final results.
+/// How long after its deadline a fetch still waits for the final results from partition leaders on other members.
 const DEADLINE_GRACE: Duration = Duration::from_millis(100);
 
-/// Reads until there are enough bytes, an error, or the deadline. Also returns the memory of the response.
+/// Reads until there are enough bytes, an error occurs, or the deadline passes. Also returns the permit for the
+/// response's memory.
 pub(super) async fn read(fetcher: &mut Fetcher<'_>, mut bounds: FetchLimits) -> (FetchPass, BytePermit) {
     loop {
         let mut round = Round::begin(fetcher, bounds).await;
@@ -44,7 +45,8 @@ pub(super) async fn read(fetcher: &mut Fetcher<'_>, mut bounds: FetchLimits) -> 
 struct Round {
     leaders: Vec<RemoteLeader>,
     local: FetchPass,
-    /// The limits of the fetch, with `max_bytes` reduced to the share of the local partitions.
+    /// The limits for reading the local partitions. Their `max_bytes` is only a part of the fetch's limit, in
+    /// proportion to the number of these partitions.
     bounds: FetchLimits,
     /// Signals appends to the local partitions. `None` if the round does not wait.
     appends: Option<Subscription>,
@@ -63,8 +65,8 @@ struct Round {
 
 enum WaitEnd {
     Respond,
-    /// Read all partitions again, without waiting. Either the leaders together now have enough bytes, or the records
-    /// received from them were dropped during the wait to free memory.
+    /// Read all partitions again, without waiting. Either the partitions' leaders together now have enough bytes for
+    /// the fetch, or this node dropped the records that it had received from them, to free memory.
     ReadAgain,
     /// Choose the serving replicas again, and send new requests. A replica has failed, or an idle partition has changed
     /// and needs a replica that the fetch is not reading from. Each replica or partition causes this at most once in a
@@ -73,7 +75,8 @@ enum WaitEnd {
 }
 
 impl Round {
-    /// Reads what the local replicas and all leaders have now. Subscribes first, so that no change is missed.
+    /// Begins a round of the fetch by reading what the local replicas and the remote leaders have now. Subscribes to
+    /// changes before reading, so that none is missed.
     async fn begin(fetcher: &mut Fetcher<'_>, mut bounds: FetchLimits) -> Self {
         let call = fetcher.call;
         let max_bytes = bounds.max_bytes;
@@ -92,8 +95,9 @@ impl Round {
         let followed = fetcher.followed_ranges();
         let commits = (may_wait && !followed.is_empty()).then(|| call.broker().follower_reads.watch(&followed));
         let behind = &followed - &fetcher.caught_up;
-        // If a local follower replica is behind, postpone reading the local partitions until it has caught up. With
-        // remote leaders, read them now anyway: the leaders' byte limits depend on how much the local read returns.
+        // If a local follower replica is behind, postpone reading the local partitions until it has caught up. But if
+        // the fetch also reads from remote leaders, read the local partitions now: the byte limits for those leaders
+        // depend on how much the local read returns.
         let local = if behind.is_empty() || !leaders.is_empty() {
             fetcher.read(&bounds).await
         } else {
@@ -105,7 +109,7 @@ impl Round {
         } else {
             bounds.deadline.saturating_duration_since(Instant::now())
         };
-        // The remote leaders share the bytes that the local partitions leave unused.
+        // Divide what the local partitions have left of the response's byte limit among the remote leaders.
         let left = max_bytes.saturating_sub(local.bytes);
         let fetches = leaders.into_iter().map(|leader| {
             let request = RemoteFetchRequest {
@@ -144,7 +148,8 @@ impl Round {
         round
     }
 
-    /// Reads this member's replicas again, with the idle partitions that have changed.
+    /// Reads the fetch's partitions from this member's replicas again. The read also includes the fetch session's idle
+    /// partitions that have changed meanwhile.
     async fn read_local(&mut self, fetcher: &mut Fetcher<'_>) {
         let known = fetcher.routes.len();
         fetcher.plan();
@@ -179,8 +184,8 @@ impl Round {
                     fetcher.routes.push(Some(route));
                     self.local.responses.push(Default::default());
                 }
-                // Each partition that the leader returns needs an index in the fetch's list of partitions. It has none
-                // if it was idle and this member made it active before the leader reported it. In that case, send new
+                // Each partition that the leader returns needs an index in the fetch's list of partitions. An idle
+                // partition gets none above if this member had already made it active again. In that case, send new
                 // requests to the leaders.
                 self.must_reroute |= leader.parts.len() != leader.indexes.len();
             }
@@ -258,7 +263,7 @@ impl Round {
         }
     }
 
-    /// Marks each leader as lost that no longer leads one of its partitions.
+    /// Marks a remote leader as lost if any partition that this fetch reads from it now has another leader.
     fn mark_moved(&mut self, fetcher: &Fetcher<'_>) {
         let led_by = |at: usize| {
             let (topic, index) = fetcher.find(&fetcher.wants.partitions[at]).ok()?;
@@ -303,12 +308,12 @@ impl Round {
     }
 }
 
-/// The share of `bytes` for `some` of `all` partitions.
+/// Divides `bytes` evenly among `all` partitions, and returns the total for `some` of them.
 fn share(bytes: usize, some: usize, all: usize) -> usize {
     (bytes as u128 * some as u128 / all.max(1) as u128) as usize
 }
 
-/// The leaders that must serve partitions of the fetch.
+/// Groups the partitions that the fetch must read from other members by their leader.
 fn group(fetcher: &Fetcher<'_>) -> Vec<RemoteLeader> {
     let mut leaders: BTreeMap<NodeId, RemoteLeader> = BTreeMap::new();
     for (at, wanted) in fetcher.wants.partitions.iter().enumerate() {

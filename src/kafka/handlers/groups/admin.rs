@@ -198,9 +198,9 @@ async fn delete_group(call: &KafkaCall, id: &str) -> Result<(), ResponseError> {
     call.audited(id.to_owned(), deleted).await.map_err(|error| error.code)
 }
 
-/// Checks that the caller may delete all of a group's offsets, as they are deleted with the group. Each topic in which
-/// the group has offsets must be in the caller's scope. If the caller gave a short group id, it must also have a name
-/// by which to refer to each such topic.
+/// Checks that the caller may delete all of a group's offsets, because they are deleted with the group. Each topic in
+/// which the group has offsets must be in the caller's scope. Unless the caller gave the group's full name, the caller
+/// must also be able to name each of these topics.
 async fn may_delete(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress) -> Result<(), ResponseError> {
     let state = access.state();
     let is_named = |topic: &Topic| is_full_name(&address.name) || access.names.reaches(topic);

@@ -38,8 +38,8 @@ pub(super) fn partition(
     Ok(PartitionId { topic: topic.id, index })
 }
 
-/// True if the topic exists and the caller may read it. Used for a topic that a request lists without partitions: the
-/// response leaves such a topic out if this is true.
+/// True if the topic exists and the caller may read it. If a request lists such a topic without partitions, the
+/// response omits the topic.
 pub(super) fn exists(access: &Access<'_>, topic: &str) -> bool {
     access.topic(Action::Read, topic).is_ok()
 }
@@ -93,9 +93,9 @@ pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest
         Ok(address) if verdicts.iter().any(is_valid) => {
             let generation = request.generation_id_or_member_epoch;
             let claim = claim(&request.member_id, &request.group_instance_id, generation);
-            // Log a commit from outside the group's membership (generation below 0) to the audit log as an offset
-            // reset. Consumers that assign their own partitions commit in this way too, and often. So after a
-            // connection's first such commit, log only those that look like a reset.
+            // A commit with a generation below 0 comes from a client that is not a member of the group, and goes to the
+            // audit log as an offset reset. But consumers that assign their own partitions also send such commits, and
+            // often. So log a connection's first such commit, and after that only those that look like a reset.
             let is_reset = generation < 0
                 && (call.shared.committers.is_new((&address.name, call.peer.remote))
                     || call.shared.groups.is_reset(address, &commits));
@@ -133,7 +133,7 @@ pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest
     OffsetCommitResponse::default().with_topics(topics.collect())
 }
 
-/// The requested topics and partitions of a group; `None`: all.
+/// The topics and partitions for which a request asks for a group's committed offsets. `None` means all of them.
 type RequestedTopics = Option<Vec<(TopicName, Vec<i32>)>>;
 
 pub(crate) async fn offset_fetch(call: &KafkaCall, request: OffsetFetchRequest) -> OffsetFetchResponse {
@@ -159,7 +159,7 @@ pub(crate) async fn offset_fetch(call: &KafkaCall, request: OffsetFetchRequest) 
         Ok(found) => OffsetFetchResponse::default().with_topics(found.into_iter().map(before_version_8).collect()),
         Err(error) => {
             let response = OffsetFetchResponse::default().with_error_code(error.code());
-            // In version 1, only partitions have an error code.
+            // In version 1, the response has no top-level error code, so report the error for each partition.
             let each = names.filter(|_| call.version < 2).into_iter().flatten();
             let none =
                 each.map(|(name, indexes)| topic_offsets(name, indexes.into_iter().map(|i| offset(i, Err(error)))));
@@ -202,7 +202,8 @@ async fn read(
     let Some(requested) = requested else {
         return Ok(all_offsets(&access, committed_offsets));
     };
-    // Reserve memory for the metadata of each requested partition: a request can name a partition many times.
+    // Reserve memory for the committed metadata once for each mention of a partition. A request can name a partition
+    // many times, and the response then repeats its metadata.
     let named = requested
         .iter()
         .filter_map(|(name, indexes)| Some((access.names.topic(&state, name).ok()?.id, indexes)));
@@ -257,7 +258,7 @@ fn all_offsets(
     topics
 }
 
-/// Builds the response for one partition. The offset is -1 if none is committed, or with an error.
+/// Builds the response for one partition. The offset in it is -1 if none is committed, or if `committed` is an error.
 fn offset(index: i32, committed: Result<Option<CommittedOffset>, ResponseError>) -> OffsetFetchResponsePartitions {
     let response = OffsetFetchResponsePartitions::default().with_partition_index(index);
     match committed {
@@ -279,7 +280,7 @@ fn topic_offsets(
         .with_partitions(partitions.into_iter().collect())
 }
 
-/// Converts a topic's offsets to the form before version 8, which has one group per response.
+/// Converts a topic's offsets to the form of OffsetFetch responses before version 8, which have only one group each.
 fn before_version_8(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
     let partitions = topic.partitions.into_iter().map(|partition| {
         OffsetFetchResponsePartition::default()

@@ -121,8 +121,8 @@ fn resume_earlier_producer(
     }
 }
 
-/// The error for a producer id that this store never issued. Such ids would fill the producer tables and collide with
-/// ids issued later.
+/// The error for a producer id that this store never issued. If such ids were accepted, they would fill the producer
+/// tables and collide with ids issued later.
 fn unknown_producer(header: &BatchHeader) -> BatchError {
     let why = format!(
         "producer id {} was never issued by this store: restart the producer",

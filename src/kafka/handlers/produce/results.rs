@@ -14,8 +14,8 @@ use kafka_protocol::messages::{BrokerId, ProduceResponse};
 use kafka_protocol::protocol::StrBytes;
 use record::RecordBatchError;
 
-/// Approximate limit on the invalid records that a response lists. Each batch gets an equal share of it, and at least
-/// one record.
+/// The approximate maximum number of invalid records that a response lists. The limit is divided equally among the
+/// batches, but each batch may list at least one record.
 const MAX_RECORD_ERRORS: usize = 1000;
 
 /// Why a batch is refused.
@@ -154,18 +154,18 @@ fn has_moved(call: &KafkaCall, target: &Target) -> bool {
     leader.is_some_and(|leader| call.hints_at(leader))
 }
 
-/// The error code for a failed append. A gap in a producer's sequences is retriable if the missing batches were
-/// refused, or may still arrive.
+/// The error code for a failed append. A gap in a producer's sequence numbers gets a retriable error code if the
+/// missing batches were refused or may still arrive.
 fn error_code(call: &KafkaCall, batch: &SubmittedBatch, error: &AppendError) -> ResponseError {
     if let (AppendError::OutOfOrderSequence { expected, .. }, Some(sequenced)) = (error, batch.sequenced) {
         let known = &call.peer.refused_batches;
-        // Java's producer does not need a substitute error for a sequence gap: it knows which of its batches are in
-        // flight, and retries by itself. It needs the real OUT_OF_ORDER_SEQUENCE_NUMBER after it has given up a batch,
-        // because only that error makes it continue with a new epoch.
+        // Java's producer gets the real error, OUT_OF_ORDER_SEQUENCE_NUMBER, unless its first batch is still awaited.
+        // It knows which of its batches are in flight, and retries by itself. If it has given up a batch, only the real
+        // error makes it continue with a new epoch.
         let is_java = call.peer.library.get() == Some(&ClientLibrary::Java);
         let may_close = || known.may_gap_close(sequenced, *expected, call.broker().forward().has_peers());
-        // `is_gap_retriable` was decided when the batch arrived. Honour that decision: a gap is retriable only for a
-        // limited time, which may have run out during the append.
+        // `is_gap_retriable` was decided when the batch arrived. Keep that decision: a gap in the sequence numbers is
+        // retriable only for a limited time, which may have run out during the append.
         let awaits_first = batch.is_gap_retriable && (!is_java || *expected == 0);
         if awaits_first || !is_java && may_close() {
             return ResponseError::NotLeaderOrFollower;

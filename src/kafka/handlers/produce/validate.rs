@@ -20,7 +20,8 @@ const USUAL_DECOMPRESSED: u64 = 8 << 20;
 const INLINE_DECOMPRESSED: u64 = 1 << 20;
 /// Requests with more uncompressed bytes than this are validated on a blocking thread.
 const INLINE_BYTES: usize = 256 << 10;
-/// Requests with more compressed bytes than this are validated on a blocking thread. One byte may expand to a thousand.
+/// Requests with more compressed bytes than this are validated on a blocking thread. The limit is low because
+/// decompression can expand data a thousandfold.
 const INLINE_COMPRESSED: usize = 1 << 10;
 /// Validates the batches, on a blocking thread if that takes long.
 pub(super) async fn validate(
@@ -62,7 +63,7 @@ pub(super) async fn validate(
     outcomes
 }
 
-/// True if validation stopped because the batch decompresses to more than the size allowed for that attempt.
+/// True if validation stopped because the decompressed batch exceeds the size limit that this validation was given.
 fn exceeds_cap(outcome: &Result<AppendBatch, BatchError>) -> bool {
     let fault = match outcome.as_ref().map_err(|error| &error.invalid) {
         Err(Some(RecordBatchError::Record { fault, .. })) => Some(fault),
@@ -96,7 +97,9 @@ fn is_light(items: &[ReceivedBatch]) -> bool {
     plain <= INLINE_BYTES && compressed <= INLINE_COMPRESSED
 }
 
-/// Validates one batch, and prepares it for the append. `cap` is the maximum decompressed size in bytes.
+/// Validates one batch, and prepares it for the append. If `walk` is false, only the batch header is validated, and not
+/// the records. In a compacted topic, the records are always validated. `cap` is the maximum decompressed size in
+/// bytes.
 fn check(item: &ReceivedBatch, version: i16, walk: bool, now_ms: i64, cap: u64) -> Result<AppendBatch, BatchError> {
     let limits = BatchLimits {
         max_batch_bytes: item.limit,

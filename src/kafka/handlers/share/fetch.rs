@@ -1,4 +1,4 @@
-//! ShareFetch. Acquiring a record locks it, so every acquired record must go into the response.
+//! Handles ShareFetch. Acquiring a record locks it for the worker, so the response must include every acquired record.
 
 use super::acknowledge::RequestedAcknowledgements;
 use super::{ShareAccess, group_id, no_leader};
@@ -14,11 +14,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A response gets no further batch once it has this many bytes. The limit is low because its records are held in
-/// memory.
+/// Once a response has this many bytes, no further batch is added. The limit is low because the response's records are
+/// held in memory.
 const MAX_BYTES: usize = 1 << 20;
 
-/// Maximum wait of a fetch in which a partition has an error. It is not zero, because clients fetch again at once.
+/// The maximum wait of a fetch in which a partition has an error. With no wait at all, clients would repeat the fetch
+/// in a busy loop.
 const ERROR_WAIT: Duration = Duration::from_millis(100);
 
 /// The value of `ShareAcquireMode` that makes `MaxRecords` exact (KIP-1206).
@@ -103,7 +104,8 @@ fn named_partitions(request: &ShareFetchRequest) -> (Vec<SharePartition>, Reques
     (named, requested)
 }
 
-/// Waits for records until the request's time is over, the client disconnects, or the node stops.
+/// Acquires records for a ShareFetch request. If there are none, waits for some until `max_wait_ms` has passed, the
+/// client disconnects, or the node stops.
 async fn acquire(call: &KafkaCall, request: &ShareFetchRequest, session: &mut ShareSession) -> Acquired {
     let mut deadline = Instant::now() + Duration::from_millis(request.max_wait_ms.max(0) as u64);
     let Some(allowed_bytes) = call.fetch_quota().await else {

@@ -1,12 +1,12 @@
 //! A forced recovery of single ranges, in a store whose catalog still has a majority.
 //!
-//! ```text
-//!   unsafe-recover   notes the lost nodes in the checkpoint
-//!   the next start   gets the catalog --> no lost node responds --> the catalog bans them --> ranges continue alone
-//! ```
+//! 1. The command `unsafe-recover` notes the lost nodes in the checkpoint.
+//! 2. At its next start, the node gets the catalog from the catalog's leader.
+//! 3. If none of the lost nodes responds, the catalog bans them.
+//! 4. The ranges continue with only this node's replica.
 //!
 //! The catalog's leader sends its entries only to the member's declared address. So a node that runs on a copy of the
-//! data directory never gets the catalog, and never completes the recovery.
+//! data directory, at another address, never gets the catalog and never completes the recovery.
 
 use super::{alone, force_data_ranges};
 use broker::range_marker;
@@ -75,8 +75,8 @@ pub(crate) async fn finish_pending(
                     .surviving_replica(range, range_marker(meta, range)?.as_deref())?,
             );
         }
-        // `alone` fails only if another voter survives. `unsafe-recover` has ruled that out, and the ranges have not
-        // run since.
+        // `alone` fails only if a range has another surviving voter. That can't happen here: the `unsafe-recover`
+        // command has checked it, and the ranges have not run since.
         let ranges = alone(store.peers.node(), &ranges, &lost).unwrap_or_default();
         tracing::warn!(?ranges, "a forced recovery continues these ranges with this node alone");
         force_data_ranges(&store.host, meta, &state, &ranges).await?;

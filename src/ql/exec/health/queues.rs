@@ -9,7 +9,7 @@ use cluster::catalog::{CatalogState, DeadLetterFault, Queue, Topic};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// A queue counts as stopped only if none of its dead letters is written within this time. Dead letters are written in
+/// A queue's dead letters are reported as stuck only if none of them is written within this time. They are written in
 /// rounds, so a short wait is normal.
 const OBSERVATION: Duration = Duration::from_millis(500);
 
@@ -52,8 +52,8 @@ pub(super) async fn queue_problems(broker: &Broker, permissions: &StatementPermi
         .collect()
 }
 
-/// How many dead letters stayed unwritten from the status `before` to the status `after`. `None` if the queue made
-/// progress in between.
+/// Compares two successive statuses of a queue, and returns the number of dead letters that were waiting to be written
+/// at both times. `None` if the queue archived any record in between.
 fn stuck_dead_letters(before: QueueStatus, after: QueueStatus) -> Option<i64> {
     (before.archived == after.archived).then_some(before.unwritten.min(after.unwritten))
 }

@@ -1,4 +1,4 @@
-//! INFO FOR QUEUES, and the groups in INFO FOR TOPIC.
+//! The statement INFO FOR QUEUES, and the part of INFO FOR TOPIC that lists the topic's groups.
 
 use crate::error::ErrorKind;
 use crate::exec::OBJECT_BYTES;
@@ -11,8 +11,8 @@ use broker::Broker;
 use broker::queues::QueueStatus;
 use cluster::catalog::{Queue, Topic};
 
-/// Maximum number of partitions that one response covers, unless a single queue has more. Further queues are left out,
-/// so that no user can break INFO FOR TOPIC by declaring many queues.
+/// The maximum total number of partitions of the queues that one response lists, unless a single queue has more.
+/// Further queues are left out, so that no user can break INFO FOR TOPIC by declaring many queues.
 pub(in crate::exec) const MAX_PARTITIONS: usize = 20_000;
 
 /// Describes the queues that the caller may see: the queues of `topic`, or else of the selected namespace and database.

@@ -19,9 +19,9 @@ use std::time::Duration;
 /// A statement acquires no further batch once it has acquired this many stored bytes.
 const MAX_BYTES: usize = 1 << 20;
 
-/// Whether the name in `FOR CONSUMER` is a message group, or a dropped one. A worker that still uses a dropped group's
-/// name must not be treated as a named reader. Its reads would advance the committed offsets of that name, and a new
-/// group with the same name would then skip those messages.
+/// Whether the name in `FOR CONSUMER` belongs to a message group, either existing or dropped. A worker that still uses
+/// a dropped group's name must not be treated as a named reader. Its reads would advance the committed offsets of that
+/// name, and a new group with the same name would then skip those messages.
 pub(in crate::exec) fn is_of_group(read: &Read, topic: &Topic, state: &CatalogState) -> bool {
     read.consumer.as_ref().is_some_and(|name| {
         state.message_queues(topic.id, name).next().is_some() || state.was_message_group(topic.id, name)
