@@ -77,8 +77,8 @@ impl Account {
         }
     }
 
-    /// The namespace, database and user of this account, in that order, without those that it lacks. A charge to the
-    /// account counts against the share of each.
+    /// The namespace, database and user of this account, in that order. Parts that the account lacks are left out. A
+    /// charge to the account counts against the share of each part.
     fn path(self) -> impl Iterator<Item = Holder> {
         let user = (self.user.is_some() || self.namespace.is_none()).then_some(Holder::User(self));
         [
@@ -146,9 +146,9 @@ impl Charges {
         share.checked_sub(used)
     }
 
-    /// Returns the account's share of `limit`, and its usage. The limit is divided level by level: among namespaces,
-    /// then databases, then users. At each level, `part_of` is given the capacity that the others on that level leave
-    /// free, and returns how much of that may be used.
+    /// Returns the account's share of `limit`, and the account's usage. The limit is divided among namespaces, a
+    /// namespace's share among its databases, and a database's share among its users. At each level, `part_of` receives
+    /// the capacity that the other accounts on that level leave free, and returns how much of it this account may use.
     fn share_and_usage(&self, account: Account, limit: u64, part_of: fn(u64) -> u64) -> (u64, u64) {
         let mut share = limit;
         let mut used = self.total;

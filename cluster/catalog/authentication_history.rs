@@ -22,8 +22,8 @@ const EXPIRY_MS: i64 = 24 * 60 * 60 * 1000;
 /// The number of recent wrong passwords that are remembered, so that a repetition is not counted again.
 const MAX_GUESSES: usize = 8;
 
-/// The fingerprint of a wrong password: 32 bits of a salted Argon2id hash. The slow hash makes a mistyped password as
-/// hard to recover as the correct password.
+/// The fingerprint of a wrong password: 32 bits of a salted Argon2id hash. The hash is slow on purpose, so that a
+/// mistyped password is as hard to crack from its fingerprint as the correct password is from its stored hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Guess(pub u32);
 
@@ -56,7 +56,7 @@ impl WrongPasswords {
     }
 }
 
-/// A user at an address that it has authenticated from.
+/// The authentication history of one user at one address from which it has authenticated before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownClient {
     /// The time of the client's last recorded authentication, in milliseconds since the epoch.
@@ -99,8 +99,8 @@ impl AuthenticationHistory {
 
     pub(super) fn count_from(&mut self, name: &str, address: IpAddr, guess: Guess, now_ms: i64) {
         let key = client_key(name, address);
-        // The entry may be missing although the user has authenticated from this address, because the command that
-        // records the authentication may have been lost.
+        // Create the entry if it is missing. It can be missing although the user has authenticated from this address,
+        // because the command that records the authentication may have been lost.
         let before = self.clients.get(&key);
         let client = KnownClient {
             authenticated_ms: before.map_or(now_ms, |before| before.authenticated_ms),
@@ -116,7 +116,8 @@ impl AuthenticationHistory {
     }
 }
 
-/// Returns the count after one more wrong password. An expired count starts again from zero.
+/// Adds one wrong password (`guess`) to the count `before`, and returns the new count. If `before` has expired,
+/// counting starts again from zero.
 fn counted(before: Option<WrongPasswords>, guess: Guess, now_ms: i64) -> WrongPasswords {
     let recent = before.filter(|before| now_ms.saturating_sub(before.last_ms) < EXPIRY_MS);
     let mut wrong = recent.unwrap_or_default();

@@ -48,8 +48,8 @@ pub struct RestoreSpec {
     /// The number of the restore point's manifest.
     pub manifest: u64,
     /// The checksum of the restore point's manifest. After a failover, the new backup leader continues the restore, but
-    /// may be configured with a different bucket. The checksum detects that the manifest number means another restore
-    /// point there.
+    /// may be configured with a different bucket. The checksum reveals if that bucket has a different manifest under
+    /// the same number.
     pub checksum: u32,
     /// The time of the restore point, in milliseconds since the epoch.
     pub point_ms: i64,
@@ -108,8 +108,8 @@ pub enum BackupCommand {
         saved: SavedCatalog,
         report: RestoreReport,
     },
-    /// Adds to the report of restore `id` the offsets whose records are lost, because their objects in the bucket are
-    /// damaged. The restore proposes this before it skips those offsets.
+    /// Records in the report of restore `id` that some offsets are lost, because the objects with their records are
+    /// damaged in the bucket. The restore proposes this command before it skips those offsets.
     SkipDamaged { id: Uuid, report: RestoreReport },
     /// Starts serving the topics of a restore. `saved` is the catalog from the backup. Its users, quotas and settings
     /// are added if this store lacks them.
@@ -172,7 +172,7 @@ impl CatalogState {
         self.backup.restores.iter()
     }
 
-    /// The restores that run, the oldest first.
+    /// The restores in progress, the oldest first.
     pub fn running_restores(&self) -> impl Iterator<Item = &Arc<Restore>> {
         self.restores().filter(|restore| restore.state == RestoreState::Running)
     }

@@ -71,7 +71,7 @@ pub enum TopicChange {
     MaxBehindMs(Option<u64>),
     /// Sets or removes `min.insync.replicas`.
     MinInSync(Option<u8>),
-    /// The cleanup policy, or a setting of compaction.
+    /// Changes the cleanup policy or a compaction setting.
     Cleanup(CleanupChange),
     /// Sets or removes an entry of [`Topic::kafka_configs`].
     KafkaConfig(String, Option<String>),

@@ -224,7 +224,8 @@ impl Grants {
         })
     }
 
-    /// Whether a grant allows the operation on some topic whose full name begins with `prefix`. `None`: any operation.
+    /// Whether a grant allows `operation` on some topic whose full name begins with `prefix`. If `operation` is `None`,
+    /// any operation counts.
     pub fn allow_within(&self, operation: Option<Operation>, prefix: &str) -> bool {
         let mut topics = self
             .0

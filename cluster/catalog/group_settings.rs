@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum GroupSetting {
-    /// The least time between two computations of the assignment.
+    /// The minimum time between two computations of the group's partition assignment.
     AssignmentInterval,
     /// The time between two heartbeats of a member, while nothing changes.
     HeartbeatInterval,

@@ -132,7 +132,7 @@ pub struct Member {
     /// The number of ranges that the member should lead. `None` means an equal share.
     pub leads: Option<u32>,
     pub phase: MemberPhase,
-    /// The addresses that the node reports.
+    /// The addresses that the member's node reports for itself, as opposed to the declared ones.
     pub reported: ReportedAddresses,
 }
 
@@ -145,8 +145,8 @@ impl Member {
         }
     }
 
-    /// Host and port for the Kafka clients of a listener. `None` if the member is hidden from these clients, or has
-    /// reported no address.
+    /// The host and port at which the Kafka clients of `listener` reach this member. `None` if the member is hidden
+    /// from these clients, or has reported no address.
     pub fn kafka_address(&self, listener: Option<&str>) -> Option<&(String, u16)> {
         match self.declared_kafka(listener) {
             KafkaAddress::Reported => match listener {
@@ -240,7 +240,7 @@ pub enum MemberCommand {
     },
     /// Changes a member's row.
     Alter { name: String, change: MemberChange },
-    /// Drops a member, and bans its node for ever. The row is removed once the node holds no data.
+    /// Drops a member, and bans its node for ever. The member's catalog row is removed once the node holds no data.
     Drop { name: String },
     /// Sets the roles of a node.
     NodeRoles { node: NodeId, roles: Roles },
@@ -263,7 +263,7 @@ pub enum MemberCommand {
     BeginIncarnation { id: Uuid },
     /// Marks a node that now holds the catalog as joined.
     Joined { node: NodeId },
-    /// Removes the row of a dropped node that holds no data any more.
+    /// Removes a dropped node from the catalog's list of members, once the node holds no more data.
     Left { node: NodeId },
     /// Sets the voters and the preferred leader of a range.
     Place {
@@ -280,8 +280,9 @@ pub enum MemberCommand {
     /// of this range may later be recreated on another range. That range must then start above `term`, so that clients
     /// never see the leader epoch fall.
     RetireRange { range: RangeId, term: u64 },
-    /// Starts to split a range: creates the child range, and chooses which partitions move to it. `partitions` is how
-    /// many. `voters` must be the parent's current voters. Both ranges keep these voters until the split is complete.
+    /// Starts to split a range: creates the child range, and chooses which partitions move to it. `partitions` is the
+    /// number of partitions to move. `voters` must be the parent's current voters. Both ranges keep these voters until
+    /// the split is complete.
     BeginSplit {
         range: RangeId,
         voters: Vec<NodeId>,

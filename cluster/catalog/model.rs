@@ -108,8 +108,8 @@ pub struct RestoreSource {
     pub topic: TopicId,
 }
 
-/// A dropped topic whose name a new topic has taken. Kafka clients address topics by name, so a client of the dropped
-/// topic may continue on the new one without noticing.
+/// A dropped topic whose name now belongs to a new topic. Kafka clients address topics by name, so a client of the
+/// dropped topic may continue on the new one without noticing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreviousTopic {
     pub topic: TopicId,

@@ -15,7 +15,8 @@ impl ObjectKind {
     pub fn allows(self, character: char) -> bool {
         match character {
             '_' | '-' => true,
-            // Service accounts are often called `team.service`, and people by their mail address.
+            // User names need `.` and `@`: service accounts often have names like `team.service`, and people use their
+            // mail addresses.
             '.' => matches!(self, Self::User | Self::Topic),
             '@' => self == Self::User,
             other => other.is_ascii_alphanumeric(),

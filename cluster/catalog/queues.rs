@@ -21,15 +21,14 @@ pub struct Queue {
     /// The name of the group.
     pub group: Arc<str>,
     pub kind: QueueKind,
-    /// The offset at which the queue starts to consume, by partition number. Partitions beyond the list start at 0, so
-    /// the queue skips no records in partitions that are added later (KAFKA-20742).
+    /// The offset at which the queue starts to consume, indexed by partition number. A partition without an entry
+    /// starts at 0, so the queue skips no records in partitions that are added later (KAFKA-20742).
     pub starts: Vec<i64>,
     /// The start position that a Redis client gave in XGROUP CREATE. `None` if the queue was not created through Redis.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stream_start: Option<StreamStart>,
     /// The account that is charged for the queue's declaration and its unfinished records. In a `DefineQueue` command,
-    /// set this to the creator's account. The catalog stores an account with the creator's user and the topic's
-    /// database.
+    /// set this to the creator's account. The catalog keeps that account's user, but charges the topic's database.
     pub account: Account,
 }
 

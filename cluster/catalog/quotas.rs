@@ -9,7 +9,7 @@ use super::state::CatalogState;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The maximum number of entities with quotas.
+/// The maximum number of entities (such as users, client ids or databases) that may have quotas.
 const MAX_ENTITIES: usize = 10_000;
 /// The maximum length of a client id in a quota, in bytes.
 const MAX_CLIENT_ID: usize = 255;

@@ -31,7 +31,7 @@ impl Default for ReassignmentSettings {
     }
 }
 
-/// A new value for the field of [`ReassignmentSettings`] with the same name.
+/// A change of one field of [`ReassignmentSettings`]. Each variant is named after the field that it sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReassignmentChange {
@@ -41,7 +41,8 @@ pub enum ReassignmentChange {
 }
 
 impl ReassignmentSettings {
-    /// The current limit on fetching for new replicas, in bytes per second. It is 0 while reassignments are paused.
+    /// The limit on the rate at which new replicas fetch their data, in bytes per second. It is 0 while reassignments
+    /// are paused. `None` means no limit.
     pub fn rate(&self) -> Option<u64> {
         if self.is_paused { Some(0) } else { self.bytes_per_second }
     }

@@ -62,9 +62,9 @@ impl CatalogCommand {
     }
 }
 
-/// Classifies the changes of a topic by their effect on disk space. Adding partitions is growth. Otherwise, a change of
-/// retention or cleanup counts as a deletion, which a full disk still allows. Other settings may change along with it,
-/// because Kafka's AlterConfigs always rewrites all settings.
+/// Classifies the changes of a topic by their effect on disk space. Adding partitions is growth. Otherwise, changes
+/// that include retention or cleanup count as a deletion, which a full disk still allows. This holds even if they
+/// include other settings, because Kafka's AlterConfigs always rewrites all settings.
 fn topic_space_use(changes: &[TopicChange]) -> SpaceUse {
     use TopicChange::{Cleanup, Partitions, RetainBytes, RetainMs};
     if changes.iter().any(|change| matches!(change, Partitions(_))) {

@@ -71,9 +71,9 @@ pub struct CatalogState {
     topics_by_id: OrdMap<TopicId, Arc<Topic>>,
     topics_by_uuid: OrdMap<Uuid, Arc<Topic>>,
     ranges: OrdMap<RangeId, Arc<RangeRow>>,
-    /// The highest Raft term of any empty range that was removed as unneeded. A dropped topic of such a range may later
-    /// be recreated on another range. That range must then start above this term, so that clients never see the leader
-    /// epoch fall.
+    /// The highest Raft term of all empty ranges that were removed as unneeded. A dropped topic that was on such a
+    /// range may later be recreated on another range. The other range's term must then exceed this one, so that clients
+    /// never see the leader epoch fall.
     retired_term: u64,
     reassignments: ReassignmentSettings,
     pub(super) backup: BackupState,
@@ -81,9 +81,9 @@ pub struct CatalogState {
     queues: DeclaredQueues,
     dropped: Dropped,
     pub(super) users: OrdMap<String, Arc<User>>,
-    /// An index of the `read` grants on specific groups. Such a grant closes the group to viewers (see
-    /// `Grant::closes_groups`). The nested keys are the grantee's scope, the group name or prefix, and the grantee's
-    /// name. The value is the number of such grants.
+    /// An index of the `read` grants on specific groups. Users with the role `viewer` need a grant of their own for
+    /// such a group (see `Grant::closes_groups`). The nested keys are the grantee's scope, the group name or prefix,
+    /// and the grantee's name. The value is the number of such grants.
     pub(super) closed_groups: OrdMap<Scope, OrdMap<Resource, OrdMap<String, i32>>>,
     /// The memory that each tenant's declarations use.
     pub(super) charges: Charges,

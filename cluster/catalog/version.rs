@@ -52,8 +52,9 @@ impl CatalogState {
         (!members.is_empty() && to > self.store_version).then_some(MemberCommand::RaiseVersion { to, members })
     }
 
-    /// Applies [`MemberCommand::RaiseVersion`]. `members` lists the nodes that support version `to`. The command is
-    /// refused if a member is not listed and is not leaving: it may have joined after the proposer built the list.
+    /// Applies [`MemberCommand::RaiseVersion`]. `members` lists the nodes that support version `to`. Fails unless it
+    /// includes all members except those that are leaving. A member can be missing if it joined after the list was
+    /// built.
     pub(super) fn raise_version(&mut self, to: u32, members: &[NodeId]) -> Result<(), CatalogError> {
         if self.is_version_held {
             return Err(CatalogError::InvalidValue("the store version is held".to_owned()));

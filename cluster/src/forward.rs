@@ -311,7 +311,8 @@ impl Forward {
             return forwarded(stream);
         }
         if leader.node == parts.node {
-            // The routing table may not know yet that this node has transferred the leadership.
+            // Also ask the local replica whether it leads. The routing table may not know yet that this node has
+            // transferred the leadership.
             let serves = |local: &Range| leader.serves_here && local.leadership().borrow().serves_here;
             return Ok(local.filter(serves).map(CommandRoute::Local));
         }

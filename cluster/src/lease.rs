@@ -65,9 +65,9 @@ pub(crate) fn renewal_interval(lease: Duration) -> Duration {
     MAX_RENEWAL_INTERVAL.min(lease / 5)
 }
 
-/// How long a renewal keeps a lease's tickets valid at the granting member: the lease's duration plus one renewal
-/// interval. This time starts when the grantor responded to the previous renewal, not when the new one arrives. So a
-/// renewal that is delayed in the network can't push the expiry beyond what the holder expects.
+/// How long a renewal keeps a lease's tickets valid at the grantor: the lease's duration plus one renewal interval. The
+/// grantor counts this time from its response to the previous renewal, not from the arrival of the new one. A renewal
+/// that is delayed in the network therefore can't keep tickets valid for longer than the lease's holder expects.
 fn validity(lease: Duration) -> Duration {
     lease + renewal_interval(lease)
 }
@@ -126,16 +126,18 @@ impl Leases {
         self.lease_from(to)?.ticket(Origin::current())
     }
 
-    /// A token that is cancelled when the lease from `node` expires next.
+    /// Returns a token that is cancelled the next time that this node's lease at the member `node` expires.
     pub fn expiry(&self, node: NodeId) -> CancellationToken {
         // A call may go to a new member before this node has begun to renew a lease there, so create the lease's entry
         // if it is missing.
         self.lease_from(node).unwrap_or_else(|| self.add_member(node)).expiry()
     }
 
-    /// Reports that the process of the member `node` has ended. That member can't execute revoked tickets any more, so
-    /// this node no longer waits for their fences. The tickets that the member has issued become invalid, because its
-    /// clients continue at other members.
+    /// Reports that the process of the member `node` has ended. This has two effects:
+    ///
+    /// - This node stops waiting for the fences of revoked tickets that it sent to `node`, which can't execute them any
+    ///   more.
+    /// - The tickets that `node` has issued become invalid, because its clients continue at other members.
     pub(crate) fn member_ended(&self, node: NodeId) {
         self.granted.end_tickets(node);
         if let Some(lease) = self.lease_from(node) {
@@ -153,14 +155,15 @@ impl Leases {
         self.granted.state_of(from, ticket)
     }
 
-    /// Handles a renewal from the member `to`, and returns the response.
+    /// Renews the lease that the member `to` holds at this node, or grants a new one. Returns the response to
+    /// `request`.
     pub(crate) fn grant(&self, to: NodeId, request: RenewRequest) -> RenewResponse {
         let known = request.lease;
         let (lease, clock_ms) = self.granted.renew(to, request);
         if lease != known {
             self.publish_silent();
-            // The member got a new lease, so it has just started or reconnected. This node's own lease from that member
-            // has probably expired too, so renew it at once.
+            // `to` has just been granted a new lease, so it has started or reconnected. The lease that this node holds
+            // at `to` has then probably expired too, so renew it at once.
             if let Some(lease) = self.lease_from(to) {
                 lease.hurry();
             }
@@ -239,7 +242,7 @@ impl Leases {
         });
     }
 
-    /// Renews one lease for ever.
+    /// Keeps renewing this node's lease at `node`, and reconnects whenever the stream of renewals fails. Never returns.
     async fn renew(self: Arc<Self>, peers: Peers, node: NodeId, lease: Arc<AcquiredLease>) {
         loop {
             let Err(error) = self.renew_on_stream(&peers, node, &lease).await;
@@ -281,11 +284,10 @@ impl Leases {
         Err(silent())
     }
 
-    /// Handles a member's response to a lease renewal.
+    /// Handles a member's response to a lease renewal, which makes the lease usable.
     ///
-    /// First ends this node's tenure in two cases: the node's clock had stopped, or the node had lost its majority and
-    /// now reaches this member again. Only then does the lease become usable, so that requests of the old tenure get no
-    /// new tickets.
+    /// Before that, it ends this node's tenure if the node's clock had stopped, or if the node had lost its majority
+    /// and now reaches this member again. This order keeps requests of the old tenure from getting new tickets.
     fn accept(&self, lease: &AcquiredLease, sequence: u64, sent: Instant, reply: RenewResponse) {
         let was_expired = lease.check_expiry().is_none();
         if lease.shows_stopped_clock(reply) {

@@ -127,7 +127,7 @@ impl Routes {
         }
     }
 
-    /// The members that are alive and in sync, as last reported.
+    /// The last reported status of the members, such as which are reachable and which are in sync.
     pub fn members(&self) -> Arc<MemberStatus> {
         self.inner.members.load_full()
     }
@@ -141,7 +141,8 @@ impl Routes {
         }
     }
 
-    /// A channel that signals changes of leaders, and the loss or return of the majority.
+    /// Returns a receiver that is notified when a range's leader changes, and when this node loses or regains contact
+    /// with another member or with a majority of the catalog's voters.
     pub fn changed(&self) -> watch::Receiver<u64> {
         self.inner.changed.subscribe()
     }
@@ -168,7 +169,7 @@ impl Routes {
         });
     }
 
-    /// How often this node became the leader of one of its ranges.
+    /// How many times this node has become the leader of a range.
     pub fn elections_won(&self) -> u64 {
         self.inner.elections_won.load(Relaxed)
     }
@@ -221,7 +222,8 @@ impl Table {
         &self.members
     }
 
-    /// When this node last lost the leadership of any data range that the member `leader` leads now.
+    /// Among the data ranges that the member `leader` leads now, the latest time at which this node stopped leading
+    /// one. `None` if this node has led none of them.
     pub fn lost_leadership_to(&self, leader: NodeId) -> Option<Instant> {
         let led = self
             .terms

@@ -78,8 +78,9 @@ pub(crate) struct Anchor {
 }
 
 impl Anchor {
-    /// The path of the anchor file that records how far the file or directory `anchored` was written. The anchor lies
-    /// outside that directory. So if the directory is not mounted, the anchor still shows that data is missing.
+    /// The path of the anchor file, which records how far the file or directory `anchored` was written. The anchor file
+    /// lies next to `anchored`, not inside it. So if `anchored` is a directory that is not mounted, the anchor file
+    /// still shows that data is missing.
     pub fn path(anchored: &Path) -> PathBuf {
         anchored.with_extension("anchor")
     }
@@ -116,8 +117,8 @@ impl Anchor {
 
     /// Repairs the anchor's file: writes it again if it is missing, damaged or outdated.
     pub fn restore(&mut self, files: &dyn FileSystem, anchored: &Path) -> io::Result<()> {
-        // This compares only the content, and so does not notice if the file was replaced by an identical copy. That is
-        // harmless. Later writes go to the old file handle, so the copy becomes outdated, and a later call rewrites it.
+        // Comparing the content does not detect that the file was replaced by an identical copy. That is harmless:
+        // later writes go to the old file handle, so the copy becomes outdated, and a later call rewrites it.
         if !matches!(Self::open(files, anchored), Ok(Some(stored)) if stored.point == self.point) {
             tracing::warn!(file = %Self::path(anchored).display(), "the file is damaged: rewriting it");
             *self = Self::create(files, anchored, self.point)?;

@@ -23,8 +23,8 @@ const FIRST_COMPARISON: Duration = Duration::from_secs(2);
 
 /// The node's clock, regularly compared with those of the other members.
 ///
-/// Between two comparisons, the system clock is checked against the monotonic clock. A jump of the system clock counts
-/// only after the other members have confirmed it.
+/// Between two comparisons, the monotonic clock is used to detect jumps of the system clock. Such a jump is ignored
+/// until the other members' clocks confirm the new time.
 #[derive(Debug, Default)]
 pub struct Clock {
     /// Whether the last comparison found this node's system clock to be wrong.
@@ -43,7 +43,8 @@ struct ClockComparison {
     times: Times,
 }
 
-/// The result of a comparison of clocks, in milliseconds since the epoch.
+/// The times that this node uses after comparing its clock with those of other members, in milliseconds since the
+/// epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Times {
     now: i64,
@@ -63,8 +64,8 @@ impl Clock {
         }
     }
 
-    /// Waits until the clock was compared with another member's clock, but no longer than `FIRST_COMPARISON`. Until
-    /// then, the clock may be wrong, so the node must not stamp records.
+    /// Waits until this clock has been compared with another member's clock, or for at most `FIRST_COMPARISON`. The
+    /// node must not give records a timestamp before this returns, because its clock may be wrong.
     pub async fn confirmed(&self) {
         if self.is_unconfirmed.load(Ordering::Acquire) {
             let confirmed = self.confirmed.notified();
@@ -95,9 +96,11 @@ impl Clock {
         self.checked(|times| times.passed)
     }
 
-    /// Returns the system clock's time if it is close to the expected time, and otherwise the expected time. The
-    /// expected time is the result of the last comparison with other members' clocks, plus the time elapsed since. This
+    /// Returns the system clock's time if it is close to the expected time, and otherwise the expected time. This
     /// guards against a system clock that has jumped or is wrong.
+    ///
+    /// `time` selects one of the times from the last comparison with other members' clocks. The expected time is that
+    /// time, plus the time elapsed since the comparison.
     fn checked(&self, time: impl FnOnce(Times) -> i64) -> i64 {
         let own = own_ms();
         let Some(compared) = *self.compared.lock() else {
@@ -177,8 +180,8 @@ fn choose_times(own: i64, others: &[i64], expected: Option<i64>) -> Times {
         [other] => match expected {
             Some(expected) if agree(own, expected) => believed(own),
             Some(expected) if agree(other, expected) => believed(other),
-            // Neither clock can be trusted, so both choices err towards keeping records: the later clock stamps new
-            // records, and the earlier clock decides what has expired.
+            // Neither clock can be trusted, so err towards keeping records: use the later time to stamp new records,
+            // and the earlier time to decide what has expired.
             _ => Times {
                 now: own.max(other),
                 passed: own.min(other),

@@ -62,7 +62,8 @@ pub struct VolumeSpace {
     pub size: u64,
 }
 
-/// Operations on directories, names and space. A node shares one as `Arc<dyn FileSystem>`.
+/// Operations on directories, file names and disk space. All parts of a node share one instance, as
+/// `Arc<dyn FileSystem>`.
 pub trait FileSystem: Debug + Send + Sync + 'static {
     /// Creates an empty file for reading and writing. `AlreadyExists` if the name is taken.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>>;

@@ -20,7 +20,7 @@ pub mod threads;
 pub mod version;
 pub mod wal;
 
-/// Whether state machines assert their invariants. They do in all tests, including the simulation, but not in a release
-/// build. In production, a failed assertion would crash every replica at the same command, and again whenever a restart
-/// replays that command.
+/// Whether state machines assert their invariants. They do in all tests, including the simulation. A release build does
+/// not, because a failed assertion would crash every replica at the same command, and again whenever a restart replays
+/// that command.
 pub const CHECKS_INVARIANTS: bool = cfg!(any(debug_assertions, feature = "testing"));

@@ -17,7 +17,8 @@ use std::sync::Arc;
 /// A command in a range's log. It consists of a small `head`, which the state machine encodes, and of `parts`, the
 /// record batches, which are shared by reference.
 ///
-/// The log copies the bytes at most once. Reading returns slices of one buffer. Cloning copies references only.
+/// Writing a payload to the log copies its bytes at most once. A payload that is read from the log consists of slices
+/// of one buffer. Cloning copies only references.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug, derive_more::Display)]
 #[debug("{self}")]
 #[display("Payload({} bytes in {} parts)", self.size(), parts.len())]
@@ -89,13 +90,13 @@ pub enum SpaceUse {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SpaceNeed {
     pub purpose: SpaceUse,
-    /// The size of the command, plus the size of any existing state that the command changes, which the next checkpoint
-    /// must then rewrite.
+    /// The size of the command in bytes, plus the size of any existing state that it changes. That state counts because
+    /// the next checkpoint must rewrite it.
     pub bytes: u64,
 }
 
 impl SpaceNeed {
-    /// The disk space for a command that causes no writes beyond its own size.
+    /// The disk space for a command that needs no more space than its own size.
     pub fn of(command: &Payload, purpose: SpaceUse) -> Self {
         let bytes = command.size() as u64;
         Self { purpose, bytes }
@@ -110,7 +111,8 @@ impl SpaceNeed {
     }
 }
 
-/// Estimates the disk space that a command without records needs. It may be called while the machine applies entries.
+/// A function that estimates the disk space for a command that carries no records. It may be called concurrently with
+/// `Machine::apply`.
 pub type SpaceEstimator = Box<dyn Fn(&Payload) -> SpaceNeed + Send + Sync>;
 
 /// The number of an entry in a range's Raft log. It has nothing to do with the offsets of records.
@@ -139,12 +141,12 @@ pub struct NewerVersion(pub String);
 /// its arguments, never on a clock or randomness, so that all replicas compute the same state. After a restart, entries
 /// after the last durable checkpoint are applied again to the state of that checkpoint.
 pub trait Machine: Send + 'static {
-    /// Applies one committed command and returns the proposer's response. Never panics: invalid commands get an encoded
-    /// refusal.
+    /// Applies one committed command, and returns the response for its proposer. Never panics: for an invalid command,
+    /// the response is an encoded refusal.
     ///
     /// # Errors
-    /// The command is of a newer version. This node then stops writing. Its log is kept, so that the upgraded program
-    /// can continue from it.
+    /// The command's version is newer than this program supports. This node then stops writing. Its log is kept, so
+    /// that the upgraded program can continue from it.
     fn apply(&mut self, at: EntryPosition, command: Payload) -> Result<Bytes, NewerVersion>;
 
     /// Whether a command may delete data that the last checkpoint refers to.
@@ -168,8 +170,9 @@ pub trait Machine: Send + 'static {
 
     /// The index of the entry with the range's last split; 0 if there is none.
     ///
-    /// The range purges its log up to this index. A new replica uses the index to refuse entries and snapshots from
-    /// before the split, so its state machine must report the index even before it has applied that entry.
+    /// The range purges its Raft log up to this index. A new replica uses the index to refuse entries and snapshots
+    /// from before the split. The state machine of a new replica must therefore report the index even before it has
+    /// applied the split's entry.
     fn split_index(&self) -> LogIndex {
         LogIndex(0)
     }
@@ -179,13 +182,14 @@ pub trait Machine: Send + 'static {
         false
     }
 
-    /// A hash of the state, which members compare. It must leave out whatever may differ between replicas.
+    /// A hash of the state. Members compare these hashes to detect replicas that have diverged. The hash must leave out
+    /// whatever may legitimately differ between replicas.
     fn digest(&self) -> Option<u64> {
         None
     }
 
-    /// The `marker` that was saved with the last durable checkpoint: its log id and membership, which the machine does
-    /// not interpret. `None` if there is no checkpoint yet.
+    /// The `marker` that was saved with the last durable checkpoint; `None` if there is no checkpoint yet. The marker
+    /// encodes the checkpoint's Raft log id and membership. The state machine does not interpret it.
     fn recovered(&self) -> Option<Vec<u8>>;
 
     /// Prepares a checkpoint: collects what must be written so that the current state survives a crash. `marker` (the
@@ -243,17 +247,17 @@ pub trait BulkSource: Send + Sync + 'static {
 /// Fetches chunks of records from other members while a snapshot is installed, because a snapshot contains no records.
 /// Its calls block.
 pub trait BulkFetcher: Send {
-    /// Fetches the chunk that `chunk` names from another member. Returns `None` if the fetch had to wait, or if that
-    /// member does not have the chunk. Call this again if the chunk is still needed: the fetcher pauses as necessary,
-    /// and tries the members one after another.
+    /// Fetches the chunk that `chunk` names from another member. Returns `None` without the chunk if this call had to
+    /// wait, or if that member does not have the chunk. The caller should then call again if it still needs the chunk.
+    /// The fetcher itself pauses between attempts, and tries the members one after another.
     ///
     /// # Errors
     ///
     /// `Interrupted` if the range is stopping, `NotFound` if there is no other member.
     fn fetch(&mut self, chunk: Bytes) -> io::Result<Option<Bytes>>;
 
-    /// Rejects the data that the last fetch returned as invalid, so that the next request goes to another member. Fails
-    /// like [`Self::fetch`].
+    /// Reports that the data from the last fetch is invalid, so that the next request goes to another member. Returns
+    /// the same errors as [`Self::fetch`].
     fn refuse(&mut self, why: &io::Error) -> io::Result<()>;
 }
 

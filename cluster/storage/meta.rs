@@ -4,10 +4,10 @@
 //!   write(changes) -> Ok   ==>   all changes are on disk;   Err or a crash   ==>   all or none
 //! ```
 //!
-//! The store is updated only at checkpoints. The write-ahead log covers the changes since the last checkpoint.
+//! The metadata store is updated only at checkpoints. The write-ahead log covers the changes since the last checkpoint.
 //!
-//! The store is verified as a whole when it is opened, and each row again when it is read: see `rows.rs`. A separate
-//! small file, the anchor, counts the store's writes. It reveals if the store's file is missing or outdated.
+//! The whole metadata store is verified when it is opened, and each row again when it is read: see `rows.rs`. A
+//! separate small file, the anchor, counts the writes. This reveals a metadata store that is missing or outdated.
 
 mod file;
 mod rows;
@@ -134,8 +134,8 @@ pub struct MetaStore {
     /// The lock is held during every read and write. Otherwise, when one caller meets a full disk, a concurrent caller
     /// would get only a generic failure from redb, without the cause.
     db: Mutex<Option<Database>>,
-    /// The small file that counts the store's writes, so that a missing or outdated database file is detected. Used
-    /// only under the lock of `db`.
+    /// The small file that counts the writes to the metadata store, so that a missing or outdated database file is
+    /// detected. Used only under the lock of `db`.
     anchor: Mutex<Anchor>,
     /// Whether this `MetaStore` was closed, so that its redb database must not be reopened. Used only under the lock of
     /// `db`.
@@ -161,8 +161,8 @@ impl MetaStore {
         })
     }
 
-    /// The store version that is recorded in the data directory. Each write to the metadata store first makes this
-    /// version durable.
+    /// The store version that is recorded in the data directory. It is made durable before each write to the metadata
+    /// store.
     pub fn version(&self) -> &DirectoryVersion {
         &self.version
     }
@@ -230,7 +230,8 @@ impl MetaStore {
         let damaged = db.replace(copy);
         // redb reads its pages when it is closed, and may panic if they are damaged.
         let _ = catch_unwind(AssertUnwindSafe(|| drop(damaged)));
-        // If the rename is not durable, a crash would lose all later writes. So a failed sync closes the store.
+        // If the rename is not durable, a crash would lose all later writes. So close the `MetaStore` if this sync
+        // fails.
         let synced = files.sync_dir(self.path.parent().unwrap_or_else(|| Path::new(".")));
         Ok(synced.inspect_err(|_| self.closed.store(true, Relaxed))?)
     }

@@ -51,7 +51,7 @@ pub enum Bug {
     RepairsWithoutReplica,
     /// The scrubber reads nothing, so it finds no damage.
     IdleScrubber,
-    /// A classic group's assignments are not stored, so the next coordinator starts without its members.
+    /// A classic group's assignments are not stored, so the next coordinator does not know the group's members.
     UnsavedGroup,
     /// A member of a KIP-848 group gets partitions that their last owner has not released.
     EarlyAssignment,
@@ -64,7 +64,7 @@ pub enum Bug {
     /// A node with a damaged data directory may take over a member without a check that the directory belongs to this
     /// store and member.
     AdoptsAnyDataDir,
-    /// A member starts from an old copy of its data directory.
+    /// A member is allowed to start from an outdated copy of its data directory.
     StartsOutdated,
     /// A range drops one of its replicas although the remaining replicas are damaged or can't accept writes.
     IgnoresRemainingReplicas,
@@ -95,7 +95,7 @@ pub enum Bug {
     /// If a round of the backup fails to save some partitions, it saves no committed offsets, not even those of the
     /// partitions that it did save.
     PartialSavesNoOffsets,
-    /// Old restore points do not expire for as long as each backup round fails to save at least one partition.
+    /// As long as every backup round fails to save some partition, old restore points do not expire.
     PartialNeverExpires,
     /// A manifest is read only from its primary object in the bucket. Its second copy, the mirror, is not used even if
     /// the primary is lost or damaged.
@@ -124,7 +124,7 @@ pub enum Bug {
     TombstoneExpiresAlone,
 }
 
-/// Whether this process has the bug.
+/// Whether this planted bug is switched on. Always false without the feature `testing`.
 #[cfg(not(feature = "testing"))]
 #[inline(always)]
 pub const fn has(_bug: Bug) -> bool {

@@ -24,7 +24,7 @@ tokio::task_local! {
     static NAME: &'static str;
 }
 
-/// Sets the handler for all background tasks and threads of this process. Only the first call has an effect.
+/// Sets the handler for panics in all background tasks and threads of this process. Only the first call has an effect.
 pub fn on_panic(handler: PanicHandler) {
     HANDLER.get_or_init(|| handler);
 }

@@ -158,8 +158,8 @@ impl GroupLogState {
 pub struct WalConfig {
     /// Length of a segment. Default 16 MiB. At least 64 KiB, below 2 GiB.
     pub segment_bytes: u64,
-    /// The minimum number of no longer needed WAL segment files that are kept for reuse instead of being deleted. With
-    /// 0, the next segment is also not created in advance. Default 4.
+    /// At least this many WAL segment files are kept for reuse once they are no longer needed, instead of being
+    /// deleted. 0 also turns off creating the next segment in advance. Default 4.
     pub spare_segments: usize,
     /// If more segments than this are in use, the entries of idle Raft groups are copied from the oldest segment to the
     /// newest, so that the oldest can be released. Default 32.
@@ -167,7 +167,7 @@ pub struct WalConfig {
     /// The size of each Raft group's in-memory cache of recent entries. Entries that are not yet on disk stay cached
     /// even beyond this size. Default 16 MiB.
     pub cache_bytes: usize,
-    /// Free disk space below which new work is refused. Default 256 MiB.
+    /// The node refuses new records when its free disk space falls below this many bytes. Default 256 MiB.
     pub headroom: u64,
     /// The node's other directories, which may be on other disks. The disk with the least free space decides whether
     /// the node counts as full. Default: none.
@@ -207,7 +207,7 @@ pub enum WalError {
     /// Data that was once durable is damaged. Retrying does not help.
     #[error("the write-ahead log is damaged: {0}")]
     Corrupt(String),
-    /// The call violates the order of the log, or the entry is too long. Retrying does not help.
+    /// The entries to append are not consecutive, or an entry is too long. Retrying does not help.
     #[error("invalid write to the write-ahead log: {0}")]
     Invalid(&'static str),
 }
@@ -371,7 +371,7 @@ impl Wal {
         self.shared.timer.is_slow()
     }
 
-    /// The large batches that stay in the log's files.
+    /// The extents: the records of large batches, which stay in the files of the write-ahead log.
     pub fn extents(&self) -> Arc<Extents> {
         self.shared.segments.extents.clone()
     }

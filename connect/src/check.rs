@@ -100,9 +100,9 @@ pub async fn run(config: &ConnectorConfig) -> Result<(), ConnectError> {
     }
 }
 
-/// Checks whether the user lacks any of the permissions in `needs`. If so, returns `error` as a permission error, with
-/// the commands that grant them. This applies to every kind of `error`, because some refusals reach the Kafka client
-/// only as a timeout.
+/// Turns `error` into a permission error if the user lacks any of the permissions in `needs`. Its message then lists
+/// the commands that grant the missing permissions. This is done for every kind of `error`, because some refusals reach
+/// the Kafka client only as a timeout.
 pub async fn explain(kafka: &KafkaProperties, needs: Needs, error: EngineError) -> ConnectError {
     let commands = permissions(kafka, needs).await.commands;
     match error {

@@ -70,7 +70,8 @@ pub struct Source {
     pub drain: Duration,
 }
 
-/// Where a group begins in a topic that it has not read before. Partitions that are added later begin at their start.
+/// Where a group begins in a topic that it has not read before. A partition that is added to the topic later is always
+/// read from its first record.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum StartFrom {
     /// The oldest record that is still there.

@@ -80,7 +80,7 @@ async fn publish(
 
 type Serving = tokio::task::JoinHandle<std::io::Result<()>>;
 
-/// Waits until the stopping HTTP endpoint for publishing records has responded to its last requests.
+/// Waits until the HTTP endpoint that publishes records has answered its last requests and stopped.
 async fn ended(endpoint: Option<Serving>) -> Result<(), ConnectError> {
     let Some(endpoint) = endpoint else { return Ok(()) };
     match endpoint.await {

@@ -23,7 +23,8 @@ const REFERENCE_HEADER: &str = "tessari.too-large";
 /// The value of a dead letter that only refers to a record that was too large to copy. Without a value, the dead letter
 /// would be a tombstone.
 const REFERENCE_VALUE: &[u8] = br#"{"error":"the record is too large for this topic"}"#;
-/// The maximum length of the failure reason in a dead letter. A decoder's error may quote the whole record.
+/// The maximum length of the failure reason in a dead letter. The limit is needed because a decoder's error may quote
+/// the whole record.
 const MAX_REASON_CHARS: usize = 1000;
 
 type Header = (String, Option<Vec<u8>>);

@@ -27,8 +27,9 @@ pub enum Run {
 }
 
 impl Run {
-    /// Creates the handler that the connector file describes. A command is started at the first event, and its standard
-    /// error goes to `terminal` if given. `concurrency` is the number of HTTP connections to keep open.
+    /// Creates the handler that the connector file describes. If the handler is a command, it is started at the first
+    /// event, and its standard error goes to `terminal` if given. For an HTTP handler, `concurrency` is the number of
+    /// connections to keep open.
     pub fn new(config: &Deliver, concurrency: usize, terminal: Option<Terminal>) -> Result<Self, ConfigError> {
         match &config.exec {
             Some(command) => Ok(Self::Exec(exec::ExecRun::new(

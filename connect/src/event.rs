@@ -19,7 +19,7 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 /// earlier.
 const MIN_TIME_MS: i64 = -62_135_596_800_000;
 
-/// Where events come from. The same for all records of a connector.
+/// The Kafka cluster and consumer group from which the connector reads. They are the same for all its events.
 #[derive(Debug, Clone)]
 pub struct EventOrigin {
     /// The cluster's identifier, as Metadata names it.
@@ -27,10 +27,11 @@ pub struct EventOrigin {
     pub group: String,
 }
 
-/// A record's event, ready to be sent.
+/// A record in the form in which it is sent to the handler.
 #[derive(Debug, Clone)]
 pub struct Event {
-    /// Unique within the cluster, and the same for each attempt: `payments-3-1042`.
+    /// The event's id, such as `payments-3-1042`. It is unique within the cluster, and stays the same in each delivery
+    /// attempt.
     pub id: String,
     /// The event's `source`, which identifies the topic: `/kafka/CLUSTER/TOPIC`.
     pub source: String,

@@ -48,7 +48,7 @@ impl ClusterInspector {
         Ok(Self { client })
     }
 
-    /// Connects and authenticates.
+    /// Connects to the Kafka cluster and authenticates.
     pub fn connect(kafka: &KafkaProperties) -> Result<Self, EngineError> {
         let Self { client } = Self::new(kafka)?;
         let start = Instant::now();
@@ -119,7 +119,8 @@ impl ClusterInspector {
         Ok(self.admin().describe_cluster().wait()?)
     }
 
-    /// All ACLs. librdkafka reports a refusal as an empty list, so the caller must check for DESCRIBE on the cluster.
+    /// All ACLs. If the user lacks the DESCRIBE permission on the cluster, librdkafka returns an empty list instead of
+    /// an error. The caller must therefore check that permission itself.
     pub fn acls(&self) -> Result<Vec<SourceAcl>, EngineError> {
         Ok(self.admin().describe_acls().wait()?)
     }

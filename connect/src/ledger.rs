@@ -33,8 +33,8 @@ pub const MAX_KEYS: usize = 400;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Ledger {
     order: Order,
-    /// A tag derived from the topic's id; `None` until the id is known. It reveals offsets that belong to a deleted
-    /// topic of the same name.
+    /// A tag derived from the topic's id; `None` until the id is known. It is used to detect committed offsets that
+    /// belong to a deleted topic of the same name.
     topic: Option<TopicTag>,
     /// The records that were read and are not finished: for each offset, the record's key and timestamp.
     open: BTreeMap<i64, (OrderingKey, i64)>,
@@ -43,7 +43,8 @@ pub struct Ledger {
     /// How far the partition's former owner had read. It finished all records below this offset, except those that
     /// `inherited` marks as unfinished.
     inherited_end: i64,
-    /// For each key that the partition's former owner left unfinished, the offset of its first unfinished record.
+    /// For each record key with records that the partition's former owner left unfinished, the offset of the first such
+    /// record.
     inherited: HashMap<OrderingKey, i64>,
     /// The number of failed deliveries of each unfinished record, by offset. It includes the counts that the
     /// partition's previous consumer saved in its offset commit.
@@ -79,8 +80,8 @@ impl Ledger {
         })
     }
 
-    /// Binds the ledger to `topic`. Returns false, and changes nothing, if its offsets belong to a deleted topic of the
-    /// same name.
+    /// Records that the ledger's offsets belong to `topic`. Returns false, and changes nothing, if they already belong
+    /// to a deleted topic of the same name.
     pub fn bind(&mut self, topic: TopicTag) -> bool {
         let valid = !self.topic.is_some_and(|former| topic.replaces(former));
         if valid {
@@ -89,8 +90,8 @@ impl Ledger {
         valid
     }
 
-    /// Returns an empty ledger that starts at `offset`, for the same topic id. If `offset` is 0, the topic id is
-    /// cleared instead. The topic may have been recreated under a new id, and offset 0 is a valid start there too.
+    /// Returns an empty ledger that starts at `offset`. It keeps this ledger's topic id, unless `offset` is 0. Offset 0
+    /// is a valid start even if the topic was recreated under a new id.
     pub fn restarted_at(&self, offset: i64) -> Self {
         Self {
             topic: self.topic.filter(|_| offset > 0),
@@ -121,8 +122,8 @@ impl Ledger {
         self.next = self.next.max(offset);
         if self.next >= self.inherited_end && !self.inherited.is_empty() {
             self.inherited.clear();
-            // Drop the attempt counts restored for records that were not read again, because compaction or retention
-            // has removed them.
+            // Some attempt counts from an earlier commit belong to records that compaction or retention has since
+            // removed. Those records were not read again, so drop their counts.
             self.attempts.retain(|offset, _| self.open.contains_key(offset));
         }
     }

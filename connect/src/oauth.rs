@@ -23,7 +23,7 @@ const MIN_RETRY_PAUSE: Duration = Duration::from_millis(500);
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(30);
 /// Time limit for an HTTP request to the OAuth provider.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Largest response, in bytes.
+/// The largest response that is accepted from the OAuth provider, in bytes.
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
 /// The properties of `[kafka]`.
@@ -75,8 +75,8 @@ enum TokenError {
 }
 
 impl Tokens {
-    /// Builds the token source from `properties`, and removes the token properties, which librdkafka would refuse.
-    /// `None` if `sasl.oauthbearer.method` is unset or `default`.
+    /// Builds the source of OAuth tokens from `properties`. Removes the properties that configure it, because
+    /// librdkafka would refuse them. Returns `None` if `sasl.oauthbearer.method` is unset or `default`.
     pub fn take_from(properties: &mut Properties) -> Result<Option<Self>, ConfigError> {
         let provider = match take(properties, "sasl.oauthbearer.method")?.as_deref() {
             None | Some("default") => return Ok(None),
@@ -110,8 +110,8 @@ impl Tokens {
         }))
     }
 
-    /// Supplies `client` with tokens for as long as it lives. `handle` returns the client's librdkafka instance. The
-    /// first call must be made within an async runtime.
+    /// Supplies `client` with tokens until the client is dropped. `handle` returns the client's librdkafka instance.
+    /// The first call of this method must be made within an async runtime.
     pub fn supply<C, X>(self: &Arc<Self>, client: &Arc<C>, handle: fn(&C) -> &Client<X>)
     where
         C: Send + Sync + 'static,

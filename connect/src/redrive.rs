@@ -169,8 +169,8 @@ struct Copies<'a> {
 }
 
 impl Copies<'_> {
-    /// Waits for the pending writes of dead letters to their source topics, oldest first, until at most `left` dead
-    /// letters remain in progress.
+    /// Waits until at most `left` dead letters are still being copied back to their source topics. Waits for the oldest
+    /// first.
     fn settle(&mut self, left: usize) {
         while self.waiting.len() > left
             && let Some(((partition, offset), copy)) = self.waiting.pop_front()

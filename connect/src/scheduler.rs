@@ -20,7 +20,7 @@ pub enum OrderingKey {
     /// All records whose key has this CRC-32C. Different keys with the same hash are ordered together, which is
     /// harmless but reduces parallelism.
     Key(u32),
-    /// Only the record at this offset, which is not ordered with any other record.
+    /// The ordering key of only one record, the one at this offset. Its delivery waits for no other record.
     Single(i64),
     /// All records of the partition share this ordering key.
     Partition,
@@ -114,9 +114,9 @@ impl<T> Scheduler<T> {
         }
     }
 
-    /// Takes a record outside the usual order, from the next partition that has ready records for which `wanted` is
-    /// true. `choose` gets the number of such records and returns an index, where 0 is the record that has been ready
-    /// longest. Scans every ready queue.
+    /// Takes a record outside the usual order. The candidates are the ready records for which `wanted` is true, in the
+    /// next partition that has any. `choose` gets the number of candidates, and returns the index of the one to take.
+    /// Index 0 is the record that has been ready longest. Scans every ready queue.
     pub fn take_chosen(&mut self, wanted: impl Fn(&T) -> bool, choose: impl Fn(usize) -> usize) -> Option<T> {
         let (turn, index) = self.turns.iter().enumerate().find_map(|(turn, of)| {
             let Partition { queues, ready } = self.partitions.get(of)?;
@@ -136,7 +136,8 @@ impl<T> Scheduler<T> {
         self.take()
     }
 
-    /// Reports that the record taken for this ordering key is finished, so that the key's next record can be taken.
+    /// Reports that the record that was last taken from this queue is finished, so that the queue's next record can be
+    /// taken.
     pub fn release(&mut self, (of, queue_key): QueueId) {
         let Some(partition) = self.partitions.get_mut(&of) else {
             return;

@@ -30,9 +30,9 @@ pub enum Action {
     /// Reset the offsets of a group, or discard the records that its workers hold.
     #[display("read")]
     Move,
-    /// Append messages. On the store: get a producer id.
+    /// Append messages to a topic. If the object is the whole store, this action allows getting a producer id.
     Write,
-    /// Declare a topic. On the store: declare any topic.
+    /// Declare a topic. If the object is the whole store, this action allows declaring any topic.
     Create,
     /// Drop a topic or a group, or delete its records or offsets.
     Delete,
@@ -117,7 +117,7 @@ pub enum NotAuthenticated {
     /// The store has users, and the caller is not authenticated.
     #[error("authentication required")]
     AuthenticationRequired,
-    /// The user was dropped, declared again, or changed its password since the authentication.
+    /// Since the authentication, the user was dropped or declared again, or its password has changed.
     #[error("the user was changed since you authenticated; authenticate again")]
     UserChanged,
 }
@@ -162,9 +162,9 @@ impl<'v> Permissions<'v> {
         Some(Self { view, user })
     }
 
-    /// True if `action` is allowed on the object `on` itself, as opposed to the objects within it. As a special case, a
-    /// user may describe a namespace or database if it has any permission inside it. This does not let the user see the
-    /// other objects there.
+    /// True if `action` is allowed on the object `on` itself. Permissions on objects inside it do not count, with one
+    /// exception: a user who has any permission inside a namespace or database may describe that namespace or database.
+    /// This does not let the user see the other objects in it.
     pub fn may(&self, action: Action, on: AccessTarget<'_>) -> bool {
         let Some(user) = self.user else { return true };
         if self.role() >= action.role() && self.covers(on) {

@@ -14,8 +14,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 use storage::tasks;
 
-/// How long an authentication waits for the catalog to record a wrong password. This node counts the wrong password in
-/// memory until it is recorded.
+/// How long an authentication waits for the catalog to record a failed attempt (a wrong password). Until the catalog
+/// has recorded the attempt, this node counts it in memory.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
@@ -72,8 +72,8 @@ impl Attempts {
         self.recorded(client).is_some_and(is_recent) || self.recent.lock().has(client, now_ms)
     }
 
-    /// The wrong passwords that the catalog has recorded in the counter that `count` selects: that of the client's user
-    /// name, or of its name and address.
+    /// The wrong passwords that the catalog has recorded for `client`. `count` selects the counter: either the one for
+    /// the user name, or the one for the user name at the client's address.
     fn recorded_failures(&self, client: &AuthClient, count: Count) -> Option<WrongPasswords> {
         match count {
             Count::Address(_) => self.recorded(client)?.wrong,

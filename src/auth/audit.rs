@@ -7,7 +7,7 @@ use super::principal::{Origin, Subject};
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
-/// Maximum number of denials logged per second, as any client can cause them.
+/// Maximum number of denied requests that are logged per second. Without a limit, any client could flood the audit log.
 const MAX_REFUSALS_PER_SECOND: u32 = 100;
 /// Maximum number of characters in the description of a change or of a denied request.
 const MAX_CHARACTERS: usize = 4096;

@@ -33,8 +33,8 @@ pub struct AuthConfig {
     /// How many passwords are hashed in parallel. Each hash occupies a core for tens of milliseconds and takes 19 MiB.
     /// The default is half the cores, at least one, so that the other cores keep serving requests.
     pub parallel: usize,
-    /// Maximum number of waiting authentications by clients that have not authenticated recently. The queue for known
-    /// clients is eight times as long. Default 1,024.
+    /// How many clients without a recent successful authentication may wait for a password check. Default 1,024. The
+    /// limit for clients with a recent success is eight times as high.
     pub waiting: usize,
     /// How long a client that has authenticated before waits for its password check. The default is long (60 s),
     /// because a store may have many clients to check, and most clients give up for good if they are refused.

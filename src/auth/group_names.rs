@@ -27,7 +27,8 @@ pub enum GroupNameError {
     NoDefaultDatabase,
 }
 
-/// Splits a full name into the path of the group scope and the id. Returns `None` if the name is only an id.
+/// Splits a group's full name, such as `@shop.orders:billing`, into the group scope (`shop.orders`) and the group id
+/// (`billing`). Returns `None` if the name is only an id.
 fn split(name: &str) -> Option<(&str, &str)> {
     let (path, id) = name.strip_prefix('@')?.split_once(':')?;
     (path.is_empty() || path.splitn(2, '.').all(is_part)).then_some((path, id))
@@ -52,8 +53,9 @@ impl TopicNames {
             .unwrap_or(scope)
     }
 
-    /// Returns the namespace and name of the default database, if it is not declared yet and its name lies within
-    /// `scope`. Once it is declared, it will be the group scope for bare group ids from the users of `scope`.
+    /// Returns the namespace and name of the default database, if that database is not declared yet but would lie
+    /// within `scope`. Once the database is declared, it is the group scope whenever a user of `scope` gives a group id
+    /// without a scope.
     pub fn undeclared_group_scope(&self, state: &CatalogState, scope: Scope) -> Option<&(String, String)> {
         self.database.as_ref().filter(|(namespace, database)| {
             state.database(namespace, database).is_none()
@@ -73,9 +75,9 @@ impl TopicNames {
         name: &'n str,
     ) -> Result<(Scope, &'n str), GroupNameError> {
         let Some((path, id)) = split(name) else {
-            // Refuse a bare group id until the default database is declared. Declaring it would make the id refer to
-            // another group scope, and the group would lose its committed offsets. With plain names, there are no
-            // offsets to lose, because no topic can be read before the database exists.
+            // Refuse a group id without a scope while the default database is not declared. Otherwise, declaring the
+            // database later would change the id's group scope, and the group would lose its committed offsets. Plain
+            // names are exempt: no topic can be read before their database exists, so there are no offsets to lose.
             if self.plain_database().is_none() && self.undeclared_group_scope(state, scope).is_some() {
                 return Err(GroupNameError::NoDefaultDatabase);
             }

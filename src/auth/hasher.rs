@@ -73,7 +73,7 @@ impl Hasher {
         check: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, AuthenticationError> {
         let (sender, mut result) = oneshot::channel();
-        // A disconnected client needs no result.
+        // Sending the result fails if the client has disconnected. That error can be ignored.
         let job = Box::new(move || drop(sender.send(check())));
         let (ticket, dropped) = {
             let mut state = self.state.lock();

@@ -6,8 +6,8 @@ use cluster::catalog::{Guess, PasswordHash};
 
 /// Maximum length of a password in bytes.
 pub const MAX_PASSWORD: usize = 4096;
-/// The memory cost of a new hash, in KiB. With the next two constants, it follows OWASP's first recommendation for
-/// Argon2id.
+/// The memory cost of a new hash, in KiB. This value, `PASSES` and `PARALLELISM` follow OWASP's first recommendation
+/// for Argon2id.
 const MEMORY_KIB: u32 = 19_456;
 const PASSES: u32 = 2;
 const PARALLELISM: u32 = 1;
@@ -105,7 +105,7 @@ fn argon2((memory, passes, parallelism): Cost) -> Option<Argon2<'static>> {
 pub(super) fn dummy_hash(cost: Cost, name: &str, password: &[u8]) -> Guess {
     let salt = ring::digest::digest(&ring::digest::SHA256, name.as_bytes());
     let mut output = [0; 32];
-    // The cost comes from a hash that was parsed, so neither step fails.
+    // `cost` comes from a hash that was parsed successfully, so neither creating the hasher nor hashing can fail.
     let _ = argon2(cost).map(|argon2| argon2.hash_password_into(password, salt.as_ref(), &mut output));
     guess(&output)
 }
@@ -117,7 +117,7 @@ pub(super) fn verify(hash: &PasswordHash, password: &[u8]) -> Result<(), Guess> 
         stored.hash.zip(given.ok()?.hash)
     });
     match outputs {
-        // Outputs are compared in constant time.
+        // `==` compares these two hashes in constant time.
         Some((stored, given)) if stored == given => Ok(()),
         Some((_, given)) => Err(guess(given.as_bytes())),
         None => Err(Guess(0)),

@@ -18,15 +18,16 @@ use std::sync::Arc;
 
 /// If more password checks than this are queued from one address, the newest is served first instead of the oldest.
 const LIFO_THRESHOLD: usize = 16;
-/// While both kinds of client wait for a password check, one in this many checks goes to a client that has not
-/// authenticated recently. The other checks go to clients that have.
+/// Clients that have authenticated recently get priority for password checks. While they are waiting, other clients get
+/// only one in this many checks.
 const STRANGER_INTERVAL: u8 = 4;
 
 /// The number of levels at which waiting clients take turns for password checks: by tenant, then by database, then by
 /// address.
 const LEVELS: usize = 3;
 
-/// A tenant, database or address whose waiting clients share one turn in the round-robin of password checks.
+/// A tenant, database or address that takes turns with others at password checks. All its waiting clients share one
+/// turn.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Party {
     Tenant(Tenant),
@@ -37,7 +38,8 @@ enum Party {
 /// A client that tries to authenticate, described by its address and the user name that it gave.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct AuthClient {
-    /// The client's address. IPv6 addresses count by their /64, which belongs to one customer.
+    /// The client's address. An IPv6 address is cut to its /64 prefix, because one customer usually has that whole
+    /// network.
     pub address: Option<IpAddr>,
     pub name: Arc<str>,
     /// The account of the user whose name the client gave.
@@ -88,9 +90,9 @@ struct Waiter<T> {
     ticket: u64,
     class: ClientClass,
     client: AuthClient,
-    /// One logical time each for the client's tenant, database and address. It says when a client with that tenant,
-    /// database or address last got a password check, or when this client arrived if that is later. The oldest time is
-    /// served first.
+    /// Three logical times, one each for the client's tenant, database and address. Each says when any client with the
+    /// same tenant, database or address last got a password check, but is never earlier than this client's arrival. The
+    /// client with the oldest time is served first.
     since: [u64; LEVELS],
     value: T,
 }

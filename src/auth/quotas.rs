@@ -17,7 +17,7 @@ use std::time::Duration;
 use storage::ids::DatabaseId;
 use tokio::time::Instant;
 
-/// After being idle, a client may transfer in one burst as many bytes as its quota allows in this time.
+/// The length of a burst. After being idle, a client may transfer this much time's worth of its quota at once.
 const BURST_WINDOW: Duration = Duration::from_secs(1);
 /// A client is not throttled until its accumulated throttle delay reaches this duration. Pausing after every small
 /// request would keep such requests from being handled in batches.
@@ -63,8 +63,8 @@ struct Limit {
     /// Bytes per second.
     rate: u64,
     bucket: u64,
-    /// The key of the fallback token bucket, which a client without its own bucket uses once `MAX_BUCKETS` buckets
-    /// exist. All clients with this quota and the same user scope share it.
+    /// The key of the fallback token bucket. Once `MAX_BUCKETS` buckets exist, a client that has no bucket yet uses
+    /// this one. It is shared by all such clients that have this quota and whose users have the same scope.
     shared_bucket: u64,
 }
 

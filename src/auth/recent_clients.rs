@@ -1,5 +1,5 @@
-//! Remembers the clients that authenticated on this node within the last day. The list decides the order of password
-//! checks and how wrong passwords are counted. It grants no access.
+//! Remembers the clients that authenticated on this node within the last day. Being on this list affects when a
+//! client's password is checked, and how its wrong passwords are counted. It grants no access.
 
 use super::queue::AuthClient;
 use std::collections::HashMap;

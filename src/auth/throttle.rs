@@ -60,12 +60,13 @@ impl UnrecordedFailures {
         self.0.remove(name);
     }
 
-    /// The sum of the unrecorded failures of `name` and the `recorded` failures from the catalog.
+    /// Adds up the failed authentications of the user `name`: those that only this node knows, and those `recorded` in
+    /// the catalog.
     pub(super) fn with(&self, name: &str, recorded: Option<WrongPasswords>) -> Option<WrongPasswords> {
         match (self.0.get(name).copied(), recorded) {
             (Some(here), Some(there)) => {
-                // A failed authentication may be in both counts, because the catalog records it before this node learns
-                // that it was recorded. Count it only once.
+                // A failed authentication may be both in this node's count and in the catalog's, because this node
+                // learns only later that the catalog has recorded it. Count it only once.
                 let in_both = here
                     .guesses
                     .iter()

@@ -20,8 +20,8 @@ pub use super::access::TopicPath;
 /// The database of plain names, unless `--kafka-database` names another.
 const DEFAULT_DATABASE: (&str, &str) = ("main", "main");
 
-/// The topics in which Kafka keeps its own state. They must not appear here as empty topics, which would mislead tools
-/// that read them.
+/// The names of the topics in which Kafka keeps its own state. The store must not have topics with these names: they
+/// would be empty, and mislead tools that read Kafka's state from them.
 pub const INTERNAL_TOPICS: [&str; 4] = [
     "__consumer_offsets",
     "__transaction_state",
@@ -167,7 +167,8 @@ impl TopicNames {
         self.form == NameForm::Plain || !name.contains('.')
     }
 
-    /// The topic's name without its database, if that short name is valid on this node.
+    /// The topic's name without its namespace and database. `None` if the topic is outside this node's default
+    /// database, or if the result would not be a valid short or plain name.
     pub fn short_name<'t>(&self, topic: &'t Topic) -> Option<&'t str> {
         let (namespace, database) = self.database.as_ref()?;
         let is_inside = topic.namespace_name == *namespace && topic.database_name == *database;
@@ -199,8 +200,9 @@ impl TopicNames {
             .ok_or(NameError::Unknown)
     }
 
-    /// The topic with this name, if `permissions` allows the action. Without `permissions` nothing is allowed.
-    /// Invalid names are reported first, so that clients learn about configuration errors.
+    /// The topic with this name, if `permissions` allows the action. If `permissions` is `None`, nothing is allowed. An
+    /// invalid name is reported as invalid even without the permission, so that clients learn about configuration
+    /// errors.
     pub fn resolve<'s>(
         &self,
         state: &'s CatalogState,
@@ -232,7 +234,7 @@ impl TopicNames {
             .is_some_and(|(permissions, path)| permissions.may(action, AccessTarget::Path(path)))
     }
 
-    /// The database of short names, if it is configured and declared.
+    /// The default database, in which short topic names are looked up. `None` unless it is configured and declared.
     pub fn default_database(&self, state: &CatalogState) -> Option<DatabaseId> {
         let (namespace, database) = self.database.as_ref()?;
         Some(state.database(namespace, database)?.id)

@@ -27,7 +27,7 @@ pub struct StoredObject {
 /// What a write does if the object exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteMode {
-    /// The write leaves the existing object as it is.
+    /// The write only creates new objects. An existing object stays unchanged.
     Create,
     /// The write replaces the existing object.
     Overwrite,

@@ -38,8 +38,9 @@ pub(crate) struct Chain {
     /// Set if the manifest that this backup leader last wrote or read is damaged, or is no longer the newest one in the
     /// bucket. The chain must then be opened again.
     pub is_broken: bool,
-    /// The instant at which the chain was opened, and the backup's clock at that instant. The backup's clock is the
-    /// total running time of all backup leaders, in milliseconds, and continues from this value.
+    /// The instant at which the chain was opened, and the value of the backup's clock at that instant. The backup's
+    /// clock counts the total running time of all backup leaders, in milliseconds. Its current value is this value plus
+    /// the time since the instant.
     opened: (Instant, i64),
     /// The time of the bucket's last manifest when the chain was opened. New manifests must have later times. This can
     /// be later than the time of `self.point`, which falls back to an older restore point if a manifest is damaged.
@@ -51,9 +52,9 @@ impl Chain {
         let history = loop {
             let history = History::read(bucket).await?;
             check_owner(&history.last_header, catalog)?;
-            // Repair the last manifest's second copy (its mirror): the previous backup leader may have stopped before
-            // writing it. A slow repair could recreate a manifest that was deleted meanwhile, so read the history again
-            // after a repair.
+            // Repair the last manifest's second copy (its mirror), because the previous backup leader may have stopped
+            // before writing it. After a repair, read the history again. If the repair was slow, the manifest may no
+            // longer be the last one, and may even have been deleted meanwhile.
             if separate_damage(mirror::repair(bucket, history.last_number).await)? != Ok(true) {
                 break history;
             }
@@ -63,9 +64,9 @@ impl Chain {
         if let Some(damage) = &read.damage {
             tracing::warn!(%damage, "the backup continues from the last restore point that can be read");
             let name = manifest_name(history.last_number);
-            // A manifest is valid only if its predecessor exists in the bucket. This rule fences off former backup
-            // leaders. The last manifest may be missing here, with only its damaged second copy left. In that case,
-            // write a placeholder under its name, so that the next manifest has a predecessor.
+            // To fence off former backup leaders, a manifest counts as valid only if its predecessor exists in the
+            // bucket. The last manifest may be missing, and be known only from a damaged duplicate. In that case, write
+            // a placeholder under its name, so that the next manifest has a predecessor.
             if separate_damage(bucket.get(&name, None).await)?.is_err() {
                 bucket
                     .put(&name, vec![Bytes::from_static(b"lost")], WriteMode::Create)
@@ -136,8 +137,9 @@ impl Chain {
         self.needs_full || !self.staged.is_empty()
     }
 
-    /// The header of the next manifest. Its fields that say up to when the backup is complete keep their previous
-    /// values. The caller advances them if the backup round saves everything.
+    /// The header of the next manifest. It copies `complete_ms` and `complete_clock_ms`, the time up to which the
+    /// backup is complete, from the previous manifest. The caller advances that time if the backup round saves
+    /// everything.
     pub fn next_header(&self, catalog: &CatalogState, clock_ms: i64) -> Header {
         Header {
             number: self.confirmed.number + 1,
@@ -209,8 +211,9 @@ impl Chain {
     }
 
     /// Writes the pending manifest, if there is one, and then its second copy. Before each write, checks that the
-    /// previous manifest still exists. The first check notices that another store has taken over the bucket's prefix.
-    /// The second check fences off a former backup leader (see the module's comment).
+    /// previous manifest still exists. The first check detects that the bucket's prefix was emptied, so another store
+    /// may be using it. The second check stops a former backup leader that was frozen until the previous manifest had
+    /// expired.
     pub async fn settle(&mut self) -> Result<()> {
         let Some(object) = self.pending.clone() else {
             return Ok(());
@@ -230,8 +233,8 @@ impl Chain {
         Ok(())
     }
 
-    /// Creates a manifest or its mirror. An existing object with the same bytes is accepted, because an earlier attempt
-    /// may have written it.
+    /// Creates a manifest, or its second copy (its mirror). Also succeeds if the object already exists with the same
+    /// bytes, because an earlier attempt may have written it.
     async fn create(&mut self, name: &str, object: &Bytes) -> Result<()> {
         if self.bucket.put(name, vec![object.clone()], WriteMode::Create).await? {
             return Ok(());
@@ -272,7 +275,7 @@ pub(crate) async fn claim(bucket: &Bucket, catalog: &CatalogState, now_ms: i64) 
 /// Checks that the bucket's server supports conditional writes, as some servers ignore the condition. The backup needs
 /// them to keep a former backup leader from overwriting a manifest.
 async fn check_conditions(bucket: &Bucket) -> Result<()> {
-    // If the probe object is left behind, the clean-up deletes it.
+    // Test with a temporary object. If this function fails to delete it, the backup's clean-up of the bucket does.
     let name = format!("{}-{:016x}", manifest_name(0), rand::random::<u64>());
     let create = || bucket.put(&name, vec![Bytes::from_static(b"probe")], WriteMode::Create);
     create().await?;

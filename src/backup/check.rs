@@ -22,7 +22,7 @@ pub struct CheckReport {
     pub point_ms: i64,
     /// The number of data objects that the restore point needs.
     pub objects: u64,
-    /// The size of the restore point's records.
+    /// The total size of the records in the restore point, in bytes.
     pub bytes: u64,
 }
 
@@ -33,11 +33,12 @@ struct Damage {
 }
 
 impl Backup {
-    /// Verifies all kept restore points. If this store's backup is running, also repairs the damaged objects.
+    /// Verifies all restore points that the backup retains. If this store's backup is running, also repairs the damaged
+    /// objects.
     ///
     /// # Errors
-    /// There is no restore point, or the bucket can't be read. `Invalid` names the damaged objects, even if they are
-    /// repaired.
+    /// Fails if there is no restore point, or if the bucket can't be read. If objects are damaged, fails with an
+    /// `Invalid` error that names them, even if they were repaired.
     pub async fn check(&self) -> Result<CheckReport> {
         let bucket = self.bucket()?;
         let history = History::read(bucket).boxed().await?;
@@ -53,9 +54,9 @@ impl Backup {
         })
     }
 
-    /// Repairs the damaged objects if possible. Returns an error that names them, even after a successful repair.
-    /// Objects that have expired during the check are ignored, so the result is `Ok` if all damaged objects have
-    /// expired.
+    /// Repairs the damaged objects if possible, and returns an error that names them, even after a successful repair.
+    /// Ignores objects that have expired from the backup during the check. Returns `Ok` only if no other object is
+    /// damaged.
     async fn report_and_repair(&self, bucket: &Bucket, mut damage: Damage) -> Result<()> {
         let history = History::read(bucket).await?;
         let kept = history.kept();

@@ -19,7 +19,8 @@ const MAX_PROBES: usize = 512;
 /// One pass that deletes expired objects from the bucket and looks for lost ones. The fields describe what the retained
 /// restore points need.
 pub(crate) struct CleanUp {
-    /// The numbers of the kept manifests. The first kept manifest is full.
+    /// The numbers of the manifests that must stay in the bucket. The first of them is a full manifest, which needs no
+    /// earlier one.
     kept: RangeInclusive<u64>,
     /// Whether the manifests older than those in `kept` may be deleted. False if a manifest was damaged: `kept` may
     /// then leave out older manifests that have not expired yet.
@@ -30,7 +31,8 @@ pub(crate) struct CleanUp {
     adopted: Vec<ObjectId>,
 }
 
-/// What the restore point needs but the bucket has lost beyond repair: which data objects, and whether any manifest.
+/// The parts of the restore point that the bucket has lost beyond repair: the lost data objects, and whether a manifest
+/// is lost.
 #[derive(Default)]
 pub(crate) struct Losses {
     pub objects: BTreeSet<ObjectId>,

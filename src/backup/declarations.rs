@@ -1,8 +1,10 @@
 //! Converts declarations to and from their form in the backup, `proto/tessaridb/declarations/v1`.
 //!
-//! The backup can't use the catalog's own encoding, which may change with each format of the data directory, because
-//! later builds must still read the bucket. The decoders name every field of a catalog row. A new field therefore does
-//! not compile until it has a form in the backup, or a default for older backups.
+//! Later builds must still read the bucket. The backup therefore can't use the catalog's own encoding, which may change
+//! with each format of the data directory.
+//!
+//! The decoders name every field of a catalog row. If you add a field, they fail to compile until you give it a form in
+//! the backup, or a default for older backups.
 
 mod groups;
 mod topics;
@@ -85,7 +87,7 @@ fn decode_scope(stored: proto::Scope) -> Scope {
     }
 }
 
-/// An enum that is stored by name.
+/// An enum whose variants the backup stores as strings.
 trait StoredName: Sized {
     fn stored_name(self) -> String;
     fn from_stored_name(name: &str) -> Result<Self>;

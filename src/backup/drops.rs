@@ -35,9 +35,9 @@ pub(crate) struct Drops {
 }
 
 impl Drops {
-    /// Makes the ranges refuse further writes to the kept topics, and collects the topics' final committed offsets.
-    /// Skips the ranges that have `failed` in this backup round. Call this before the round reads the topics' end
-    /// offsets, so that those are final.
+    /// Makes the ranges refuse further writes to the dropped topics that are kept for the backup, and collects those
+    /// topics' final committed offsets. Skips the ranges that have `failed` in this backup round. Call this before the
+    /// round reads the topics' end offsets, so that those are final.
     pub async fn close(backup: &Backup, catalog: &CatalogState, failed: &BTreeSet<RangeId>) -> Self {
         let mut drops = Self {
             kept: catalog.kept_topics().cloned().collect(),
@@ -119,9 +119,10 @@ impl Drops {
         }
     }
 
-    /// Handles the kept topics that can still change, because one of their ranges has not yet confirmed that it refuses
-    /// writes to them. Marks their data as not completely saved: the partitions in `uploaded`, and the committed
-    /// offsets in `failed_group_scopes`.
+    /// Marks a kept topic as not completely saved if it can still change. It can change until all its ranges have
+    /// confirmed that they refuse writes to it. The partitions in unconfirmed ranges are marked as lagging in
+    /// `uploaded`. The topic's namespace is added to `failed_group_scopes`, which marks its committed offsets as
+    /// unsaved.
     pub fn note_lags(&self, uploaded: &mut Uploaded, failed_group_scopes: &mut Vec<u32>) {
         for kept in self.kept.iter().filter(|kept| !self.is_closed(kept)) {
             for partition in PartitionAddress::all_of(&kept.topic) {

@@ -47,7 +47,8 @@ impl BackupError {
     }
 }
 
-/// Moves [`BackupError::Damaged`] into the inner result, for a caller that goes on after damage.
+/// Turns a [`BackupError::Damaged`] into `Ok(Err(..))`, so that a caller can handle damage and still propagate all
+/// other errors with `?`.
 pub(crate) fn separate_damage<T>(result: Result<T>) -> Result<Result<T>> {
     match result {
         Err(damage @ BackupError::Damaged { .. }) => Ok(Err(damage)),

@@ -3,8 +3,8 @@
 
 use crate::generated::{FullManifest, Keep};
 
-/// After the backup's retention (`KEEP`) is shortened, the new value deletes nothing that the old value would have
-/// kept, for at least this many milliseconds. This lets an operator undo a mistake.
+/// When the backup's retention (`KEEP`) is shortened, the change takes effect only after a grace period. This lets an
+/// operator undo a mistake. The period lasts at least this many milliseconds, unless the old retention is shorter.
 const MIN_GRACE_MS: u64 = 60_000;
 
 impl Keep {

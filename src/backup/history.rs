@@ -26,11 +26,11 @@ struct Until {
 
 impl Until {
     /// Whether a restore point lies within this time limit. `time_ms` is the restore point's time, and `clock_ms` is
-    /// what the wall clock showed when it was made.
+    /// what the wall clock showed when the restore point was made.
     ///
-    /// The two differ after a wall clock that was ahead is corrected. The times of restore points never decrease, so
-    /// new restore points still get a `time_ms` in the future. If the limit is in the past, such restore points are
-    /// compared by `clock_ms` instead.
+    /// The two differ if the wall clock was ahead and has been corrected. Because `time_ms` never decreases from one
+    /// restore point to the next, it then stays in the future for a while. If `time_ms` is in the future and the limit
+    /// is in the past, `clock_ms` is compared with the limit instead.
     fn includes(self, time_ms: i64, clock_ms: i64) -> bool {
         if self.time_ms < self.future_ms && self.future_ms < time_ms {
             clock_ms <= self.time_ms
@@ -179,14 +179,15 @@ impl History {
     }
 }
 
-/// Loads the restore point that ends with the manifest `number`.
+/// Loads the restore point that the manifest with this `number` describes.
 pub(crate) async fn read_restore_point(bucket: &Bucket, number: u64) -> Result<LoadedRestorePoint> {
     let base = Manifest::read(bucket, number).await?.1.header.base;
     replay(bucket, base, number, None).await
 }
 
-/// Applies the manifests from the full manifest `base` up to `last`, or up to the time `until`. Damage in a manifest
-/// after `base` ends the replay early, and is noted in the result.
+/// Builds a restore point by applying manifests in order. Starts with the full manifest `base`, and stops after
+/// manifest `last` or at the time `until`, whichever comes first. If a manifest after `base` is damaged, stops early
+/// and notes the damage in the result.
 async fn replay(bucket: &Bucket, base: u64, last: u64, until: Option<Until>) -> Result<LoadedRestorePoint> {
     let mut manifests = stream::iter(base..=last)
         .map(|number| Manifest::read(bucket, number))

@@ -80,14 +80,14 @@ impl Lags {
 }
 
 impl RestorePoint {
-    /// The restore point has all records of the topic that were written before the returned time. `None` if no backup
-    /// round has saved the topic completely.
+    /// Returns a time such that the restore point has all of the topic's records that were written before it. `None` if
+    /// no backup round has saved the topic completely.
     pub fn complete_ms(&self, topic: &Topic) -> Option<i64> {
         let times = self.lags.of_topic(topic.id).iter().map(|lag| lag.complete_ms);
         times.min().unwrap_or(Some(self.header.time_ms))
     }
 
-    /// The offsets of a topic that the store had, but that the restore point lacks.
+    /// The spans of `topic`'s offsets that existed in the store, but are missing from this restore point.
     pub fn lacks(&self, topic: &Topic) -> Vec<Lack> {
         let id = |index| PartitionId::new(topic.id.0, index);
         let mut lacks = Vec::new();
@@ -123,8 +123,8 @@ impl RestorePoint {
         lacks
     }
 
-    /// Whether the backup may have missed all committed offsets of `topic`. True if the restore point has no committed
-    /// offset for the topic, and the backup failed to read the offsets of at least one group scope.
+    /// Whether the backup may have missed every committed offset of `topic`. That is the case if the restore point has
+    /// no committed offset for the topic, and the backup also failed to read the offsets of at least one group scope.
     pub fn may_lack_all_offsets(&self, topic: TopicId) -> bool {
         let ids = || PartitionId::new(topic.0, 0)..=PartitionId::new(topic.0, u32::MAX);
         let mut committed_offsets = self

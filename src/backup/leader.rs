@@ -29,7 +29,7 @@ const FULL_AFTER_MS: u64 = 20 * 60 * 1000;
 /// A full manifest is written after at most this many incremental manifests.
 const FULL_AFTER_MANIFESTS: u64 = 1000;
 
-/// The requests for a backup round or a repair that wait for the backup leader's next round.
+/// Requests to save or to repair the backup. They wait here until the backup leader's next round.
 #[derive(Default)]
 pub(crate) struct Inbox {
     saves: Mutex<Vec<(SaveRequest, oneshot::Sender<Result<i64>>)>>,
@@ -127,7 +127,7 @@ async fn make_rounds(backup: &Arc<Backup>) {
     }
 }
 
-/// Runs one round. Returns the time of the new restore point if the round was complete.
+/// Runs one backup round, and returns the time of the new restore point. An incomplete round returns an error.
 async fn make_round(
     backup: &Arc<Backup>,
     slot: &mut Option<BackupLeader>,
@@ -189,9 +189,9 @@ impl BackupLeader {
             self.maintenance.damaged.extend(repair.objects);
             self.chain.needs_full = true;
         }
-        // Before a dropped topic's logs are deleted, check that the bucket has all manifests that the restore point
-        // builds on. A topic that is still being uploaded does not trigger the check. Its upload may take days, and
-        // listing all manifests in every backup round of that time would be too slow.
+        // Before the logs of a dropped topic are deleted, check that the bucket has all manifests that the restore
+        // point builds on. Postpone the check until that topic is fully uploaded. The upload may take days, and listing
+        // all manifests in each backup round meanwhile would be too slow.
         let catalog = self.backup.broker.catalog().view();
         let has_drops = catalog
             .kept_topics()

@@ -1,5 +1,7 @@
 //! Continuous backup to a bucket, and restores from it. docs/internals/backup.md has the design and its reasons.
 //!
+//! The drawing shows the flow of data. The labels on the arrows are modules of this crate.
+//!
 //! ```text
 //!   catalog's leader    ----------round---> members: upload what is new --> data/<n>-<random>
 //!                          |
@@ -110,11 +112,11 @@ impl Backup {
         );
     }
 
-    /// Claims the bucket's prefix for this store, unless the store already owns it. Call this before the catalog gets a
-    /// schedule.
+    /// Claims the bucket's prefix for this store, unless the store already owns it. Call this before the backup's
+    /// schedule is stored in the catalog.
     ///
     /// # Errors
-    /// The bucket can't be reached, belongs to another store, or ignores the condition of a write.
+    /// The bucket can't be reached, belongs to another store, or does not enforce conditional writes.
     pub async fn claim(&self) -> Result<()> {
         chain::claim(self.bucket()?, &self.broker.catalog().view(), self.broker.now_ms()).await
     }

@@ -132,8 +132,8 @@ impl PartitionUpdate {
         PartitionId::new(self.topic, self.index)
     }
 
-    /// Whether the partition was uploaded again as a whole, so that this update replaces all saved backup runs up to
-    /// the update's end offset.
+    /// Whether the whole partition was uploaded again. The update then replaces all saved backup runs up to its end
+    /// offset.
     pub fn is_whole(&self) -> bool {
         self.replaces_from == i64::MIN
     }

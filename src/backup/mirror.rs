@@ -17,7 +17,7 @@ pub(crate) struct Copies {
 }
 
 impl Copies {
-    /// Fails with [`BackupError::Damaged`] if neither copy is intact.
+    /// Reads both copies of manifest `number`. Fails with [`BackupError::Damaged`] if neither copy is intact.
     pub async fn read(bucket: &Bucket, number: u64) -> Result<Self> {
         let read = |name| async move { separate_damage(Manifest::read_copy(bucket, name, number).await) };
         let ((intact, manifest), damage) =

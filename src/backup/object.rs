@@ -125,7 +125,7 @@ impl ObjectIndex {
         }
     }
 
-    /// Appends this index and the checksum to `parts`, which holds the object's runs.
+    /// Appends this index and the object's checksum to `parts`, which holds the object's backup runs.
     pub fn append_to(&self, parts: &mut Vec<Bytes>) {
         let mut trailer = self.encode_to_vec();
         trailer.extend((trailer.len() as u32).to_be_bytes());

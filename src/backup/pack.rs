@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 const MIN_PACK_BYTES: u64 = 32 << 10;
 const FIRST_PACK_BYTES: u64 = 1 << 20;
 const MAX_PACK_BYTES: u64 = 8 << 20;
-/// The target for the longest upload time of one object. If an upload takes longer, later objects are made smaller.
+/// The upload of one object should take no longer than this. If it does, later objects are made smaller.
 const WRITE_TIME: Duration = Duration::from_secs(5);
 /// How long the deletion of an unused object may take. The clean-up later deletes any object that remains.
 const DELETE_TIME: Duration = Duration::from_secs(1);
@@ -46,8 +46,8 @@ impl PackSize {
         if time > WRITE_TIME {
             self.0.fetch_min(fitting.max(MIN_PACK_BYTES), Relaxed);
         } else {
-            // Raise the object size to at most eight times this write's size. A small write may have been quick only
-            // because it fitted into a buffer, which says little about the link's speed.
+            // Raise the size of future objects, but not beyond eight times the size of this write. A small write may
+            // have been quick only because it fitted into a buffer, which says little about the link's speed.
             self.0.fetch_max(fitting.min(8 * bytes).min(MAX_PACK_BYTES), Relaxed);
         }
     }
@@ -89,7 +89,7 @@ pub(crate) struct Packer<'c> {
 }
 
 impl<'c> Packer<'c> {
-    /// Creates a packer. Fails unless this member's bucket has the backup leader's last manifest, which detects a
+    /// Creates a packer. Fails unless this member's bucket has the backup leader's last manifest. This check detects a
     /// member that was started with a different `--bucket`.
     pub async fn open(backup: &Backup, context: &'c UploadContext, limits: WriteLimits) -> Result<Self> {
         let bucket = backup.bucket()?.clone();
@@ -130,7 +130,7 @@ impl<'c> Packer<'c> {
         (self.size.get() / 8) as usize
     }
 
-    /// Fails if a write has failed.
+    /// Fails if an earlier write to the bucket has failed.
     pub fn check(&self) -> Result<()> {
         self.failure.clone().map_or(Ok(()), Err)
     }

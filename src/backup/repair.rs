@@ -15,7 +15,7 @@ use storage::ids::{PartitionId, RangeId};
 
 const PARALLEL_READS: usize = 16;
 
-/// Runs and their partitions, grouped by the object that contains them.
+/// Backup runs, each with its partition, grouped by the object in the bucket that contains them.
 type RunsByObject = BTreeMap<ObjectId, Vec<(PartitionId, Run)>>;
 
 /// Finds the runs that are listed in `manifests` and stored in `objects`.

@@ -60,10 +60,11 @@ pub struct RestorePlan {
     pub id: Uuid,
     /// The catalog command that begins the restore.
     pub command: BackupCommand,
-    /// If another topic with the same name was dropped earlier: the time of that topic's last restore point. The
-    /// operator may have meant that topic, because a client may have created the name again after the drop.
+    /// Set if an earlier topic with the same name was dropped: the time of that earlier topic's last restore point. The
+    /// operator may have meant to restore the earlier topic, because a client may have recreated the topic after the
+    /// drop.
     pub earlier_topic_ms: Option<i64>,
-    /// The full names that the topics get.
+    /// The full names that the restored topics get.
     pub topics: BTreeSet<String>,
     /// The group scope and the id of each consumer group whose offsets the restore resets. Empty if the topic is
     /// restored under another name.
@@ -73,7 +74,7 @@ pub struct RestorePlan {
 /// The old and the new name of a restored topic, each as namespace, database and topic.
 #[derive(Clone, Debug)]
 pub struct TopicRestore {
-    /// The topic's name in the backup.
+    /// The topic's full name in the backup: namespace, database and topic.
     pub from: [String; 3],
     /// The name that the topic gets in the store.
     pub to: [String; 3],
@@ -87,7 +88,7 @@ impl TopicRestore {
 }
 
 impl Backup {
-    /// Finds the restore point of a restore. Changes nothing.
+    /// Finds the restore point that `request` asks for, and plans the restore. Changes nothing.
     ///
     /// # Errors
     /// The bucket has no such restore point or topic, or can't be read.
@@ -161,7 +162,8 @@ impl Backup {
         within(COMMAND_TIMEOUT, "the catalog", proposed).await.map(drop)
     }
 
-    /// Repeats a step of a restore while it fails with a transient error. The future is dropped when the restore ends.
+    /// Repeats a step of a restore while it fails with a transient error. It has no time limit: the caller drops this
+    /// future when the restore ends.
     async fn repeat<T, F: Future<Output = Result<T>>>(&self, step: impl Fn() -> F) -> Result<T> {
         loop {
             match step().await {
@@ -230,8 +232,8 @@ async fn execute(backup: &Arc<Backup>, restore: &Restore) {
     let _ = backup.repeat(|| backup.propose_step(last.clone())).await;
 }
 
-/// Reads the restore point that is being restored. If this member has no `--bucket`, or its bucket is empty, the error
-/// is transient. The restore then waits for an operator to fix the member's configuration.
+/// Reads the restore point that is being restored. Fails with a transient error if this member has no `--bucket`, or
+/// its bucket is empty. The restore then waits for an operator to fix the member's configuration.
 async fn read_source(backup: &Backup, spec: &RestoreSpec) -> Result<RestorePoint> {
     let bucket = backup.bucket().map_err(BackupError::unavailable)?;
     let wrong_bucket = || {

@@ -35,21 +35,21 @@ pub(crate) struct RestorePoint {
     pub dropped: Vec<DroppedTopic>,
     pub closed: BTreeMap<TopicId, ClosedTopic>,
     pub lags: Lags,
-    /// The backup of a restored topic reuses the objects that the topic was restored from, instead of uploading the
-    /// records again. This list protects those objects from deletion when their original restore point expires. An
-    /// entry is removed once the oldest retained manifest has the restored topic.
+    /// The objects from which topics were restored. The backup of a restored topic reuses these objects instead of
+    /// uploading the records again, so they must outlive their original restore point. An entry is removed once the
+    /// oldest retained manifest has the restored topic.
     pub adoptions: Vec<Adoption>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SavedPartition {
     pub start: i64,
-    /// The saved backup runs, in offset order. The first run may begin before `start`, the saved log start. A gap
-    /// between runs means that its records were deleted before a backup round could save them, and that `start` has not
-    /// advanced past them yet.
+    /// The saved backup runs, in offset order. The first run may begin before `start`, the saved log start. There is a
+    /// gap between two runs if records were deleted before the backup could save them. The gap remains until `start`
+    /// advances past it.
     pub runs: Vec<Run>,
-    /// How many times all saved backup runs of the partition were replaced by a new upload, since the restore point was
-    /// read from the bucket.
+    /// Counts how often a new upload has replaced all backup runs of the partition. The count starts when the restore
+    /// point is loaded from the bucket.
     pub replacements: u64,
     /// The state of the clock that gives the partition's records their append times, as of the saved end offset or a
     /// little later. The ids of Redis entries depend on it.

@@ -53,9 +53,9 @@ pub(crate) fn plan<'t>(
             }
             planned.extend(rewrites.into_iter().map(|rewrite| Rewrite {
                 task: UploadTask::new(topic, partition, Some(saved)),
-                // In a compacted topic, the new backup run inherits the upload time of the runs that it replaces. It
-                // may still contain records that compaction has removed from the log. They leave the bucket only once
-                // the run is old enough, so merging must not reset its age.
+                // In a compacted topic, the merged backup run inherits the upload time of the runs that it replaces.
+                // The run may contain records that compaction has removed from the log. Such records leave the bucket
+                // only once their run is old enough, so merging must not reset the run's age.
                 keeps_age: compacts,
                 ..rewrite
             }));
@@ -80,7 +80,7 @@ fn whole_below(bytes: u64) -> Rewrite {
     }
 }
 
-/// The objects older than `old_ms` that contain deleted or replaced records.
+/// The backup's objects that were uploaded before the time `old_ms`, and contain deleted or replaced records.
 fn shrinkable(point: &RestorePoint, old_ms: i64) -> BTreeSet<ObjectId> {
     let mut unneeded: BTreeMap<ObjectId, u64> = BTreeMap::new();
     for partition in point.partitions.values() {

@@ -64,8 +64,9 @@ pub(crate) struct Round {
 }
 
 impl Round {
-    /// Runs the reads and uploads of a backup round, and returns its changes. On success, `baseline` already includes
-    /// these changes, so the caller must apply them to the restore point.
+    /// Runs the reads and uploads of a backup round, and returns the round's changes to the restore point. On success,
+    /// `baseline` has been updated as if these changes were saved. The caller must therefore apply them to the restore
+    /// point, or the two would disagree.
     pub async fn collect(backup: &Backup, chain: &Chain, baseline: &mut Baseline, overwrites: bool) -> Result<Self> {
         let point = &chain.point;
         let clock_ms = backup.broker.now_ms();
@@ -276,8 +277,8 @@ fn waiting_topics(changes: &Manifest, catalog: &CatalogState) -> BTreeSet<TopicI
 
 /// Adds the uploaded partition updates to the manifest. The saved log starts of the topics in `waiting` do not advance.
 ///
-/// A partition of such a topic may have had all its unsaved records deleted before the upload. Returns these
-/// partitions, so that the caller marks their backup as incomplete.
+/// Returns the partitions of those topics whose unsaved records were all deleted before the upload, so that the caller
+/// marks their backup as incomplete.
 fn add_updates(
     changes: &mut Manifest,
     updates: Vec<PartitionUpdate>,

@@ -32,7 +32,7 @@ impl Backup {
         self.query_status(StatusQuery { has_topics: false }).await
     }
 
-    /// Like [`Self::status`], with the names of topics.
+    /// Like [`Self::status`], but the result also includes the names of topics.
     pub async fn status_with_topics(&self) -> Result<Status> {
         self.query_status(StatusQuery { has_topics: true }).await
     }

@@ -201,7 +201,8 @@ impl Upload<'_> {
         }
     }
 
-    /// Adds runs for the new offsets to `update`. The runs that were added before an error stay valid.
+    /// Uploads the partition's new records, and adds their backup runs to `update`. After an error, the backup runs
+    /// that were already added stay valid.
     async fn append(&mut self, source: &mut Source, update: &mut PartitionUpdate) -> TaskResult<()> {
         let Some(log) = source.log().cloned() else {
             return Ok(());
@@ -228,16 +229,18 @@ impl Upload<'_> {
             if let Some(gaps) = &chunk.gaps
                 && (update.compacted_end.is_some() || log.compacted_end().0 > 0)
             {
-                // A gap in the offsets may hide a tombstone that compaction removed before it was saved. Fail in that
-                // case, because the backup may still have the deleted key. Gaps below `update.compacted_end` are safe.
-                // The log was already compacted up to there when the earlier backup runs were read, so those runs do
-                // not contain the keys that such tombstones deleted.
+                // A gap in the offsets may mean that compaction removed a tombstone before the backup saved it. The
+                // backup may then still have the deleted key, so fail.
+                //
+                // Gaps below `update.compacted_end` are safe. The log was already compacted up to that offset when the
+                // earlier backup runs were read. Those runs therefore contain no record that a tombstone in such a gap
+                // deleted.
                 if gaps.start.max(update.compacted_end.unwrap_or(0)) < gaps.end.min(log.purged_end().0) {
                     return Err(TaskError::Overtaken);
                 }
-                // Compaction has removed records from this chunk because newer records have the same keys. The restore
-                // point must include those newer records, or the keys would be missing. They may be anywhere in the
-                // log, so upload up to the log's current end.
+                // Compaction has removed some records from the batches just read, because newer records have the same
+                // keys. The restore point must include those newer records, or the keys would be missing. They may be
+                // anywhere in the log, so upload up to the log's current end.
                 source.offsets.end = source.offsets.end.max(log.log_end().0);
                 update.clock = encode_clock(&log.clock());
             }

@@ -22,8 +22,8 @@ const MIN_SEGMENT_MS: u64 = 60_000;
 /// Tracks which readers in a range have changed since the backup last read the range's readers.
 #[derive(Default)]
 pub(super) struct ReaderJournal {
-    /// Identifies the backup's last call of `changed_readers` for this range. `changed` lists the changes since that
-    /// call. While this is `None`, no changes are recorded.
+    /// Identifies the backup's last call of `changed_readers` for this range. The field `changed` lists the changes
+    /// since that call. While the token is `None`, no changes are recorded.
     token: Option<u64>,
     changed: BTreeSet<(ScopeKey, String)>,
     bytes: usize,
@@ -46,7 +46,7 @@ pub struct ChangedReaders {
     /// Whether `readers` lists all readers of the range, and not only the changed readers.
     pub is_all: bool,
     /// The readers with their committed offsets, but without the members of their groups. A deleted reader is listed
-    /// with no offsets. A reader is not listed merely because it lost the offsets of a dropped topic.
+    /// with no offsets. Losing the offsets of a dropped topic does not count as a change of a reader.
     pub readers: Vec<(ScopeKey, String, ConsumerOffsets)>,
 }
 
@@ -120,9 +120,9 @@ impl BackupAccess {
         Ok(LedRange { replica, term })
     }
 
-    /// Submits saved batches to a partition that is being restored, after the batches of earlier calls. `start` is the
-    /// partition's log start. The future returns the partition's end. Batches that do not begin at the partition's end
-    /// are skipped.
+    /// Submits batches from the backup to a partition that is being restored. They are appended after the batches of
+    /// earlier calls. `start` is the partition's log start. The future returns the partition's end offset. Batches that
+    /// do not begin at the partition's end offset are skipped.
     ///
     /// # Errors
     /// Any [`ProposeError`]. `NotLeader` is also returned while the range's term is not above `min_term`.
@@ -143,8 +143,8 @@ impl BackupAccess {
         self.submit_batches(id, command, batches).await
     }
 
-    /// Like [`Self::restore_batches`], but for batches from Kafka. If a batch has an earlier append time than the
-    /// previous batch, its time is raised.
+    /// Like [`Self::restore_batches`], but for batches that are migrated from Kafka. If a batch has an earlier append
+    /// time than the previous batch, it gets the previous batch's time.
     ///
     /// # Errors
     /// Any [`ProposeError`].

@@ -46,8 +46,7 @@ const GIVEN_UP: &str = "given_up";
 /// The value in the table [`DROPPED`] that marks a dropped topic whose data is still kept for the backup.
 const CLOSED: [u8; 1] = [1];
 
-/// The metadata tables that hold a range's checkpoint. The table `range_markers`, which has the applied index, is not
-/// listed.
+/// The metadata tables that hold a range's checkpoint, except for `range_markers`, which holds the applied index.
 const STATE: [&str; 7] = [
     LOGS,
     PRODUCERS,
@@ -285,8 +284,9 @@ impl CheckpointRows {
             .extend([LOGS, PRODUCERS, APPLIED_ENDS].map(|table| Change::delete(table, key.clone())));
     }
 
-    /// Stores `end`, the partition's end offset as of the applied Raft index, if the log is ahead of it (`log_end` is
-    /// higher). That happens after records were copied from another member. Otherwise deletes the row.
+    /// Stores `end`, the partition's end offset as of the last applied Raft entry, if it is below `log_end`. Otherwise
+    /// deletes any stored value. The partition's log can be ahead of the applied entries if records were copied from
+    /// another member.
     pub(super) fn applied_end(&mut self, id: PartitionId, end: Offset, log_end: Offset) {
         if end < log_end {
             self.put(APPLIED_ENDS, id, end.0.encode_to_vec());

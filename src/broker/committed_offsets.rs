@@ -25,14 +25,14 @@ pub type StoredOffset = (ScopeKey, String, u32, CommittedOffset);
 /// The members of a group: an encoded `MemberRow` for each member id.
 pub type MemberRows = BTreeMap<String, Bytes>;
 
-/// What is stored about a reader.
+/// The stored state of a reader, such as a consumer group, including its committed offsets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerOffsets {
     pub committed_offsets: BTreeMap<PartitionId, CommittedOffset>,
     /// Set only for a consumer group that has or once had members.
     pub group: Option<GroupMetadata>,
-    /// The members of the reader's consumer group. Their memory is not charged to `account`, because the group
-    /// coordinator already limits it. The same holds for the names in the `group` field.
+    /// The members of the reader's consumer group. The group coordinator already limits their memory, so it is not
+    /// charged to `account`. The names in the `group` field are not charged either.
     pub members: MemberRows,
     /// The account that is charged for the reader's memory.
     pub account: Account,
@@ -357,7 +357,7 @@ impl OffsetTable {
         digest.finalize()
     }
 
-    /// Takes the readers that changed since the last call.
+    /// Returns the readers whose stored state has changed since the last call.
     pub(super) fn take_changed(&mut self) -> Vec<(ScopeKey, String)> {
         let changed = std::mem::take(&mut self.changed).into_iter();
         changed.filter(|_| !planted::has(Bug::UnsavedOffsets)).collect()

@@ -28,8 +28,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 /// before it returns.
 pub type LiveMembers = Arc<dyn Fn() -> BTreeSet<NodeId> + Send + Sync>;
 
-/// How long a declaration waits for the other members to apply it, and for its partitions to get leaders. An election
-/// takes a second.
+/// How long a declaration waits for the other members to apply it, and for its partitions to get leaders. This leaves
+/// time for an election, which takes about a second.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What all members should know before a declaration returns: the catalog up to a log index, and the partition leaders
@@ -125,8 +125,7 @@ impl Declarations {
             .ranges()
             .filter(|row| status.actual_voters(row.id, &row.voters).len() < view.replicas(row.replication));
         let ranges: Vec<_> = incomplete.map(|row| row.id).collect();
-        // Leave the command unchanged if there is no member or range to avoid. Also do so if `live` is empty, as it is
-        // on a node without peers.
+        // On a node without peers, `live` is empty. That does not mean that members are down, so nothing is avoided.
         if members.is_empty() && ranges.is_empty() || live.is_empty() {
             return command;
         }

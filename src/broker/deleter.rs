@@ -30,8 +30,8 @@ impl Deleter {
     ) -> Result<Offset, DeleteError> {
         let ask = |query| self.queries.query_offset(topic, index, query);
         let mut offsets = ask(OffsetQuery::Unconfirmed).await?.offsets;
-        // Fetch the up-to-date high watermark only if `to` is absent or above the value that we have. That value may be
-        // stale, but the high watermark never falls, so any offset up to it is valid.
+        // The high watermark in `offsets` may be stale. It never falls, so any `to` up to it is valid. Ask for the
+        // current high watermark only if `to` is higher or absent.
         if to.is_none_or(|to| to > offsets.high_watermark) {
             offsets = ask(OffsetQuery::Offsets).await?.offsets;
         }

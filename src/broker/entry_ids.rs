@@ -105,7 +105,8 @@ pub(crate) fn id_ms_before(log: &PartitionLog, end: Offset) -> Option<i64> {
     stored.or_else(|| is_last.then(|| clock.id_ms(end - 1, clock.last_ms)))
 }
 
-/// The first offset whose id is at least `id`, or the end of the log.
+/// The offset of the first record whose Redis entry id is at least `id`. Returns the log end if there is no such
+/// record.
 pub(crate) fn first_from(log: &PartitionLog, id: EntryId) -> Result<Offset, ReadError> {
     let (mut low, mut high) = log.bounds();
     match id.ms {
@@ -129,8 +130,8 @@ pub(crate) fn first_from(log: &PartitionLog, id: EntryId) -> Result<Offset, Read
                 Err(_) if id_ms_at(log, guess).ok().flatten().map(|ms| entry_id(ms, guess)) == Some(id) => {
                     return Ok(guess);
                 }
-                // Ignore a probe that hits a damaged index. If the binary search below needs the same offset, it
-                // reports the error.
+                // Skip this probe if the index is damaged at its offset. If the binary search below needs the same
+                // offset, that search reports the error.
                 Err(_) => {}
             }
         }

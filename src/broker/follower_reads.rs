@@ -61,7 +61,7 @@ pub(crate) struct FollowerState {
 }
 
 impl LocalRange {
-    /// Whether readers must use the leader, because this replica has not kept up with it.
+    /// Whether this replica has fallen behind its leader, so that reads must go to the leader.
     pub(crate) fn lags(&self) -> bool {
         let missed = &mut self.follower.lock().missed;
         missed.take_if(|(index, at)| at.elapsed() >= LAG_PAUSE && self.range.has_applied(*index));
@@ -169,8 +169,8 @@ impl FollowerReads {
         false
     }
 
-    /// Reports that this node's follower replica of a partition has been missing committed records for as long as
-    /// [`MAX_LAG`].
+    /// Reports that this node's follower replica of partition `id` has lagged behind its leader for the duration
+    /// [`MAX_LAG`]. Reads of its range then go to the leader for a while.
     pub(crate) fn note_lag_of(&self, id: PartitionId) {
         if let Some(replica) = self.ranges.followed(id) {
             self.note_lag(&replica, LogIndex(0));

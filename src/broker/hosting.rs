@@ -73,9 +73,9 @@ impl Hosting {
         self.machines.window_changes.send_replace(());
     }
 
-    /// Completes a forced recovery that was run during a split. If the range `id` is the child of that split, and
-    /// [`recover_child`](crate::recover_child) has marked it, this node becomes its only voter. Does nothing for other
-    /// ranges. Call it before each start of a range.
+    /// Completes a forced recovery that was run during a split, by making this node the only voter of the split's
+    /// child. Does nothing unless [`recover_child`](crate::recover_child) has marked the range `id` as such a child.
+    /// Call it before each start of a range.
     ///
     /// # Errors
     /// The metadata store or the log can't be read or written.

@@ -17,8 +17,8 @@ use std::collections::BTreeSet;
 use storage::ids::TopicId;
 use storage::machine::Payload;
 
-/// The committed offsets and queue positions that a range has for dropped topics, once these accept no more changes.
-/// The backup saves them before the topics are deleted.
+/// A range's committed offsets and queue positions in dropped topics, read after the topics have stopped accepting
+/// changes. The backup saves these offsets before the topics are deleted.
 #[derive(Default)]
 pub struct FinalOffsets {
     /// The readers, each with only its committed offsets in the dropped topics that the backup is saving.
@@ -89,7 +89,8 @@ impl ConsumerOffsets {
 }
 
 impl BackupAccess {
-    /// Deletes kept topics for good. If a range can't be reached, its leader deletes them later.
+    /// Permanently deletes kept topics: dropped topics that stayed on disk for the backup. If a range can't be reached
+    /// now, its leader deletes the topics' data later.
     ///
     /// # Errors
     /// The catalog refused the command, or the proposal failed.

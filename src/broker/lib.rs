@@ -109,8 +109,8 @@ pub use remote::{RemoteFetch, RemoteFetchPart, RemoteFetchRequest, RemoteReader,
 #[derive(Clone, Debug)]
 pub struct AppendBatch {
     pub partition: PartitionId,
-    /// The range that holds the partition, according to the caller's view of the catalog. If the catalog has a newer
-    /// assignment, that is used instead.
+    /// The range that holds the partition, according to the caller's view of the catalog. If the catalog has meanwhile
+    /// assigned the partition to another range, the append goes to that range.
     pub range: RangeId,
     /// The batch's parsed header.
     pub header: BatchHeader,
@@ -175,13 +175,13 @@ pub enum AppendError {
     StorageQuota,
 }
 
-/// A change of what is stored about a reader, applied atomically.
+/// An atomic change to the stored state of a reader (a consumer group or a TessariQL consumer).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReaderChange {
     /// Sets a committed offset.
     Set(PartitionId, CommittedOffset),
-    /// Sets a committed offset only if the stored offset is still the given one, where `None` means that no offset is
-    /// stored. Otherwise the whole change is refused.
+    /// Sets a committed offset only if the stored offset equals the second field, where `None` means that no offset is
+    /// stored. Otherwise this change and all changes sent with it are refused.
     SetIf(PartitionId, Option<Offset>, CommittedOffset),
     /// Deletes one partition's committed offset.
     Delete(PartitionId),
@@ -190,7 +190,7 @@ pub enum ReaderChange {
     /// Sets the group's metadata only if the group's stored generation equals the given number. Otherwise this change
     /// and all changes sent with it are refused.
     SetGroupIf(i32, GroupMetadata),
-    /// Sets the row of a member of the reader's group, or deletes the member if the row is `None`.
+    /// Stores the encoded state of the group member with this id. `None` deletes the member from the reader's group.
     SetMember(String, Option<Bytes>),
     /// Deletes all members of the reader's group.
     DeleteMembers,
@@ -535,8 +535,8 @@ impl Broker {
         self.now_ms()
     }
 
-    /// A time that has certainly passed, even if a member's clock is wrong. Use it as the current time when deleting
-    /// data by age.
+    /// A time that is certainly not in the future, even if a member's clock is wrong. Use it as the current time when
+    /// deleting data by age.
     pub fn passed_ms(&self) -> i64 {
         self.parts.clock.surely_passed_ms()
     }

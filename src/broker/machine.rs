@@ -134,9 +134,9 @@ struct Partition {
     producers: ProducerTable,
     /// The offset of the next append.
     end: Offset,
-    /// Whether the last checkpoint may have a row for this partition in its table `applied_ends`. The next checkpoint
-    /// must then update or delete the row. The row exists while the log, copied from another member, extends beyond
-    /// `end`.
+    /// Whether the last checkpoint may have a row for this partition in its table `applied_ends`. If so, the next
+    /// checkpoint must update or delete the row. The row exists while the log extends beyond `end`, which can happen
+    /// after the log was copied from another member.
     was_ahead: bool,
 }
 

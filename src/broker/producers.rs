@@ -167,7 +167,8 @@ impl ProducerTable {
         }
     }
 
-    /// Stores a batch that [`Self::judge`] accepted with the same arguments, and removes expired producers.
+    /// Remembers the sequence numbers and the offset of a batch, and removes expired producers. [`Self::judge`] must
+    /// have accepted the batch, with the same arguments.
     pub(super) fn record(&mut self, claim: BatchSequence, base_offset: Offset, now_ms: i64, expiry_ms: i64) {
         self.expire(now_ms, expiry_ms);
         let batch = ProducerBatch {
@@ -208,8 +209,8 @@ impl ProducerTable {
         while self.remove_oldest(|last_ms| expired(last_ms, now_ms, expiry_ms)) {}
     }
 
-    /// Removes the least recent producers until `keep` remain. As after an expiry, their next batch is accepted with
-    /// any sequence.
+    /// Removes the producers that have been inactive longest, until `keep` remain. The next batch of a removed producer
+    /// is accepted with any sequence number, as if the producer had expired.
     pub(super) fn shrink(&mut self, keep: usize) {
         while self.producers.len() > keep && self.remove_oldest(|_| true) {}
     }
@@ -273,9 +274,10 @@ impl ProducerTable {
     }
 }
 
-/// Whether the whole batch lies before `oldest`, the oldest remembered sequence, and so is a retry. Sequences wrap
-/// around, so a low sequence could instead be ahead of `expected`, the next sequence. In doubt the result is `false`,
-/// because a batch wrongly taken for a retry would be lost.
+/// Whether the whole batch lies before `oldest`, the oldest remembered sequence number, which means that it is a retry.
+///
+/// Sequence numbers wrap around, so a low number could also lie ahead of `expected`, the next number. If that is
+/// possible, the result is `false`: a new batch that is mistaken for a retry would be lost.
 fn is_behind(claim: BatchSequence, oldest: i32, expected: i32) -> bool {
     let ahead = claim.first.wrapping_sub(expected) & i32::MAX;
     claim.first >= 0 && claim.first <= claim.last() && claim.last() < oldest && ahead > i32::MAX / 2

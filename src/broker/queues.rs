@@ -64,7 +64,7 @@ pub const MAX_WORKER_NAME: usize = 255;
 /// The longest wait for records. A request for a longer wait returns after this time.
 const MAX_WAIT: Duration = Duration::from_secs(30);
 
-/// The result of a request in one partition.
+/// The result of a queue request for one of its partitions.
 pub type QueueResult<T> = Result<T, QueueError>;
 
 /// Why a request failed in a partition.
@@ -73,7 +73,7 @@ pub enum QueueError {
     /// Unknown: the change may still be applied.
     #[error("the partition's leader did not respond in time")]
     Unknown = 0,
-    /// Rejected: the partition has no leader that knows the queue.
+    /// Rejected: the partition has no leader, or its leader does not know the queue.
     #[error("the partition has no leader")]
     NotLeader = 1,
     /// Invalid: the queue or its topic was dropped.
@@ -212,8 +212,9 @@ impl Queues {
         }
     }
 
-    /// Transfers held records to `worker`, as Redis's `XCLAIM` does. They may include records that `worker` already
-    /// holds. Returns a span for each transferred record, in the order in which `claim` selects them.
+    /// Transfers records that workers have acquired to `worker`, as Redis's `XCLAIM` does. They may include records
+    /// that `worker` already holds. Returns one `Span` for each transferred record, in the order in which `claim`
+    /// selects them.
     pub async fn claim(&self, worker: &Worker, target: QueuePartition, claim: Claim) -> QueueResult<Vec<Span>> {
         Ok(self
             .change(Some(worker), target, WindowChange::Claim(claim))

@@ -320,8 +320,8 @@ impl Ranges {
         Ok((index, log_starts))
     }
 
-    /// Removes a dropped topic's data and committed offsets from a range. While the backup still needs the topic, the
-    /// range keeps them instead, and only refuses further changes.
+    /// Removes a dropped topic's data and committed offsets from a range. If the backup still needs the topic, the
+    /// range keeps the data and offsets for now, and refuses further changes to the topic.
     pub(super) async fn drop_in_range(&self, range: RangeId, topic: TopicId) {
         let command = if self.catalog.view().is_deleted(topic) {
             RangeCommand::DropTopic(topic)

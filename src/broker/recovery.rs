@@ -1,8 +1,8 @@
 //! Extends `tessaridb unsafe-recover` to the child of a split in progress.
 //!
-//! The child may not exist yet when the command runs. It would then be created with the lost voters of its parent, and
-//! never elect a leader. So the command writes a row to the metadata store, and the child acts on that row when it
-//! first starts.
+//! The child may not exist yet when the command runs. It would later inherit its parent's voters, including the lost
+//! ones, and could never elect a leader. So the command leaves a row in the metadata store. When the child first
+//! starts, it finds that row and makes this node its only voter.
 
 use super::checkpoint::range_marker;
 use cluster::raft::{HostError, RangeHost};
@@ -12,8 +12,8 @@ use storage::meta::{Change, MetaError, MetaStore};
 
 const RECOVERING: &str = "recovering";
 
-/// Records that `child`, the new range of a split in progress, must start with this node as its sole voter.
-/// `unsafe-recover` does the same to the parent range.
+/// Records that `child`, the new range of a split in progress, must start with this node as its sole voter. This is for
+/// `unsafe-recover`, which makes this node the sole voter of the parent range.
 ///
 /// # Errors
 /// The metadata store can't be written.

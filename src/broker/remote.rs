@@ -68,8 +68,8 @@ pub struct RemoteFetchRequest {
 
 /// One message of the leader's streamed response to a forwarded fetch.
 pub enum RemoteFetchPart {
-    /// Announces that the leader is about to send the partitions' records, which total this many stored bytes. A caller
-    /// without memory for those bytes drops the fetch now.
+    /// Announces the total size in bytes, as stored, of the records that the leader is about to send. A caller that
+    /// lacks the memory for them should drop the fetch at this point.
     Begins(usize),
     /// The result of reading each partition, in the order of the request. The leader sends a first `Pass` at once. If
     /// that has less than `min_bytes`, a second `Pass` may replace it. The second is sent as soon as there is enough
@@ -86,8 +86,8 @@ pub struct RemoteFetch {
     /// The number of requested partitions.
     count: usize,
     woken: Vec<(PartitionId, FetchFrom)>,
-    /// The partitions' results while their records are still arriving from the leader, and the number of bytes that are
-    /// missing.
+    /// The partitions' results, held here until all their records have arrived from the leader. The number says how
+    /// many bytes of records are still missing.
     pass: Option<(Vec<Result<Fetched, AccessError>>, usize)>,
 }
 
@@ -151,9 +151,9 @@ impl RemoteReader {
         }
     }
 
-    /// Makes reads from `node` fail immediately for `SILENT_PAUSE`. Called when a follower gets no response from its
-    /// leader `node`. The follower's read then falls back to that same leader, and would otherwise wait for a second
-    /// timeout.
+    /// Makes reads from `node` fail immediately for the duration `SILENT_PAUSE`. A follower calls this when its leader
+    /// `node` has not responded. The follower next tries to read from that same leader, and would otherwise wait for a
+    /// second timeout.
     pub(super) fn note_silent(&self, node: NodeId) {
         self.silent.lock().insert(node, Instant::now());
     }
@@ -213,8 +213,8 @@ impl RemoteReader {
         (0..count).map(|_| Err(AccessError::NotLeader)).collect()
     }
 
-    /// Sends the queries for partitions that other members lead to those members. Returns `responses`, which has one
-    /// entry for each query, with their results filled in.
+    /// Completes `responses`, which holds the local result of each query. Where that result is `NotLeader`, asks the
+    /// partition's leader and uses its result instead.
     pub(super) async fn query_offsets(
         &self,
         queries: &[PartitionQuery],
@@ -230,7 +230,8 @@ impl RemoteReader {
         self.fill_in(responses, partitions.collect(), request).await
     }
 
-    /// Fills in the results of batch reads from partitions that other members lead.
+    /// Completes `responses`, which holds the local result of each query. Where that result is `NotLeader`, asks the
+    /// partition's leader and uses its result instead.
     pub(super) async fn read_batch_runs(
         &self,
         queries: &[BatchQuery],
@@ -248,8 +249,9 @@ impl RemoteReader {
         self.fill_in(responses, partitions.collect(), request).await
     }
 
-    /// Replaces each `NotLeader` error in `responses` with the result from the partition's leader. Each leader gets one
-    /// `request` with the messages of its partitions.
+    /// Replaces each `NotLeader` error in `responses` with the result from the partition's leader. `partitions` has the
+    /// topic, partition index and query for each response. `request` combines the queries for one leader into a single
+    /// request.
     async fn fill_in<M, T: PartitionResult>(
         &self,
         mut responses: Vec<Result<T, AccessError>>,

@@ -22,9 +22,9 @@ use storage::machine::{BulkFetcher, BulkSource};
 /// Approximately how many bytes of batches a member requests at once when it copies a range's records.
 pub(super) const CHUNK_BYTES: usize = 2 << 20;
 
-/// The batches that a member sends for a snapshot lack their append times if that member has lost the times. The
-/// batches are then requested from the next member, at most this many times in a row. After that they are accepted,
-/// because possibly no replica has the times.
+/// When a replica copies the batches for a snapshot, the sending member may have lost their append times. The replica
+/// then asks the next member, at most this many times in a row. After that it accepts the batches without times,
+/// because all replicas might have lost them.
 const MAX_LOST_TIME_RETRIES: u32 = 4;
 
 /// Sends other members the batches of a range's partitions.
@@ -59,13 +59,13 @@ impl BulkSource for BatchSource {
     }
 }
 
-/// Fetches the batches that this replica lacks for a snapshot from other members. It saves its progress periodically,
-/// so that it can resume after a restart.
+/// Completes a snapshot: fetches the record batches that this replica lacks from other members. It saves its progress
+/// periodically, so that it can resume after a restart.
 pub(super) struct Transfer {
     range: RangeId,
     parts: MachineParts,
     fetch: Box<dyn BulkFetcher>,
-    /// The logs that have grown since the progress was saved, and by how many bytes.
+    /// The logs that have grown since the transfer's progress was last saved, and their total growth in bytes.
     unsaved: (BTreeMap<PartitionId, Arc<PartitionLog>>, usize),
 }
 
@@ -80,11 +80,12 @@ impl Transfer {
         }
     }
 
-    /// Fetches batches until the log reaches the snapshot's end, or its topic is dropped. Blocks.
+    /// Fetches batches into `log` until it reaches the end offset in `wanted`, the log's state in the snapshot. If the
+    /// topic was dropped, skips the missing records instead. Blocks.
     ///
     /// # Errors
     ///
-    /// Only if the range is stopping or its files can't be written.
+    /// Fails only if the range is stopping or its files can't be written.
     pub fn fetch_missing(&mut self, log: &Arc<PartitionLog>, wanted: &LogCheckpoint) -> io::Result<()> {
         let to = wanted.log_end;
         log.set_clock(wanted.clock.clone());
@@ -92,8 +93,7 @@ impl Transfer {
         while log.log_end() < to {
             let at = log.log_end();
             // If this node knows that the topic was dropped, skip its records instead of fetching them. The snapshot
-            // can still list the topic: the range may be unable to commit the drop until this replica has caught up and
-            // can vote.
+            // may still list such a topic, because the range may need this replica's vote to commit the drop.
             let chunk = if (self.parts.was_dropped)(log.id().topic) {
                 Some(PartitionLog::empty_chunk(to))
             } else {

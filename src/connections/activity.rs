@@ -41,8 +41,8 @@ pub struct ConnectionActivity {
     request_memory: AtomicUsize,
     /// Whether a request is running whose duration the client controls, such as a fetch that waits for records.
     long_poll: AtomicBool,
-    /// The bytes of request memory that the connection held during a long poll or a pending write, at the last call of
-    /// [`Self::withheld_memory`].
+    /// The bytes of request memory that the connection held at the last call of [`Self::withheld_memory`]. It is 0 if
+    /// the connection was then neither in a long poll nor writing a response.
     withheld: AtomicUsize,
     request: AtomicU64,
     open: AtomicUsize,
@@ -121,7 +121,7 @@ impl ConnectionActivity {
         self.admitted.load(Relaxed)
     }
 
-    /// Reports that a frame has begun or made progress. Restarts the stall timeout.
+    /// Reports that a request frame has begun to arrive, or that more of it has arrived. Restarts the stall timeout.
     pub fn frame_progress(&self) {
         let now = self.now();
         if self.frame.load(Relaxed) == 0 {
@@ -146,8 +146,8 @@ impl ConnectionActivity {
         self.frame_length.store(bytes as u64, Relaxed);
     }
 
-    /// The length in bytes of the frame that is still being received, and its age. The length is 0 if no such frame
-    /// uses the memory pool that connections share.
+    /// The length in bytes of the frame that is still being received, and the time since that length was set. The
+    /// length is 0 if there is no such frame, or if the frame takes no memory from the pool that connections share.
     pub fn frame_length(&self) -> (u64, Duration) {
         (self.frame_length.load(Relaxed), self.since(&self.frame_length_since))
     }
@@ -163,7 +163,7 @@ impl ConnectionActivity {
         self.frame.store(0, Relaxed);
     }
 
-    /// Records how many bytes of the response pool are held by the data that is written to the socket next.
+    /// Records the response pool memory, in bytes, that the next write to the socket holds.
     pub fn set_write_memory(&self, bytes: usize) {
         self.write_memory.store(bytes, Relaxed);
     }
@@ -236,9 +236,9 @@ impl ConnectionActivity {
         self.long_poll.store(is_running, Relaxed);
     }
 
-    /// The bytes of request memory that stay in use for as long as the client wants, because it is in a long poll or
-    /// has not read its response. To ignore brief peaks, returns the smaller of the amounts now and at the previous
-    /// call.
+    /// The bytes of request memory that the client can keep in use for as long as it wants, by waiting in a long poll
+    /// or by not reading its response. To ignore brief peaks, returns the smaller of the current amount and the amount
+    /// at the previous call.
     pub(super) fn withheld_memory(&self) -> usize {
         let is_up_to_client = self.long_poll.load(Relaxed) || self.write.load(Relaxed) != 0;
         let now = if is_up_to_client {

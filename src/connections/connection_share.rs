@@ -13,7 +13,8 @@ use std::sync::OnceLock;
 #[error("the user or its database has used up its share of the connections, and must close some")]
 pub struct TooManyConnections;
 
-/// The permits that one connection holds of its tenant's share of the connection limits.
+/// The permits that charge one connection to its tenant. Each tenant may use only a share of each limit on the number
+/// of connections.
 #[derive(Default)]
 pub struct ConnectionShare {
     /// The limits on the number of connections: that of the port, and that of the client's address.

@@ -55,8 +55,8 @@ pub struct PortLimits {
     /// The addresses of load balancers, whose connections must begin with a PROXY header. The limits then apply to the
     /// client in the header. Default: none.
     pub proxies: Vec<IpNet>,
-    /// This node's tenures. A connection ends with the tenure in which it was opened. Default: a single tenure that
-    /// never ends.
+    /// This node's tenures. When a tenure ends, the connections that were opened in it are closed. Default: a single
+    /// tenure that never ends.
     pub tenures: Tenures,
 }
 

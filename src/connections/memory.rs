@@ -36,7 +36,8 @@ impl MemoryBudget {
         }
     }
 
-    /// Returns a handle to the same memory pools that limits requests to the share of `holder`.
+    /// Returns a handle to the same memory pools. Requests that use this handle may take only `holder`'s share of the
+    /// memory.
     pub fn for_holder(&self, holder: QuotaHolder) -> Self {
         Self {
             arriving: Arc::new(self.arriving.for_holder(holder)),
@@ -59,9 +60,8 @@ impl MemoryBudget {
         }
     }
 
-    /// True if partly received requests block each other: they wait for memory that only other such requests hold.
-    /// Returns false while fully received requests also wait for memory, because the shortage then comes from a slow
-    /// node.
+    /// Whether partly received requests block each other: they wait for memory that only other such requests hold.
+    /// Returns false if fully received requests also wait for memory, because that means that the node is just slow.
     pub(super) fn are_requests_deadlocked(&self) -> bool {
         let waits = self.arriving.longest_wait();
         waits.is_some_and(|longest| longest > GRACE_PERIOD) && self.memory.longest_wait().is_none()
@@ -110,7 +110,8 @@ pub struct BytePermit {
     bytes: usize,
     permits: Option<OwnedSemaphorePermit>,
     shares: SharePermits,
-    /// Set if this is the one permit that may exceed the budget. `permits` then covers fewer than `bytes`.
+    /// Set if this permit exceeds the pool's budget, which only one permit may do at a time. `permits` then covers
+    /// fewer than `bytes`.
     overdraft: Option<OwnedSemaphorePermit>,
 }
 
@@ -126,8 +127,8 @@ impl BytePool {
         }
     }
 
-    /// Returns a handle to the same pool, through which `holder` can take no more than its share of the pool. A permit
-    /// that grows later is still charged to the share from which it first took bytes.
+    /// Returns a handle to the same pool, through which `holder` can take no more than its share of the pool. If a
+    /// permit grows later, the added bytes are charged to the same share as its first bytes.
     pub fn for_holder(&self, holder: QuotaHolder) -> Self {
         Self {
             shares: self.all_shares.shares(holder, self.budget),
@@ -149,7 +150,8 @@ impl BytePool {
         self.budget
     }
 
-    /// The bytes in use, at most the budget. One permit at a time may exceed the budget, but its excess is not counted.
+    /// The bytes in use. The result is never above the pool's size: one permit at a time may exceed that size, but its
+    /// excess is not counted.
     pub(super) fn used(&self) -> usize {
         self.budget.saturating_sub(self.free.available_permits())
     }
@@ -198,7 +200,8 @@ impl BytePool {
         self.free.available_permits()
     }
 
-    /// Adds `bytes` to `permit`. Waits while too many are in use.
+    /// Adds `bytes` to `permit`. Waits while the pool or the tenant's share has too few free bytes, unless this permit
+    /// may exceed the budget.
     pub async fn grow(&self, permit: &mut BytePermit, bytes: usize) {
         let count = u32::try_from(bytes).unwrap_or(u32::MAX);
         let earlier = permit.shares.source();

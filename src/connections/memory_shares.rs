@@ -81,7 +81,8 @@ impl Shares {
 }
 
 impl SharePermits {
-    /// The shares from which these permits were taken; `None` if there are no permits.
+    /// The database's and the tenant's shares of the memory pool, from which these permits were taken. `None` if there
+    /// are no permits.
     pub fn source(&self) -> Option<Shares> {
         let shares = self
             .0

@@ -177,7 +177,8 @@ impl Port {
         let _ = (&mut self.accepting).await;
         self.connections.close();
         self.stopping.cancel();
-        // A connection also waits up to `drain` for its requests, and then needs extra time to send the last response.
+        // Each connection waits up to `limits.drain` for its running requests. Wait a second longer here, so that it
+        // can still send its last response.
         let drain = self.registry.limits.drain + Duration::from_secs(1);
         if tokio::time::timeout(drain, self.connections.wait()).await.is_err() {
             self.closing.cancel();
@@ -218,8 +219,8 @@ impl<P: Protocol> Listener<P> {
         }
     }
 
-    /// Accepts all queued connections as part of the tenure `ended`. The kernel queues connections even while the
-    /// process is frozen, so they may be old, and must not count as part of the new tenure.
+    /// Accepts the connections that the kernel has queued, and assigns them to `ended`, the tenure that has just ended.
+    /// They may have arrived while the process was frozen, so they must not count as part of the new tenure.
     fn accept_queued(self: &Arc<Self>, listener: &mut ListenSocket, ended: &Tenure) -> io::Result<()> {
         for _ in 0..MAX_QUEUED {
             let Some(accepted) = listener.try_accept()? else {
@@ -348,8 +349,9 @@ impl<P: Protocol> Listener<P> {
         } else if activity.is_evicted()
             && let (ClientStream::Plain(plain), (_, 0)) = (&stream, activity.bytes())
         {
-            // The connection was evicted before any response was sent, so the client can still be told that the port is
-            // full. Errors are ignored: the client may have disconnected.
+            // This connection was evicted because the port or the client's address had too many connections. No
+            // response was sent on it yet, so the client can still be told that the port is full. Errors are ignored:
+            // the client may have disconnected.
             let _ = SockRef::from(plain).send(P::FULL);
         }
         Origin::current().wait_for_fences().await;
@@ -358,8 +360,8 @@ impl<P: Protocol> Listener<P> {
         }
     }
 
-    /// Logs why a connection was closed. With a `why`, the close is counted and logged as a warning, at most once a
-    /// second. Otherwise it is logged at debug level.
+    /// Logs that a connection was closed. If `why` is set, counts the close and logs a warning, with at most one
+    /// warning a second. Otherwise logs at debug level.
     fn log(&self, remote: SocketAddr, why: Option<CloseReason>, what: &impl Display) {
         let Some(why) = why else {
             return tracing::debug!(%remote, "{} closed: {what}", P::CONNECTION);

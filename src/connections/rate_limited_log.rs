@@ -4,7 +4,7 @@ use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Default interval between two lines.
+/// The default minimum time between two log lines.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A rate-limited source of log lines. Each protocol server has its own.
@@ -35,8 +35,8 @@ impl RateLimitedLog {
         }
     }
 
-    /// Calls `log` with the number of lines suppressed since the last logged line. If that line is too recent, this
-    /// line is suppressed instead.
+    /// Calls `log`, and passes it the number of calls that were suppressed since it last ran. If it last ran less than
+    /// `pause` ago, suppresses this call instead.
     pub fn log_limited(&self, log: impl FnOnce(u64)) {
         let mut state = self.state.lock();
         let now = Instant::now();

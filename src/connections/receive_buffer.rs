@@ -1,4 +1,5 @@
-//! Shrinks the socket receive buffer of a throttled client, so that its requests do not time out there.
+//! Shrinks the socket receive buffer of a throttled client, so that its requests do not time out while they wait in
+//! that buffer.
 //!
 //! librdkafka does not pause for a quota: it sends until the socket buffers are full. Linux lets a receive buffer grow
 //! to many megabytes, which take long to read at a throttled rate. A request that spends 60 s in the buffers times out,
@@ -13,8 +14,8 @@ use tls::ClientStream;
 /// A connection that its quota throttles to fewer bytes per second than this counts as slow, and gets a receive buffer
 /// of only `SMALL_BYTES`. Such a buffer is enough for this rate if a round trip takes at most 250 ms.
 const SLOW_RATE: f64 = 400e3;
-/// The rate to which a quota throttles a connection is estimated as a request's size divided by the pause that the
-/// quota imposes for it. Pauses shorter than this are ignored, because they give a poor estimate.
+/// Quota pauses shorter than this are ignored when estimating the rate to which a connection is throttled. The estimate
+/// is a request's size divided by the pause that the quota imposes for it, and is poor for short pauses.
 const LONG_PAUSE: Duration = Duration::from_millis(250);
 /// The receive buffer size of a connection that is throttled below `SLOW_RATE`. It is Kafka's default for all
 /// connections (`socket.receive.buffer.bytes`).
@@ -48,8 +49,9 @@ impl<'a> ReceiveBuffer<'a> {
         }
     }
 
-    /// Notes a request of `bytes`, and the quota pause that follows it. Shrinks the socket's receive buffer if the
-    /// pause is long for a request of that size. Enlarges the buffer once the connection is fast again.
+    /// Records a request of `bytes`, and the pause that the quota imposes for it. Shrinks the socket's receive buffer
+    /// if the quota throttles the connection to less than `SLOW_RATE`. Enlarges it again after `LARGE_BYTES` have been
+    /// read without such throttling.
     pub fn note_request(&mut self, bytes: usize, pause: Duration) {
         let was_small = self.fast_bytes.is_some();
         self.fast_bytes = if pause >= LONG_PAUSE && (bytes as f64) < SLOW_RATE * pause.as_secs_f64() {

@@ -31,7 +31,7 @@ struct OpenConnections {
     next: u64,
     by_number: HashMap<u64, OpenConnection>,
     by_address: HashMap<IpAddr, BTreeSet<u64>>,
-    /// For each address in `by_address`, divides that address's connection limit among tenants.
+    /// For each client address in `by_address`, the tenants' shares of that address's connection limit.
     address_shares: HashMap<IpAddr, SharedLimit>,
     /// Evicted connections that have not ended yet. They count against neither the port nor their address.
     evicted: usize,
@@ -249,9 +249,9 @@ impl ConnectionRegistry {
         }
     }
 
-    /// Breaks a deadlock in which incomplete requests each hold memory that the others need. Closes a quarter of their
-    /// connections: first those whose clients are silent, then those with the largest requests. Requests younger than
-    /// `GRACE_PERIOD` are spared.
+    /// Breaks a deadlock in which partly received requests each hold memory that the others need. Closes a quarter of
+    /// the connections that have such a request: first those that have been silent longest, and among equals those with
+    /// the largest requests. Requests younger than `GRACE_PERIOD` are spared.
     fn close_largest_frames(&self) {
         let open = self.open.lock();
         let mut claims: Vec<_> = open
@@ -296,8 +296,8 @@ impl OpenConnections {
                 return false;
             };
             let (activity, close) = &self.by_number[&number];
-            // The connection may have got an eviction guard since the search above. The loop then searches again, and
-            // skips it.
+            // `try_evict` fails if an eviction guard has begun to protect the connection since the search above. The
+            // loop then searches again, and skips that connection.
             if activity.try_evict() {
                 close.cancel();
                 self.evicted += 1;

@@ -15,18 +15,18 @@ use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use storage::ids::DatabaseId;
 
-/// The first this many bytes of each response come from a separate pool, so that small responses never wait for memory
-/// that large ones hold.
+/// Each response takes up to this many bytes from a separate pool, so that small responses never wait for memory that
+/// large ones hold.
 pub const SMALL_RESPONSE_BYTES: usize = 128 << 10;
 
-/// The clients that share a quota.
+/// A set of clients whose responses share one memory quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum QuotaHolder {
     /// The clients without a user that connect from this address.
     Address(IpAddr),
     /// The users of a tenant, at any address.
     Tenant(Tenant),
-    /// The users of a tenant (first field) that belong to one database (second field).
+    /// Those users of the tenant whose scope is this database.
     Database(Tenant, DatabaseId),
 }
 
@@ -144,8 +144,9 @@ impl ResponsePool {
 }
 
 impl ResponseQuota {
-    /// Grows `permit` to at least `bytes`, waiting until enough memory is free. Beyond [`SMALL_RESPONSE_BYTES`], the
-    /// permit grows to `most` in one step.
+    /// Grows `permit` to at least `bytes`, waiting until enough memory is free. `most` is the largest size that the
+    /// response may reach. If `bytes` exceeds [`SMALL_RESPONSE_BYTES`], the permit grows to `most` at once, as far as
+    /// the quota allows.
     pub async fn grow(&self, permit: &mut ResponsePermit, bytes: usize, most: usize) {
         let reserved_bytes = permit.bytes();
         if bytes <= reserved_bytes {

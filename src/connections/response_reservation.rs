@@ -1,9 +1,10 @@
-//! The memory of one response. A handler reserves it before it builds a part whose size depends on stored state.
+//! The memory of one response. A handler reserves memory before it builds any part of the response whose size depends
+//! on stored state.
 //!
-//! A response waits for memory only the first time that it takes any. Memory becomes free when other responses are
-//! sent, or when their slow clients are disconnected. Later reservations fail instead of waiting, because responses
-//! that waited while holding memory could block each other. A response with a known size limit can avoid that failure:
-//! see [`ResponseReservation::grow_to`].
+//! Only a response's first reservation waits for memory, which becomes free when other responses are sent or their slow
+//! clients are disconnected. Later reservations fail instead of waiting, because responses that waited while holding
+//! memory could block each other. A response with a known size limit can avoid that failure: see
+//! [`ResponseReservation::grow_to`].
 
 use super::response_pool::{QuotaHolder, ResponsePermit, ResponsePool, ResponseQuota};
 use futures::FutureExt;
@@ -64,13 +65,13 @@ impl ResponseReservation {
         self.reserved.lock().bytes
     }
 
-    /// The bytes that the reservation holds of the shared pool.
+    /// The bytes that this reservation has taken from the response pool, which all connections share.
     pub fn shared_bytes(&self) -> usize {
         self.reserved.lock().permit.bytes()
     }
 
-    /// Reserves `more` bytes. If they are not free, waits for them. But if this reservation already holds memory of the
-    /// response pool, the call fails instead of waiting, which could deadlock.
+    /// Reserves `more` bytes, and waits for them if they are not free. If this reservation already holds memory of the
+    /// response pool, waiting could deadlock, so the call fails instead.
     pub async fn reserve(&self, more: usize) -> Result<(), NoMemory> {
         match (self.try_reserve(more), self.quota.get()) {
             (Err(NoMemory::Busy), Some(quota)) if self.shared_bytes() == 0 => {

@@ -1,4 +1,5 @@
-//! A stream wrapper that records its progress, and the orderly close of a refused connection.
+//! A stream wrapper that records a connection's progress. This module also closes refused connections in an orderly
+//! way.
 
 use super::activity::ConnectionActivity;
 use std::io::{self, IoSlice};

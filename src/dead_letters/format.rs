@@ -18,8 +18,8 @@ const BATCH_BYTES: usize = 512 << 10;
 
 /// The largest record that is copied into a dead letter, even if the dead-letter topic accepts larger ones.
 const MAX_COPIED_BYTES: usize = 16 << 20;
-/// A record's value is left out of a TessariQL dead letter if it would take more bytes of memory than this when
-/// decoded.
+/// Maximum bytes of memory for a record's decoded value in a TessariQL dead letter. A larger value is left out of the
+/// dead letter.
 const MAX_DECODED_BYTES: usize = 64 << 20;
 
 /// The format and the destination of the dead letters from one partition of a queue.
@@ -29,8 +29,8 @@ pub(crate) struct DeadLetterFormat {
     source: String,
     partition: u32,
     layout: Layout,
-    /// Whether the dead-letter topic is in the queue's database. If not, a dead letter only refers to its record,
-    /// because another team may read that topic.
+    /// Whether the dead-letter topic is in the queue's database. If not, another team may read that topic, so a dead
+    /// letter contains only a reference to the failed record, and no copy of it.
     stays_in_database: bool,
     topic: Arc<Topic>,
     max_bytes: usize,

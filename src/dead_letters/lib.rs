@@ -32,7 +32,8 @@ const PARALLEL_PARTITIONS: usize = 16;
 /// How long one attempt to write a partition's dead letters may take.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The pause before trying again when no partition's dead letters could be written and archived.
+/// The pause before the next attempt, after an attempt in which writing and archiving dead letters succeeded for no
+/// partition.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Why dead letters were not written. The writer retries after every error.

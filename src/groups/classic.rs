@@ -69,7 +69,7 @@ pub(crate) struct ClassicGroup {
     unsaved_removals: Option<Vec<Arc<str>>>,
     /// The deadline for members to rejoin. After it, the rebalance continues without those that have not.
     pub(crate) join_deadline: Millis,
-    /// When members that have not sent SyncGroup are removed.
+    /// The deadline for SyncGroup. Members that have not sent it by then are removed.
     pub(crate) sync_deadline: Millis,
     /// When to call [`ClassicGroup::tick`] next: a lower bound of all deadlines.
     pub(crate) wake: Millis,
@@ -129,8 +129,8 @@ impl ClassicGroup {
         self.bytes.max(self.stored_bytes) + pending + self.protocol_type.as_deref().map_or(0, str::len)
     }
 
-    /// How many bytes of metadata and assignments the current request may add to the group. Growing back to the size at
-    /// which the group was last stored is always allowed.
+    /// How many bytes of metadata and assignments the current request may add to the group. If the group has shrunk
+    /// since it was last stored, it may always grow back to the stored size.
     fn free_bytes(&self) -> usize {
         self.limits
             .free_bytes
@@ -314,7 +314,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Assigns a member id that a client will join with.
+    /// Remembers a member id that was given to a client, until the client joins with it or `session_timeout` passes.
     pub(crate) fn add_pending(&mut self, id: Arc<str>, session_timeout: u32, now: Millis) {
         let pending = PendingMember {
             awaited: now + PENDING_TIMEOUT,

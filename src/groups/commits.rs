@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// The pending commits of a node. Clones share the same set.
+/// The offset commits that are in progress on this node. Clones share the same set.
 #[derive(Clone, Default)]
 pub(super) struct PendingCommits(watch::Sender<OpenCommits>);
 

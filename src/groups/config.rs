@@ -25,8 +25,9 @@ pub struct GroupConfig {
     pub max_bytes: usize,
     /// Maximum bytes of metadata per committed offset (`offset.metadata.max.bytes`). Default 4096.
     pub max_offset_metadata: usize,
-    /// How long committed offsets are kept after the last member has left and after the last commit
-    /// (`offsets.retention.minutes`). `None`: until they are deleted. Default 7 days.
+    /// How long the committed offsets of a group without members are kept (`offsets.retention.minutes`). The time
+    /// counts from the last commit or from when the last member left, whichever is later. `None` keeps them until they
+    /// are deleted. Default 7 days.
     pub offsets_retention: Option<Duration>,
     /// How long an empty group stays in memory. If it has no offsets, it is deleted after that. Default 10 min.
     pub forget_empty: Duration,

@@ -39,8 +39,8 @@ use storage::ids::PartitionId;
 use subscriptions::ResolvedTopics;
 use subscriptions::Subscriptions;
 
-/// Approximate memory per partition, in bytes: its entries in a member's target assignment, current assignment and
-/// stored row.
+/// Approximate memory per partition, in bytes. It covers the partition's entries in a group member's target assignment,
+/// current assignment and stored state.
 const PARTITION_BYTES: usize = 160;
 
 /// A group with the protocol of KIP-848.

@@ -67,8 +67,8 @@ pub struct Coordinator {
     pub(super) slow_responses: Mutex<SlowResponses>,
     timers: Arc<Timers<GroupKey>>,
     resolvers: Arc<[Semaphore; RESOLVERS]>,
-    /// Signals that groups were removed from memory because the leadership could not be confirmed. The task in
-    /// `takeover.rs` then loads them again.
+    /// Signals that groups were removed from memory because this node could not confirm that it still leads their
+    /// coordinator range. The task in `takeover.rs` then loads them again.
     pub(super) unloaded: Arc<Notify>,
     pub(super) me: Weak<Self>,
     /// Ends the background tasks.
@@ -165,7 +165,8 @@ impl LiveGroup {
     }
 }
 
-/// The result of `Coordinator::step`, which runs a closure on a group only if the group has members or is in memory.
+/// The result of `Coordinator::step`, which runs a closure on a group. The closure does not run if the group has no
+/// members and is not in memory.
 pub(super) enum GroupLookup<R> {
     /// The group is in memory, and the closure that ran on it returned this result.
     Live(R),
@@ -243,8 +244,8 @@ impl Coordinator {
         tasks::spawn(name, self.stop.clone().run_until_cancelled_owned(task));
     }
 
-    /// Removes all groups from memory and accepts no more. Waiting requests fail with `NotCoordinator`. Call this when
-    /// the node stops, before its protocol servers wait for their requests.
+    /// Removes all groups from memory, and accepts no more groups. Waiting requests fail with `NotCoordinator`. Call
+    /// this when the node stops, before its protocol servers begin to wait for the running requests to finish.
     pub fn close(&self) {
         *self.groups.lock() = LiveGroups {
             closed: true,
@@ -263,9 +264,10 @@ impl Coordinator {
         topics.clone()
     }
 
-    /// Runs the closure `step` on the group if the group has members or is in memory, and waits until the changes are
-    /// stored. Otherwise returns the group's stored metadata. Fails if this node does not coordinate the group. For
-    /// `payer`, see [`Self::run`].
+    /// Runs the closure `step` on the group, and waits until the changes are stored. If the group has no members and is
+    /// not in memory, returns its stored metadata instead. Fails if this node does not coordinate the group.
+    ///
+    /// If the group grows, all of its memory is charged to `payer`. With `None`, the charged account stays the same.
     pub(super) async fn step<R>(
         &self,
         address: &GroupAddress,
@@ -434,7 +436,7 @@ impl Coordinator {
             .lock()
             .confirmed
             .retain(|range, last| is_led(*range, last.term));
-        // Cache the term of each group scope, because many groups share a few scopes.
+        // Look up the coordinator's current term only once for each group scope, because many groups share a scope.
         let mut terms = HashMap::new();
         self.remove_where(|group_scope, term| {
             *terms

@@ -35,8 +35,8 @@ pub(super) async fn run(coordinator: Weak<Coordinator>) {
         let changed =
             catalog.wait_for(|now| (!now.has_topics_of(&checked) || !now.has_databases_of(&checked)).then_some(()));
         let has_changed = tokio::time::timeout(interval, changed).await.is_ok();
-        // After a topic is dropped, removing its committed offsets can take a while. So check again at growing
-        // intervals, to find the groups that are left without offsets.
+        // Check again soon after a topic or database is dropped, and then at growing intervals. Removing its committed
+        // offsets can take a while, so the first check may miss groups that end up without offsets.
         interval = if has_changed {
             CHANGE_PAUSE
         } else {
@@ -46,7 +46,8 @@ pub(super) async fn run(coordinator: Weak<Coordinator>) {
         tokio::time::sleep(CHANGE_PAUSE).await;
         let Some(groups) = coordinator.upgrade() else { return };
         // Expire offsets at most once per `CHECK_INTERVAL`. Also wait that long after the node starts, so that
-        // consumers have time to return after a long outage. Checks in between delete only groups without offsets.
+        // consumers have time to return after a long outage. Until the interval has passed, only delete the groups that
+        // have no offsets.
         if expired.elapsed() < CHECK_INTERVAL {
             groups.sweep(groups.broker.passed_ms(), None).await;
         } else {

@@ -1,5 +1,6 @@
-//! A group of any type. Requests of the classic protocol work on both types of consumer groups, and convert the group
-//! where necessary. A share group never changes its type.
+//! A group of any type: a classic group, a consumer group of KIP-848, or a share group. Requests of the classic
+//! protocol work on the first two types, and convert a group from one to the other where necessary. A share group never
+//! changes its type.
 
 use super::classic::ClassicGroup;
 use super::consumer::{ConsumerDescription, ConsumerGroup};
@@ -22,7 +23,7 @@ pub(crate) struct GroupLimits {
     pub(crate) initial_rebalance_delay: Millis,
     /// Maximum number of members.
     pub(crate) max_members: usize,
-    /// Approximate limit on the members' metadata and assignments, in bytes.
+    /// Approximate limit on the total size of the members' metadata and assignments, in bytes.
     pub(crate) max_bytes: usize,
     /// By how many bytes the group may grow before the memory limit for all groups is reached. The coordinator updates
     /// it before each call of the state machine.
@@ -205,7 +206,8 @@ impl Group {
         }
     }
 
-    /// Takes the responses to waiting requests, and the members that were removed.
+    /// Removes and returns what the group has collected since the last call: the responses to send to waiting requests,
+    /// and the list of removed members.
     pub(crate) fn take_effects(&mut self) -> (Vec<GroupEffect>, Vec<RemovedMember>) {
         either!(self, group => (std::mem::take(&mut group.effects), std::mem::take(&mut group.removed)))
     }

@@ -27,7 +27,8 @@ pub(super) const MAX_METADATA_BYTES: usize = 4 << 20;
 pub struct AssignmentProtocol {
     /// The name, such as `range` or `cooperative-sticky`.
     pub name: Arc<str>,
-    /// Opaque to the coordinator, except for the topics of a consumer's subscription.
+    /// The member's metadata for this protocol. The coordinator does not interpret it, except to read which topics a
+    /// consumer subscribes to.
     pub metadata: Bytes,
     /// A hash of the subscribed topics in `metadata` ([`consumer_protocol::fingerprint`]), for detecting a changed
     /// subscription. It is computed in advance, because decoding can be slow and the comparison runs while all groups
@@ -122,7 +123,8 @@ pub struct JoinRequest {
     pub protocols: Vec<AssignmentProtocol>,
     /// Whether a new member must first get a member id, and then join again with it. True from version 4 on (KIP-394).
     pub requires_known_id: bool,
-    /// Version 9 and later: the coordinator can make the leader skip the assignment (KIP-814).
+    /// Whether the coordinator may tell the group leader to skip computing the assignment. True from version 9 on
+    /// (KIP-814).
     pub can_skip_assignment: bool,
 }
 

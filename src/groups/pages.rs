@@ -21,8 +21,8 @@ use proto::{GroupPage, GroupPageQuery, PartitionOffset, peer_request::Request, p
 use std::collections::VecDeque;
 use storage::ids::{NodeId, PartitionId};
 
-/// A page of the group list is full once its groups together have this many committed offsets and topics, which is
-/// about 1 MiB. The last group may exceed the limit.
+/// A page of the group list is full once the committed offsets and topics of its groups add up to this number. Such a
+/// page takes about 1 MiB. Its last group may take it over the limit.
 const PAGE_OFFSETS: usize = 50_000;
 
 /// The database, the namespace or the store that a group belongs to.
@@ -30,7 +30,8 @@ pub fn group_scope_of(group: &GroupSummary) -> Scope {
     decode_scope(group.group_scope)
 }
 
-/// Pages through the groups of all coordinators, optionally only through those with one id.
+/// Lists the groups of all coordinators, one page at a time. The list can be limited to the groups with a given group
+/// id.
 pub struct GroupPages<'c> {
     groups: &'c Coordinator,
     /// The coordinators whose groups are not completely listed yet. `None` stands for this node.
@@ -168,8 +169,8 @@ struct Commit {
     is_of_connector: bool,
 }
 
-/// Converts a committed offset, and detects from its metadata string whether a connector committed it. This works even
-/// after the connector has left the group.
+/// Converts a committed offset to a `Commit`, and detects whether a connector committed it. The detection uses only the
+/// offset's metadata string, so it works even after the connector has left the group.
 ///
 /// A connector's metadata is an optional `t2:<progress>`, followed by `@` and 16 hexadecimal digits.
 fn commit(partition: PartitionId, committed: &CommittedOffset) -> Commit {

@@ -117,8 +117,8 @@ impl GroupPlacement {
     /// left out.
     ///
     /// # Errors
-    /// This node is cut off from the majority, or a coordinator is being elected. In both cases, some coordinators
-    /// could be missing from the result.
+    /// This node is cut off from the majority, or a coordinator is being elected. The call fails in these cases because
+    /// the set of nodes could be incomplete.
     pub fn other_coordinators(&self, scope: Scope) -> Result<BTreeSet<NodeId>, GroupError> {
         let table = self.broker.routes().table();
         if table.members().no_majority.is_some() {

@@ -142,7 +142,7 @@ impl Coordinator {
         }
     }
 
-    /// Runs the closure `step` on the group, for a request of an existing member. Fails with `UnknownMember` if the
+    /// Runs `step` on the group, for a request that only an existing member may send. Fails with `UnknownMember` if the
     /// group is not in memory and has no members.
     pub(super) async fn on_member<R>(
         &self,

@@ -166,7 +166,7 @@ pub struct SyncResult {
     pub protocol_type: Option<Arc<str>>,
     /// The chosen protocol.
     pub protocol: Option<Arc<str>>,
-    /// The member's assignment from the leader.
+    /// The partitions that the group's leader has assigned to the member, in encoded form.
     pub assignment: Bytes,
 }
 
@@ -254,6 +254,7 @@ pub struct GroupDescription {
     /// The chosen protocol or assignor. Empty while a classic group is not stable.
     pub protocol: Arc<str>,
     pub members: Vec<DescribedMember>,
-    /// The topics that members subscribe to, by the names they use; `None` if unknown.
+    /// The topics that the members subscribe to, named as in their subscriptions. `None` if the subscriptions are
+    /// unknown.
     pub subscribed: Option<BTreeSet<String>>,
 }

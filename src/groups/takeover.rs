@@ -18,8 +18,8 @@ use std::time::Duration;
 /// session timeout.
 const CONFIRMATION_LIFETIME: Millis = 1_000;
 /// If this node can't confirm for this many milliseconds that it leads a coordinator range, it removes the range's
-/// groups from memory. It refuses heartbeats during that time, so if it kept the groups, it would expire the sessions
-/// of healthy consumers.
+/// groups from memory. Without a confirmation it refuses heartbeats. If it kept the groups, the sessions of healthy
+/// consumers would therefore expire.
 const MAX_UNCONFIRMED_MS: Millis = 2_000;
 /// The pause before a new coordinator retries loading its groups.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -75,7 +75,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// The last confirmation of the leadership of a group scope's coordinator range.
+    /// When, and in which Raft term, a majority last confirmed that this node leads the coordinator range of
+    /// `group_scope`.
     pub(super) fn confirmation(&self, groups: &LiveGroups, group_scope: Scope) -> Option<Confirmation> {
         groups
             .confirmed
@@ -130,8 +131,9 @@ impl Coordinator {
         }
     }
 
-    /// If `refusal` would make a member lose its partitions, first confirms with a majority that this node is still the
-    /// coordinator. A newer coordinator might accept the member id and generation that this node refuses.
+    /// If `refusal` would make a group member lose its partitions, confirms with a majority that this node is still the
+    /// coordinator. Call this before sending the refusal: a newer coordinator might accept the member id and generation
+    /// that this node refuses.
     pub(super) async fn confirm_refusal(
         &self,
         group_scope: Scope,

@@ -20,8 +20,8 @@ use storage::planted::{self, Bug};
 use storage::tasks;
 use tokio::sync::watch;
 
-/// How long a response waits for the group's changes to be stored. Without a quorum, a write neither succeeds nor
-/// fails, so the response would wait forever.
+/// How long a response waits for the group's changes to be stored. The limit is needed because a write neither succeeds
+/// nor fails while there is no quorum.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause before a failed write is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -125,8 +125,8 @@ struct WriteTarget {
     term: u64,
 }
 
-/// The write in flight and the next write of a group. Each has a channel that tells its waiters when it is durable. A
-/// background task runs while the queue is not empty.
+/// A group's write in flight, and the write that follows it. Each has a channel that tells its waiters when it
+/// is durable. A background task runs while the queue is not empty.
 #[derive(Default)]
 struct WriteQueue {
     in_flight: Option<watch::Sender<bool>>,

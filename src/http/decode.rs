@@ -20,7 +20,8 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
-/// Maximum size of a request body in bytes. The console sends no request for values that would exceed this size.
+/// Maximum size of a request body in bytes. The console does not ask to decode records that would make the request
+/// larger than this.
 const MAX_REQUEST_BYTES: usize = 4 << 20;
 /// Maximum number of record keys and values that one request may ask to decode.
 const MAX_PARTS: usize = 1000;

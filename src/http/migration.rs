@@ -24,8 +24,8 @@ fn is_owner(shared: &HttpContext, caller: &Caller) -> bool {
         .is_ok_and(|permissions| permissions.may(Action::Administer, AccessTarget::Store))
 }
 
-/// The maximum size of this request's body in bytes. An owner's migration request has a higher limit, because it must
-/// fit the largest record of the Kafka cluster.
+/// The maximum size of this request's body in bytes. The limit is higher for a migration request by an owner of the
+/// store, because that request must be able to hold the largest record of the Kafka cluster.
 pub(super) fn body_limit(shared: &HttpContext, request: &Parts, caller: &Caller) -> usize {
     if request.uri.path() == migration_api::PATH && is_owner(shared, caller) {
         migration_api::MAX_REQUEST_BYTES

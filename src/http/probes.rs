@@ -12,8 +12,8 @@ use std::sync::Arc;
 pub enum Readiness {
     /// Whether the node takes requests. A load balancer asks this.
     Serving,
-    /// Whether the node takes requests and its replicas are in sync, so that the next member may stop. A rolling
-    /// restart asks this.
+    /// Whether the node takes requests and its replicas are in sync. A rolling restart asks this before it stops the
+    /// next member.
     InSync,
 }
 

@@ -12,7 +12,8 @@ use std::net::IpAddr;
 /// certificate has proven the name.
 pub(super) fn foreign_name<'h>(headers: &'h HeaderMap, names: &[String], catalog: &CatalogState) -> Option<&'h str> {
     let name = host(headers.get(header::ORIGIN)?.to_str().ok()?.strip_prefix("http://")?);
-    // Public DNS has no names without a dot, and none below `localhost`.
+    // DNS rebinding needs a name in public DNS. An IP address, a name without a dot and a name below `localhost` are
+    // therefore safe.
     let is_local = name.parse::<IpAddr>().is_ok() || !name.contains('.') || name.ends_with(".localhost");
     let declared = catalog
         .members()

@@ -28,8 +28,8 @@ use tokio::time::{self, timeout, timeout_at};
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 /// A request body up to this size is not charged to the shared memory pools, so it never waits for memory.
 const SMALL_BODY_BYTES: usize = 8 << 10;
-/// Time limit for discarding the body of a refused request. The body is discarded so that the client can read the
-/// response.
+/// Time limit for reading and discarding the body of a refused request. If the body stayed unread, the client might not
+/// receive the response.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of bytes that are discarded from the body of a refused request.
 const DISCARD_BYTES: usize = 64 << 20;
@@ -105,8 +105,8 @@ impl<P> AsRef<[u8]> for ChargedBytes<P> {
     }
 }
 
-/// Ties `memory` and `slot` to the response, so that both are held until it is written. Waits for more memory if the
-/// response is larger than the reservation.
+/// Makes the response hold `memory` and `slot` until it is written to the client. If the response is larger than the
+/// reservation in `memory`, waits for more memory.
 pub(super) async fn charge(
     client: &HttpClient,
     memory: Arc<ResponseReservation>,
@@ -183,7 +183,8 @@ async fn read_body(
         script.extend_from_slice(&data);
     }
     client.activity.frame_paused();
-    // Only large scripts are charged to the request memory that all ports share, so a small script never waits for it.
+    // Only large scripts are charged to the request memory that all ports share, so a small script never waits for
+    // memory.
     if script.len() > SMALL_BODY_BYTES {
         let memory = client.budget.memory.for_holder(holder);
         let whole = memory.grow(&mut permit, script.len());

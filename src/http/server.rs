@@ -24,7 +24,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-/// Time limit for a request's head, also on a kept-alive connection.
+/// Time limit for receiving a request's first line and headers. It also applies to each later request on a kept-alive
+/// connection.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// For this long after the port starts, a request waits for the node to become ready instead of failing. Most nodes are
 /// ready within this time, so a client that connects right after the start sees no error.
@@ -114,8 +115,8 @@ async fn not_started(State(reason): State<NotReadyReason>, request: Request) -> 
     response::refusal(ql::Code::Unavailable, &format!("{}; try again", reason.text()))
 }
 
-/// Closes the connection after `response`, which is sent while the node starts. A connection keeps the router that it
-/// began with, so it would go on responding "not ready" even once the node is ready.
+/// Makes the connection close after `response`. This is needed while the node starts: a connection keeps the HTTP
+/// router that it began with, so it would otherwise go on responding "not ready" after the node is ready.
 async fn closing(response: Response) -> impl IntoResponse {
     ([(header::CONNECTION, "close")], response)
 }

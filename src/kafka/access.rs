@@ -201,8 +201,8 @@ impl<'s> Access<'s> {
         Ok(())
     }
 
-    /// True if the caller has the permission to `action` on what it sees as its Kafka cluster. That is the whole store
-    /// or, with plain names, the database to which the caller's user belongs.
+    /// True if the caller may perform `action` on what it sees as its Kafka cluster. That is the whole store or, with
+    /// plain names, the database to which the caller's user belongs.
     fn may_on_cluster(&self, action: Action) -> bool {
         let has_own_cluster = self.names.plain_database().is_some() && self.scope().database().is_some();
         self.may(action, AccessTarget::Store)
@@ -249,7 +249,7 @@ impl<'s> Access<'s> {
             .unwrap_or_default()
     }
 
-    /// The topics that the caller can refer to by a name, whatever its permissions.
+    /// The topics that the caller has a name for, including those for which it has no permission.
     pub(crate) fn named_topics(&self) -> impl Iterator<Item = &'s Arc<Topic>> {
         self.state.topics().filter(|topic| self.names.reaches(topic))
     }

@@ -27,7 +27,7 @@ const MIN_AUTHENTICATION_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct SaslState {
     stage: Mutex<Stage>,
-    /// Lifetime of an authentication; `None`: as long as the connection.
+    /// How long an authentication stays valid. `None` means until the connection closes.
     session: Option<Duration>,
 }
 
@@ -47,7 +47,7 @@ enum Stage {
         again: Option<Principal>,
         began: Instant,
     },
-    /// The client has authenticated. In a store without users, its subject is anonymous.
+    /// The client may send requests as `subject`. It has authenticated, or it is anonymous in a store without users.
     In {
         subject: Subject,
         began: Instant,

@@ -151,8 +151,8 @@ pub(crate) struct KafkaPeer {
     pub disconnected: CancellationToken,
     /// The permission denials of this connection that are already in the audit log, so that repeats are not logged.
     pub refusals: RepeatFilter,
-    /// The version of the permissions in the catalog when the running request was first denied a permission. `None` if
-    /// it was not denied any. It is used to check that the denial was not based on outdated permissions.
+    /// The version of the catalog's permissions at the running request's first denial; `None` if nothing was denied.
+    /// With it, the node can check whether the denial was based on outdated permissions.
     pub denied_at_version: Mutex<Option<u64>>,
     /// The record batches of this connection that were refused and must be sent again. Batches pipelined behind them
     /// get a retriable error, so that the producer resends them all in order.
@@ -160,7 +160,7 @@ pub(crate) struct KafkaPeer {
     pub redirects: Redirects,
     pub subscribed: SubscribedNames,
     pub share_sessions: ShareSessions,
-    /// The index, among the requested partitions, of the one that the connection's next fetch serves first. It rotates,
+    /// The index in the request's partition list at which the connection's next fetch begins to read. It rotates,
     /// because the first partitions could otherwise use up the quota every time. Used only for fetches that have no
     /// session and are limited by a quota.
     pub next_fetch_index: AtomicUsize,
@@ -173,7 +173,7 @@ pub(crate) struct KafkaCall {
     pub shared: Arc<KafkaContext>,
     /// The connection that sent the request.
     pub peer: Arc<KafkaPeer>,
-    /// The caller, known when the request starts to run.
+    /// The caller. It is `Subject::Anonymous` until the request is admitted to run.
     pub subject: Subject,
     pub api: &'static Api,
     pub version: i16,

@@ -16,8 +16,8 @@ pub(crate) enum ClientLibrary {
     /// The Java client. If it bootstraps again while it leads a classic group, it assumes that the group's topics have
     /// changed, and starts a rebalance.
     Java,
-    /// librdkafka from [`FIRST_LIBRDKAFKA`] on. Its consumer can deadlock if it validates its offsets while it
-    /// bootstraps again after losing all its brokers (KIP-899).
+    /// librdkafka, version [`FIRST_LIBRDKAFKA`] or later. After losing all its brokers, it connects to the bootstrap
+    /// servers again (KIP-899). Its consumer can deadlock if it validates its offsets at that time.
     Librdkafka,
     /// Any other library, or a client that does not name its library. Metadata responses to such a client never list
     /// several brokers with the same address, because old versions of librdkafka would confuse them.
@@ -44,9 +44,10 @@ impl ClientLibrary {
         }
     }
 
-    /// Whether the Metadata response lists [the aliases](crate::endpoints::Brokers::aliases): extra brokers for the
-    /// members that share one address. They are listed only if `request` seems to come from a consumer. An admin tool
-    /// would ask each extra broker for its groups, and get the same groups several times.
+    /// Whether the Metadata response to `request` should list [the aliases](crate::endpoints::Brokers::aliases): extra
+    /// brokers for the members that share one address. True only if `request` seems to come from a consumer. Admin
+    /// tools must not see aliases, because they would ask each one for its groups, and get the same groups several
+    /// times.
     pub fn needs_aliases(self, request: &MetadataRequest) -> bool {
         let named = request.topics.as_ref().map(Vec::len);
         match self {

@@ -16,7 +16,8 @@ pub struct KafkaConfig {
     pub partitions: u32,
     /// Cluster id reported to clients.
     pub cluster_id: String,
-    /// Validate each record before accepting a batch (`--kafka-validate`); otherwise only the batch header.
+    /// Whether to validate each record of a batch before accepting the batch (`--kafka-validate`). If false, only the
+    /// batch header is validated.
     pub walk_records: bool,
     /// Default for the maximum size of a batch as sent (`max.message.bytes`). Default 1 MiB + 12.
     pub max_message_bytes: u32,

@@ -361,7 +361,8 @@ impl<S: ResponseSink> ResponsePipeline<S> {
         write::write_buffer(&mut self.sink, bytes, &self.activity).await
     }
 
-    /// Writes the first response of the queue, together with any completed responses behind it.
+    /// Writes `response`, which is at the front of the queue, together with the completed responses that directly
+    /// follow it.
     async fn write(&mut self, response: KafkaResponse) -> Result<(), KafkaEnd> {
         let mut next = Some(response);
         while let Some(response) = next.take() {

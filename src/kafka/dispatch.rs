@@ -116,8 +116,8 @@ async fn respond<'a, Q: Decodable, F: Future<Output: Encodable>>(
     call.encode_charged(response.await).await
 }
 
-/// Like [`respond`], but for a handler that reserves memory because its response lists stored state. The connection
-/// closes if the response would be too large.
+/// Like [`respond`], but for a handler that can fail. Such a handler lists stored state, and must reserve memory for
+/// its response. If the response would be too large, the handler fails and the connection closes.
 async fn respond_large<'a, Q: Decodable, A: Encodable, E: Into<RequestError>, F: Future<Output = Result<A, E>>>(
     call: &'a KafkaCall,
     body: Bytes,

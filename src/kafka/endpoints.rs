@@ -36,7 +36,8 @@ pub(crate) struct Brokers {
     listed: Vec<Endpoint>,
     /// The members that are not listed as brokers, because they share their address with a listed broker of a lower id.
     aliases: Vec<Endpoint>,
-    /// For each member that has a Kafka address: the broker id that clients see at that address.
+    /// Maps each member that has a Kafka address to the broker id that clients see at that address. Members that share
+    /// an address map to the same id.
     at_address: BTreeMap<NodeId, i32>,
     members: Arc<MemberStatus>,
 }
@@ -131,9 +132,9 @@ impl Brokers {
         self.at_address.contains_key(&node)
     }
 
-    /// If only one broker is listed, returns the other members that share its address. [Some
-    /// clients](crate::client_library) bootstrap again when they lose their only broker. To prevent that, such clients
-    /// are shown these members as extra brokers that lead no partition.
+    /// Returns the other members that share the address of the only listed broker; empty unless exactly one broker is
+    /// listed. [Some clients](crate::client_library) bootstrap again when they lose their only broker. To prevent that,
+    /// such clients are shown these members as extra brokers that lead no partition.
     pub fn aliases(&self) -> &[Endpoint] {
         if self.listed.len() == 1 { &self.aliases } else { &[] }
     }

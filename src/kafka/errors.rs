@@ -76,7 +76,7 @@ pub(crate) fn no_memory(_: connections::NoMemory) -> ResponseError {
     ResponseError::CoordinatorLoadInProgress
 }
 
-/// Maps the failure of a command that was proposed to a data range.
+/// Returns the Kafka error code for a failed proposal to a data range.
 pub(crate) fn propose(error: &ProposeError) -> ResponseError {
     match error {
         ProposeError::NotLeader { .. } | ProposeError::Late => ResponseError::NotLeaderOrFollower,

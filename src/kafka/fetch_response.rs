@@ -1,5 +1,5 @@
-//! Encodes Fetch responses, versions 4 to 17, without the codec. The headers go into one buffer, and the stored batches
-//! are inserted between them by reference.
+//! Encodes Fetch responses, versions 4 to 17, without the Kafka codec library. The headers go into one buffer, and the
+//! stored batches are inserted between them by reference.
 
 use super::endpoints::Endpoint;
 use super::fetch_sessions::TopicKey;
@@ -28,7 +28,8 @@ pub(crate) struct FetchPartitionResponse {
     pub pieces: Vec<Piece>,
     /// Total size in bytes of the record batches returned for this partition.
     pub bytes: usize,
-    /// The partition's id, if the records were read from this member's replica. Used to count the bytes sent from it.
+    /// The partition's id, if the records were read from this member's replica. The id is needed to count the bytes
+    /// that are sent from this replica.
     pub local: Option<PartitionId>,
 }
 
@@ -87,8 +88,8 @@ struct Out {
     buffer: BytesMut,
     version: i16,
     flexible: bool,
-    /// The record batches to send without copying, each with the byte position in the header buffer at which they
-    /// belong.
+    /// The record batches to send without copying. Each entry has a byte position in `buffer`, and the batches to
+    /// insert there.
     cuts: Vec<(usize, Vec<Piece>)>,
     stored: usize,
 }

@@ -156,8 +156,8 @@ impl FetchSessions {
         let mut kept = self.kept.lock();
         let entry = kept.by_number.get_mut(&number).filter(|kept| kept.owner == owner);
         let entry = entry.ok_or(ResponseError::FetchSessionIdNotFound)?;
-        // A session must always name its topics in the same way: by id or by name. Skip this check if another fetch is
-        // using the session: this fetch then gets INVALID_FETCH_SESSION_EPOCH below.
+        // A session must always name its topics in the same way: by id or by name. Skip this check if the session is
+        // still busy with an earlier fetch, because the new fetch then gets INVALID_FETCH_SESSION_EPOCH below.
         if entry.wants.is_some() && entry.by_id != by_id {
             return Err(ResponseError::FetchSessionTopicIdError);
         }
@@ -217,8 +217,8 @@ impl FetchSession<'_> {
             return;
         };
         // Drop the session if its tenant now exceeds its share of the sessions or of their memory. A tenant's share
-        // shrinks when other tenants use more. Eviction would not drop this session, because it evicts only unused
-        // sessions.
+        // shrinks when other tenants use more. The check is needed here because eviction skips sessions that are in
+        // use, as this one was.
         if entry.slot.is_above_share() || entry.memory.is_above_share() {
             return;
         }

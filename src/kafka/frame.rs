@@ -1,8 +1,8 @@
 //! Reads frames: a 32-bit length, then that many bytes.
 //!
-//! Two memory budgets keep frames that never end from blocking complete requests. While a frame arrives, its received
-//! bytes count against the budget for incomplete frames, unless the frame is small. Once it is complete, it counts
-//! against the budget for requests.
+//! Incomplete frames and complete requests have separate memory budgets, so a client that never finishes its frame
+//! can't block complete requests. While a frame arrives, its received bytes count against the budget for incomplete
+//! frames, unless the frame is small. Once it is complete, it counts against the budget for requests.
 //!
 //! The port closes connections whose frames stall. If all incomplete frames wait for memory that the others hold, it
 //! closes the connections with the largest frames.
@@ -76,8 +76,8 @@ impl FrameReader {
         self.ahead.len() - self.taken
     }
 
-    /// Reads the next frame, of at most `limit` bytes. The frame takes memory from `arriving` until it is complete, and
-    /// then from `whole`.
+    /// Reads the next frame, of at most `limit` bytes. While the frame is being received, its memory is charged to the
+    /// pool `arriving`. Once it is complete, it is charged to the pool `whole`.
     pub(crate) async fn next<R: AsyncRead + Unpin>(
         &mut self,
         source: &mut R,
@@ -104,7 +104,8 @@ impl FrameReader {
             self.taken += length;
             return Ok(KafkaFrame { bytes, permit });
         }
-        // A connection that has sent large frames before gets a larger first reservation, unless memory is short.
+        // Decide how much memory to reserve before the frame's bytes arrive. A connection that has sent large frames
+        // before gets more, unless memory is short.
         let trusted = if arriving.is_half_free() {
             self.reservation
         } else {
@@ -194,7 +195,8 @@ impl FrameReader {
 /// The first bytes of a TLS client: a handshake record of version 3 (RFC 8446, section 5.1).
 const TLS_PREFIX: [u8; 2] = [0x16, 0x03];
 
-/// Guesses from an invalid length prefix which other protocol the client speaks, for the error message.
+/// Returns a hint for the error message about an invalid length prefix: the protocol that the client seems to speak
+/// instead of Kafka's.
 fn hint(prefix: [u8; 4]) -> Option<&'static str> {
     match &prefix {
         [0x16, 0x03, ..] => Some("a TLS client on a port without TLS"),

@@ -10,7 +10,8 @@ use super::table::Api;
 /// Maximum memory in bytes for a decoded request and for the fields that its response copies from it. Records do not
 /// count, because they are not copied out of the received bytes. The limit is enough for about 200,000 partitions.
 const MAX_DECODED: usize = 128 << 20;
-/// The longest string. Kafka has this limit for compact strings, too.
+/// The maximum length of a string in bytes. Kafka applies this limit to compact strings too, although their encoding
+/// allows more.
 const MAX_TEXT: usize = i16::MAX as usize;
 /// The memory estimate of a request counts each string this many times. A handler may copy a string, and the response
 /// may repeat it in a field and in an error message.
@@ -58,7 +59,7 @@ pub(crate) struct Head {
 }
 
 impl Head {
-    /// Decodes the fixed part, with which every request begins.
+    /// Decodes the fixed part of the request header at the start of `frame`. `None` if the frame is too short.
     pub(crate) fn read(frame: &[u8]) -> Option<Self> {
         let [k0, k1, v0, v1, c0, c1, c2, c3] = *frame.first_chunk::<8>()?;
         Some(Self {
@@ -163,7 +164,8 @@ impl<'a> FrameWalker<'a> {
         Ok(())
     }
 
-    /// Reads a length: compact in flexible versions, otherwise 32 bits if `wide` and else 16 bits. Returns 0 for null.
+    /// Reads a length, and returns 0 for null. In flexible versions, the length is a varint. In other versions, it has
+    /// 32 bits if `wide` is set, and 16 bits if not.
     fn length(&mut self, wide: bool) -> Result<usize, InvalidFrame> {
         if self.flexible {
             return Ok(self.varint()?.saturating_sub(1) as usize);

@@ -4,8 +4,8 @@
 use connections::ListenSocket;
 use tls::Acceptor;
 
-/// The settings of a Kafka listener, which determine the addresses that its clients get. The default is the unnamed
-/// listener.
+/// The settings of a Kafka listener. They determine which broker addresses its clients get. The default value describes
+/// the listener without a name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listener {
     /// The listener's name, which is the same on all members.
@@ -40,7 +40,7 @@ pub struct BoundListener {
 
 #[cfg(test)]
 impl BoundListener {
-    /// A list with only the unnamed listener, without TLS.
+    /// Returns a list of one listener on `socket`. The listener has no name and no TLS.
     pub(crate) fn only(socket: tokio::net::TcpListener) -> Vec<Self> {
         vec![Self {
             listener: Listener::default(),

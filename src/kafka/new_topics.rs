@@ -17,7 +17,8 @@ use storage::clock::own_ms;
 use tokio::time::timeout;
 use uuid::Uuid;
 
-/// Maximum number of topics that one request creates. The client requests the remaining topics again.
+/// Maximum number of missing topics that one Metadata request creates automatically. The others are created when the
+/// client asks for them again.
 const MAX_TOPICS_PER_REQUEST: usize = 100;
 /// How long a Metadata request waits for the catalog to create missing topics.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,14 +33,14 @@ pub(super) enum IfExists {
 /// Why topics were not created, by name.
 pub(super) type NotCreated = HashMap<TopicName, ResponseError>;
 
-/// Whether a topic may be declared at this path: its database exists, or plain names are in use, whose database is
-/// declared on demand.
+/// Whether a topic may be declared at this path. That normally requires that its database exists. With plain names it
+/// is always allowed, because their database is declared on demand.
 pub(super) fn has_database(call: &KafkaCall, access: &Access<'_>, path: TopicPath<'_>) -> bool {
     call.shared.names.plain_database().is_some() || access.state().database(path.namespace, path.database).is_some()
 }
 
-/// The command that declares a topic, and before it its namespace and database if they are missing. The command is a
-/// batch, whose last reply is the one for the topic.
+/// Builds a batch of catalog commands that declares a topic. If the topic's namespace or database is missing, the batch
+/// declares that first. The batch's last reply is the one for the topic.
 ///
 /// The caller must have checked [`has_database`], and the permission to create the topic.
 pub(super) fn define(access: &Access<'_>, path: TopicPath<'_>, spec: TopicSpec, if_exists: IfExists) -> CatalogCommand {

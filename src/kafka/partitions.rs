@@ -38,7 +38,7 @@ pub(crate) fn epoch(term: u64) -> i32 {
 pub(crate) struct ReplicaIds {
     /// All replicas, the leader first.
     pub all: Vec<i32>,
-    /// Replicas near the end of the log.
+    /// The replicas that have caught up with the leader, or nearly so.
     pub in_sync: Vec<i32>,
     /// Unreachable replicas.
     pub offline: Vec<i32>,
@@ -100,8 +100,8 @@ impl<'a> LeaderLookup<'a> {
         let voters = self.state.range(range)?.voters.iter().copied();
         let near: Vec<&Endpoint> = voters
             .filter(|node| self.table.members().is_in_sync(range, *node))
-            // Skip members without a Kafka address. Clients would be sent to another member instead, which would only
-            // forward the requests.
+            // Skip members without a Kafka address. Choosing such a member would send clients to a substitute, which
+            // would only forward their requests.
             .filter(|node| self.brokers.has_address(*node))
             .filter_map(|node| self.brokers.shown(node, range))
             .filter(is_near)
@@ -121,12 +121,12 @@ impl<'a> LeaderLookup<'a> {
     }
 }
 
-/// Builds the replica lists of a partition. `voters` has the nodes with their broker ids. `leader` has the leading node
-/// and the broker id that is reported for it.
+/// Builds the replica lists of a partition. `voters` has the nodes with their broker ids. `leader` has the leading
+/// node, and the broker id that clients are told is the leader.
 ///
-/// If the real leader has no Kafka address, another broker is reported as leader. If that broker is a replica too, the
-/// real leader's id takes its place among the followers. The lists thus contain the reported leader, and keep their
-/// lengths.
+/// That id belongs to another broker if the real leader has no Kafka address. If this other broker is also a follower,
+/// the two ids swap places, so that the real leader is listed as a follower. The lists thus contain the reported
+/// leader, and keep their lengths.
 fn replicas(
     voters: &[(NodeId, i32)],
     leader: Option<(NodeId, i32)>,

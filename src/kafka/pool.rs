@@ -10,7 +10,7 @@ const MIN_SIZE_LOG2: u32 = 16;
 /// Base-2 logarithm of the largest buffer capacity in the pool (16 MiB).
 const MAX_SIZE_LOG2: u32 = 24;
 
-/// Free buffers by size class.
+/// Free buffers for request frames, grouped by capacity.
 pub(crate) struct Pool {
     classes: Mutex<Classes>,
     /// Maximum total size of the free buffers in bytes.

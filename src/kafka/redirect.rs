@@ -19,12 +19,13 @@ use std::time::Duration;
 use storage::ids::{NodeId, TopicId};
 use tokio::time::Instant;
 
-/// Clients are redirected to a range's new leader while the time since this node lost the leadership is within these
-/// bounds. By the lower bound, all members know the new leader. By the upper bound, clients have refreshed their
-/// metadata anyway.
+/// When clients are redirected to a range's new leader, measured from the moment that this node lost the leadership.
+/// Before this period, some members may not know the new leader yet. After it, clients have refreshed their metadata
+/// anyway.
 const NOTICE_PERIOD: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(10 * 60);
-/// A connection redirects a client by refusing a request. It then refuses such requests for this long, so that a
-/// pipelined request can't overtake the refused one. A client that stays connected is served again afterwards.
+/// A client is redirected to a new leader by refusing one of its requests. For this long afterwards, the connection
+/// also refuses requests of the same kind, so that a pipelined request can't overtake the refused one. If the client
+/// stays connected, it is then served again.
 const NOTICE_TIME: Duration = Duration::from_secs(1);
 /// Maximum number of redirects that a connection remembers. At this limit, the client is not redirected again until
 /// some of them have expired.
@@ -55,8 +56,8 @@ impl Redirects {
         self.last_request.store(correlation, Relaxed);
     }
 
-    /// Whether to refuse this request in order to redirect the client to `leader`. `lost` is the time at which this
-    /// member lost a leadership to `leader`. Each such loss causes one redirect, during which requests are refused for
+    /// Whether to refuse this request in order to redirect the client to `leader`. `lost` is the time at which `leader`
+    /// took over a leadership from this member. After each takeover, requests are refused for at most one period of
     /// `NOTICE_TIME`.
     fn should_redirect(&self, request: Repeatable, leader: NodeId, lost: Instant) -> bool {
         let mut notices = self.notices.lock();
@@ -76,9 +77,9 @@ impl Redirects {
 }
 
 impl KafkaCall {
-    /// Whether the client must send a request to `leader` directly, instead of having it forwarded. A redirect refuses
-    /// the request. `request` is the kind of request, or `None` for a request that is not safe to refuse. Such a
-    /// request is redirected only if this member is leaving the store.
+    /// Whether to refuse a request instead of forwarding it, so that the client sends it to `leader` directly.
+    /// `request` is the kind of request. It is `None` for a request that is not safe to refuse. Such a request is
+    /// refused only if this member is leaving the store.
     pub(crate) fn must_redirect(&self, leader: NodeId, request: Option<Repeatable>) -> bool {
         if !self.can_reach(leader) {
             return false;
@@ -100,18 +101,19 @@ impl KafkaCall {
     }
 
     /// Whether a successful produce response should name `leader` as the partition's new leader (KIP-951). This hint
-    /// redirects producers without idempotence, whose batches could be reordered by a refusal. librdkafka follows the
-    /// hint even in a successful response, although Kafka sends it only with errors.
+    /// redirects producers without idempotence. Redirecting them with an error could reorder their batches. librdkafka
+    /// follows the hint even in a successful response, although Kafka sends it only with errors.
     ///
     /// Only the response to the connection's latest request has the hint. Otherwise the producer's next batch would go
-    /// to the leader, and overtake batches that still wait here.
+    /// to the leader, and overtake batches that still wait on this node.
     pub(crate) fn hints_at(&self, leader: NodeId) -> bool {
         let lost = self.broker().routes().table().lost_leadership_to(leader);
         let is_last = self.peer.redirects.last_request.load(Relaxed) == self.correlation;
         is_last && lost.is_some_and(|lost| NOTICE_PERIOD.contains(&lost.elapsed())) && self.can_reach(leader)
     }
 
-    /// Whether `leader` has an address for this client that differs from this member's address.
+    /// Whether this client can connect to `leader` specifically: `leader` has an address on the client's listener, and
+    /// does not share that address with this member.
     fn can_reach(&self, leader: NodeId) -> bool {
         let state = self.view();
         let address = |node| state.member(node)?.kafka_address(self.peer.listener.name.as_deref());

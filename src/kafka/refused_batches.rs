@@ -30,15 +30,17 @@ use tokio::time::Instant;
 /// Maximum number of pairs of producer and partition that a connection tracks.
 const MAX_PRODUCERS: usize = 4096;
 
-/// When a producer's sequence has a gap, the missing batch is assumed for this long to be on its way to another member.
-/// The time exceeds an election, and also the timeout for an unreachable member.
+/// When a producer's sequence numbers have a gap, the missing batch may still be on its way to another member. This
+/// node assumes so for this long. It is longer than an election takes, and longer than the timeout for an unreachable
+/// member.
 const IN_FLIGHT_TIME: Duration = Duration::from_secs(30);
 /// After a batch is refused, the producer's following batches get a retriable error for this long. If the client has
-/// not resent the refused batch by then, the batch counts as abandoned, because clients pause for at most a second
+/// not resent the refused batch by then, it has probably abandoned the batch: clients pause for at most a second
 /// between tries.
 const RESEND_TIME: Duration = Duration::from_secs(3);
 
-/// Where a producer wrote before the current topic existed. Such a producer continues with its old sequence numbers.
+/// The earlier topic or store to which a producer wrote before the current topic existed. Such a producer continues
+/// with its old sequence numbers.
 #[derive(Clone, Copy)]
 pub(crate) enum Predecessor {
     /// A dropped topic of the same name.
@@ -63,14 +65,14 @@ pub(crate) struct Sequenced {
 struct ProducerState {
     /// The epoch and the first sequence of the earliest refused batch. Cleared when that batch is stored.
     missing: Option<(i16, i32)>,
-    /// When a batch first failed with a sequence gap that was caused by the refusal of an earlier batch. Cleared
+    /// The first time that a batch failed with a sequence gap because an earlier batch had been refused. Cleared
     /// whenever a batch is recorded as refused or stored.
     awaited_since: Option<Instant>,
     /// The newest producer epoch in which this connection has stored a batch, and the sequence number that follows the
     /// last such batch.
     stored: Option<(i16, i32)>,
-    /// A producer epoch in which this connection has stored no batch, and when a sequence gap was first seen in that
-    /// epoch.
+    /// Set when a batch has a sequence gap in a producer epoch in which this connection has not stored any batch yet.
+    /// Holds that epoch, and the time of its first gap.
     gap: Option<(i16, Instant)>,
 }
 
@@ -120,8 +122,8 @@ impl Sequenced {
 }
 
 impl RefusedBatches {
-    /// Records a refused batch that the client must resend. The client's later batches then have a gap in their
-    /// sequence numbers, and can be refused with a retriable error.
+    /// Records that `batch` was refused, and that the client must resend it. Until then, the client's later batches are
+    /// out of sequence. This record allows them to get a retriable error.
     pub(crate) fn refused(&self, batch: Sequenced) {
         self.update_state(batch, |known| {
             known.awaited_since = None;
@@ -180,9 +182,11 @@ impl RefusedBatches {
         before.is_some_and(|known| known.stored == Some((batch.epoch, batch.first)))
     }
 
-    /// True if a retry may fill the sequence gap between `expected` and the start of `batch`.
+    /// True if the batches that are missing before `batch` may still arrive, so that a retry of `batch` can succeed.
+    /// `expected` is the sequence number that the partition expects next.
     ///
-    /// `has_peers`: the store has other members, to which preceding batches may be in flight.
+    /// `has_peers` says whether the store has other members. If it does, the missing batches may be on their way to one
+    /// of them.
     pub(crate) fn may_gap_close(&self, batch: Sequenced, expected: i32, has_peers: bool) -> bool {
         if !self.is_gap_after_refusal(batch, expected) {
             return has_peers && self.may_be_in_flight(batch);

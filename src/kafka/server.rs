@@ -84,7 +84,7 @@ impl KafkaServer {
         Self { port, shared }
     }
 
-    /// Registers the port's metrics.
+    /// Returns the collector of the port's metrics.
     pub fn collector(&self) -> Collector {
         let metrics = self.shared.metrics.clone();
         self.port.collector_with("kafka", move |to| metrics.register(to))

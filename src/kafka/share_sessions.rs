@@ -24,8 +24,8 @@ const MAX_PARTITIONS: usize = 10_000;
 /// The sessions of a connection may have this many partitions in total without a permit. Beyond that, they need a
 /// permit from the node-wide [`SessionCapacity`].
 const FREE_PARTITIONS: usize = 256;
-/// Maximum number of partitions in the share sessions of all connections that need a permit from [`SessionCapacity`]. A
-/// partition takes about 100 bytes.
+/// The node's limit on the total number of partitions in share sessions, which [`SessionCapacity`] enforces. It applies
+/// only to connections with more than `FREE_PARTITIONS` partitions. A partition takes about 100 bytes.
 const SHARED_PARTITIONS: usize = 500_000;
 
 /// The node's limit on the total number of partitions in share sessions. It applies only to connections whose sessions
@@ -71,7 +71,8 @@ impl ShareSession {
         self.partitions.len().max(self.used.len())
     }
 
-    /// Releases the records that the session holds. If that fails for a partition, the locks there expire later.
+    /// Releases the records that the session has acquired. If that fails in a partition, its records stay locked until
+    /// their locks expire.
     pub fn release(&mut self) -> impl Future<Output = ()> + use<> {
         let targets = std::mem::take(&mut self.used).into_iter().collect();
         let queues = self.queues.clone();

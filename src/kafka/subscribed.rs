@@ -10,7 +10,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 /// Maximum number of short topic names that a connection remembers from its last subscription.
 const MAX_NAMES: usize = 10_000;
 
-/// Sorted hashes of the short topic names in the connection's last subscription.
+/// The short topic names (those without a dot) that the connection's client last subscribed to, as sorted hashes.
 #[derive(Debug, Default)]
 pub(crate) struct SubscribedNames(Mutex<Vec<u64>>);
 

@@ -1,5 +1,5 @@
-//! The table of the Kafka requests that are served, with their versions and field layouts. It is used by the
-//! ApiVersions response, the check of requests before decoding (`guard`), the connections, and the tests.
+//! The table of the Kafka requests that are served, with their versions and field layouts. The table is used to build
+//! the ApiVersions response, and to check requests before decoding (`guard`). The connections and the tests use it too.
 
 use super::schema::{BLOB, Field, I8, I8S, I16, I32, I32S, I64, TEXT, TEXTS, UUID, array, structure};
 use kafka_protocol::messages::ApiKey;
@@ -25,21 +25,23 @@ pub struct Api {
     pub(super) layout: &'static [Field],
     /// The memory that the handler and the response need for each entry of a list in the request, in bytes.
     pub(super) entry_bytes: usize,
-    /// How current the catalog must be. `barrier.rs` enforces it.
+    /// How up to date this member's catalog must be to serve the request. `barrier.rs` enforces this.
     pub(super) consistency: Consistency,
 }
 
 /// How current this member's catalog must be for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Consistency {
-    /// The request waits for a read barrier, because clients take its response as final and do not retry.
+    /// The request waits for a read barrier. An outdated response would do harm, because clients take it as final and
+    /// do not retry.
     Confirmed,
-    /// The request uses this member's catalog, which may be outdated. A missing topic is harmless, because clients
-    /// retry. The request takes a read barrier only if it would otherwise be denied for lack of a permission.
+    /// The request uses this member's catalog, which may be outdated. If the catalog lacks a new topic, that does no
+    /// harm, because clients retry. The request waits for a read barrier only before it is denied for lack of a
+    /// permission.
     Local,
-    /// For requests with which clients look for a leader or coordinator. Like `Local`, they take no read barrier.
-    /// Clients repeat them at the same member until they succeed. So a member without a majority closes the connection
-    /// after an incomplete response, which makes the client ask another member.
+    /// For requests with which clients look for a leader or coordinator. As with `Local`, the request takes no read
+    /// barrier. If a member can't reach a majority and its response is incomplete, it then closes the connection. This
+    /// makes the client ask another member. Otherwise the client would keep repeating the request at this one.
     Discovery,
 }
 
@@ -65,8 +67,8 @@ const NEVER_FLEXIBLE: i16 = i16::MAX;
 
 const fn entry_bytes(key: ApiKey) -> usize {
     match key {
-        // These requests reserve less memory for each list entry than the usual 512 bytes. They either hold that memory
-        // for a long time, or list many partitions of which few appear in the response.
+        // For these requests, the node reserves less than the usual 512 bytes for each entry of a list in the request.
+        // They either hold that memory for a long time, or list many partitions of which few appear in the response.
         ApiKey::Fetch | ApiKey::SyncGroup | ApiKey::ConsumerGroupHeartbeat => 128,
         _ => 512,
     }

@@ -26,8 +26,8 @@ impl KafkaCall {
         QuotaClient { subject, id }
     }
 
-    /// Charges an arriving produce of `bytes` to the write quota. Other requests are not charged. The connection must
-    /// then read nothing for [`Self::throttle`], so that the client's next requests take no memory on this node.
+    /// If this request is a produce, charges its `bytes` to the write quota. The connection must then read nothing for
+    /// the duration in [`Self::throttle`], so that the client's next requests take no memory on this node.
     ///
     /// # Errors
     /// The client is too far above its quota, and the connection must close. The client then resends its in-flight
@@ -43,9 +43,9 @@ impl KafkaCall {
         Ok(())
     }
 
-    /// Returns how many bytes of records the fetch may return, which is one second's worth of the read quota. A client
-    /// that has exceeded its quota first waits out its throttle delay, for at most `MAX_FETCH_DELAY`. Returns `None` if
-    /// the delay is longer than that.
+    /// Returns the fetch's limit on bytes of records: one second's worth of the read quota. If the client has exceeded
+    /// its quota, first sleeps for its throttle delay. If that delay is longer than `MAX_FETCH_DELAY`, sleeps only for
+    /// `MAX_FETCH_DELAY`, and returns `None`.
     pub async fn fetch_quota(&self) -> Option<usize> {
         let quotas = &self.shared.auth.quotas;
         let client = self.quota_client(&self.subject);

@@ -52,8 +52,8 @@ pub(crate) fn settings(topic: &Topic) -> TopicSpec {
 /// The settings of a topic as they take effect. A write waits only for a majority of the replicas, so a higher
 /// `min.insync.replicas` is reported as that majority.
 ///
-/// For example, a topic with one replica may be given the value 3, because the value is capped at the number of
-/// replicas. Once the topic has three replicas, the value is reported as 2.
+/// Such a value can arise as follows. A topic with one replica may be given the value 3, which then acts as 1. If the
+/// topic later gets three replicas, the value is reported as 2.
 pub(crate) fn effective_settings(state: &CatalogState, topic: &Topic) -> TopicSpec {
     let mut settings = settings(topic);
     let namespace = state.namespace_by_id(topic.namespace);
@@ -88,7 +88,7 @@ fn waits_for_enough(settings: &TopicSpec, replicas: usize) -> bool {
     settings.min_in_sync.map_or(1, usize::from).min(replicas) <= majority(replicas)
 }
 
-/// The number of replicas that have a record before it is acknowledged.
+/// How many of `replicas` must have a record before it is acknowledged.
 fn majority(replicas: usize) -> usize {
     replicas / 2 + 1
 }
@@ -129,7 +129,7 @@ impl ConfigKey {
     }
 }
 
-/// Sets a key. `None` resets it to the node's default.
+/// Sets the Kafka topic configuration `name`. A `value` of `None` resets it to the node's default.
 pub(crate) fn set(settings: &mut TopicSpec, name: &str, value: Option<&str>) -> Result<(), AdminError> {
     let key = find(name)?;
     let Some(value) = value else {

@@ -17,8 +17,8 @@ use super::partition::PartitionLog;
 /// clock was set back. Smaller steps may be normal skew: members' clocks may differ by up to two minutes.
 const SET_BACK_MS: i64 = 180_000;
 
-/// How many times a partition's append times may jump back because a clock was set back. After that many jumps, the
-/// append times never decrease. They may then stay in the future, which delays retention.
+/// How many times a partition's append times may jump back because a clock was set back. Further setbacks are ignored.
+/// Append times may then be ahead of the clock, which delays retention.
 const MAX_SETBACKS: usize = 256;
 
 /// Assigns append times to the batches of one partition. It is replicated state, and is deleted with the partition.
@@ -27,8 +27,8 @@ const MAX_SETBACKS: usize = 256;
 pub struct AppendClock {
     /// The append time of the last batch, even if that batch was deleted.
     pub last_ms: i64,
-    /// One entry for each occasion on which a clock was set back: the first offset after the setback, and the lowest
-    /// time that Redis entry ids may have from that offset on. Offsets and times both ascend along the list.
+    /// One entry for each time that the system clock was set back. An entry has the first offset after the setback, and
+    /// the minimum timestamp of Redis entry ids from that offset on. Offsets and timestamps both ascend along the list.
     pub setbacks: Vec<(Offset, i64)>,
 }
 
@@ -42,8 +42,9 @@ impl AppendClock {
         self.last_ms
     }
 
-    /// The time in the Redis entry id of the record with this offset and append time. It equals the append time unless
-    /// a clock was set back: ids must never decrease with the offset.
+    /// The time part of the Redis entry id of the record with this offset and append time. Normally this is
+    /// `append_ms`. After a clock was set back it can be later, because a record's id must never be lower than that of
+    /// an earlier record.
     pub fn id_ms(&self, offset: Offset, append_ms: i64) -> i64 {
         let setback = self.setbacks.iter().rfind(|(first, _)| *first <= offset);
         setback.map_or(append_ms, |(_, floor_ms)| append_ms.max(*floor_ms))

@@ -152,7 +152,8 @@ impl PartitionLog {
         self.state.lock().compacted_end()
     }
 
-    /// Whether the delete horizon of a tombstone has passed.
+    /// Whether the log has a tombstone that is old enough to be removed at `now_ms`. A tombstone that is the log's last
+    /// record does not count.
     pub fn has_expired_tombstones(&self, now_ms: i64) -> bool {
         let state = self.state.lock();
         let mut tombstones = state.segments.iter().filter_map(|segment| segment.marks.tombstone);
@@ -168,7 +169,7 @@ impl PartitionLog {
             || segments.iter().any(|s| s.has_removable_tombstone)
     }
 
-    /// Whether [`Self::compact`] has work. Blocks on index files.
+    /// Whether [`Self::compact`] has work to do. Blocks while it reads index files.
     pub fn is_compaction_due(self: &Arc<Self>, rules: &Compaction) -> bool {
         !CompactionPass::new(self, rules, &|_| Ok(())).plan().0.is_empty()
     }
@@ -186,9 +187,11 @@ impl PartitionLog {
             pass.read_keys(dirty_end)?;
             // A repair can bring obsolete records back into a segment, while later segments stay marked as compacted.
             // If this pass ends before those later segments, it does not see their keys, and some obsolete records
-            // remain. The marks of the later segments must then no longer count, so this pass marks its last segment as
-            // only partly compacted. It rewrites that segment first: in any other order, a crash could leave a log that
-            // wrongly counts as compacted.
+            // remain. So that a later pass removes them, this pass marks its last segment as only partly compacted.
+            // That mark overrides the marks of the later segments.
+            //
+            // The pass rewrites its last segment first. Otherwise a crash could leave a log that wrongly counts as
+            // compacted.
             let is_overtaken = self
                 .state
                 .lock()
@@ -208,8 +211,8 @@ impl PartitionLog {
         pass.rewrite_all(&segments)
     }
 
-    /// Rewrites the closed segments from the segment that contains `from` up to `rules.up_to`, and removes no record.
-    /// Blocks, and fails as [`Self::compact`] does.
+    /// Rewrites closed segments without removing any record. Begins with the segment that contains `from`, and ends at
+    /// `rules.up_to`. Blocks, and returns the same errors as [`Self::compact`].
     pub(super) fn copy_segments(
         self: &Arc<Self>,
         from: Offset,
@@ -407,12 +410,12 @@ impl<'a> CompactionPass<'a> {
         if has_expired {
             self.log.note_purge(record.offset + 1);
         }
-        // As in Kafka, records without a key are removed. They were written before compaction was enabled for the
-        // topic.
+        // As in Kafka, records without a key are removed. Such records can only date from before compaction was enabled
+        // for the topic.
         !has_expired && record.key.is_some_and(|key| self.keys.is_newest(key, record.offset))
     }
 
-    /// Visits the batches with these offsets.
+    /// Calls `visit` for each batch within `offsets`, until `visit` returns `Break`.
     fn each_batch(
         &self,
         mut offsets: Range<Offset>,

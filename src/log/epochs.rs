@@ -17,7 +17,7 @@ impl Epochs {
         }
     }
 
-    /// Drops epochs before the new log start, except the one that contains it.
+    /// Drops the epochs that began before `log_start`, except the epoch that contains `log_start`.
     pub fn trim(&mut self, log_start: Offset) {
         let below = self.list.partition_point(|(_, first)| *first <= log_start);
         if below > 0 {

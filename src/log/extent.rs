@@ -27,8 +27,8 @@ const VERIFY_STEP: usize = 128 << 10;
 /// Extents below this size are sent from the buffer in which they were verified. That costs less than a `sendfile` call
 /// for each.
 const MIN_SENDFILE_BYTES: usize = 32 << 10;
-/// The limit on the total size of the buffers from which small extents are sent. While readers hold that much, further
-/// extents are sent from their files.
+/// Small extents are sent from memory buffers. This is the limit on the total size of those buffers. While the limit is
+/// reached, further extents are sent from their files.
 pub(super) const BUFFERED_BYTES: usize = 32 << 20;
 
 /// A batch's checksum covers everything from this byte on.
@@ -52,8 +52,8 @@ impl Reference {
         bytes.into()
     }
 
-    /// Decodes a batch header with the location of its extent. `None` if `bytes` begin with anything else, such as an
-    /// ordinary batch.
+    /// Decodes a reference: a batch header, followed by the location of the extent that holds the batch's records.
+    /// `None` if `bytes` begin with anything else, such as an ordinary batch.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (head, mut rest) = bytes.split_first_chunk().filter(|(head, _)| head[MAGIC_AT] == MAGIC)?;
         let mut head: [u8; HEADER_LEN] = *head;
@@ -67,7 +67,7 @@ impl Reference {
     }
 }
 
-/// The records of an extent in memory, with the permit for their share of [`BUFFERED_BYTES`].
+/// The records of an extent, loaded into memory. The permit counts their size against the limit [`BUFFERED_BYTES`].
 struct Buffer {
     bytes: Vec<u8>,
     _permit: OwnedSemaphorePermit,
@@ -141,8 +141,8 @@ impl PartitionLog {
         let state = self.state.lock();
         let mut needed = state.stored_start();
         for segment in &state.segments {
-            // Stop at the first segment that was not rewritten. Also stop at a gap between segments, which means that a
-            // file is missing: its batches may still need their extents.
+            // Stop at the first segment that compaction has not rewritten. Also stop at a gap between segments. A gap
+            // means that a segment file is missing, and the batches of that file may still need their extents.
             match segment.rewrite.filter(|_| segment.base <= needed) {
                 Some(rewrite) => needed = needed.max(rewrite.end),
                 None => break,

@@ -99,7 +99,8 @@ pub struct StampedBatch {
     pub last_offset: Offset,
     /// Leader epoch: the Raft term of the entry.
     pub leader_epoch: i32,
-    /// Append time by the partition's [`AppendClock`], in milliseconds since the epoch; stored exactly for each batch.
+    /// The append time according to the partition's [`AppendClock`], in milliseconds since the epoch. The log stores
+    /// the exact time of each batch.
     pub append_ms: i64,
     /// Largest timestamp in the batch, milliseconds since the epoch.
     pub max_timestamp: i64,
@@ -140,8 +141,8 @@ impl StampedBatch {
     /// Creates filler batches: batches without records that stand for offsets that compaction has removed. Reads skip
     /// them.
     ///
-    /// With fillers, each stored batch must begin at the offset where the previous batch ends. A damaged base offset
-    /// breaks that rule, and so is detected although no checksum covers it.
+    /// Because fillers close all gaps, each stored batch begins at the offset where the previous batch ends. This makes
+    /// a damaged base offset detectable, although no checksum covers it.
     pub fn fillers(gap: Range<Offset>, append_ms: i64) -> impl Iterator<Item = Self> {
         (gap.start.0..gap.end.0)
             .step_by(i32::MAX as usize)
@@ -193,8 +194,8 @@ pub struct LogCheckpoint {
     /// For each segment with extents: its base offset, and the bytes of its batches that are stored in extents instead
     /// of the segment file.
     pub extent_bytes: Vec<(Offset, u64)>,
-    /// The state that assigns append times to the partition's batches, as of the last applied Raft entry. The log
-    /// itself may already have later batches.
+    /// The state that assigns append times to the partition's batches. It is saved as of the last applied Raft entry,
+    /// even if the partition's log already has later batches.
     pub clock: AppendClock,
 }
 

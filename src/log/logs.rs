@@ -83,9 +83,9 @@ impl Logs {
         }))
     }
 
-    /// Opens the directory without checkpoints, to read the batches that are still intact. That is safe because the
-    /// files have only committed batches. The logs' bounds are unknown, so a read fails where the files end. Opening
-    /// writes to the files, so pass an [`Overlay`](storage::fs::Overlay) as `fs`.
+    /// Opens the directory without checkpoints, to read the batches that are still intact. No checkpoint is needed to
+    /// tell which batches are committed, because the files hold no others. But the logs' bounds are unknown, so a read
+    /// fails where the files end. This call writes to the files, so pass an [`Overlay`](storage::fs::Overlay) as `fs`.
     ///
     /// # Errors
     ///
@@ -150,8 +150,8 @@ impl Logs {
         self.shared.damage_found.load(Ordering::Relaxed)
     }
 
-    /// The number of times that records were deleted from any log since the node started. The disk space of a deletion
-    /// may be freed only by the next checkpoint.
+    /// The number of times that records were deleted from any log since the node started. Their disk space may stay in
+    /// use until the next checkpoint.
     pub fn deletions(&self) -> u64 {
         self.shared.deletions.load(Ordering::Relaxed)
     }
@@ -169,8 +169,7 @@ impl Logs {
     /// Removes a partition and deletes its files in the background. Reads that have already returned keep access to
     /// their data.
     ///
-    /// Before a new partition with the same id stores records, a checkpoint that no longer lists the old partition must
-    /// be durable.
+    /// A new partition with the same id must not store records until a checkpoint without the old partition is durable.
     pub fn drop_partition(&self, id: PartitionId) {
         self.remove(id, |_| ());
     }

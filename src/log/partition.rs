@@ -101,8 +101,9 @@ impl PartitionLogState {
         self.held_start = Some(self.stored_start());
         self.log_start = to;
         self.epochs.trim(to);
-        // If all records are deleted, close the active segment. A hold may delay the removal of its file, and new
-        // appends to that file would prevent the removal.
+        // If all records are deleted, close the active segment, so that new records go to a new file. An upload of the
+        // backup may delay the removal of the old file. If records were appended to that file meanwhile, it could not
+        // be removed.
         if to == self.log_end
             && let Some(last) = self.segments.back_mut()
         {
@@ -110,7 +111,7 @@ impl PartitionLogState {
         }
     }
 
-    /// Index of the segment that contains `offset`, or would contain it.
+    /// Index of the last segment that begins at or before `offset`; `None` if there is none.
     pub fn segment_of(&self, offset: Offset) -> Option<usize> {
         self.segments.partition_point(|s| s.base <= offset).checked_sub(1)
     }
@@ -277,7 +278,7 @@ impl PartitionLog {
         self.remove_below(end, state);
     }
 
-    /// Deletes the files of the trimmed records below `to`.
+    /// Deletes the segment files that contain only records below `to`. `to` must not be above the log start.
     pub(super) fn remove_below(self: &Arc<Self>, to: Offset, mut guard: MutexGuard<'_, PartitionLogState>) {
         let state = &mut *guard;
         let last = state.dropped;
@@ -367,14 +368,14 @@ impl PartitionLog {
         state.epochs.end(epoch, state.log_end)
     }
 
-    /// Epoch of the first stored record.
+    /// The leader epoch of the first stored record.
     pub fn first_epoch(&self) -> Option<i32> {
         let state = self.state.lock();
         let first = state.epochs.list.first().filter(|_| state.log_start < state.log_end);
         first.map(|(epoch, _)| *epoch)
     }
 
-    /// Epoch of the newest batch.
+    /// The leader epoch of the newest batch.
     pub fn latest_epoch(&self) -> Option<i32> {
         self.state.lock().epochs.latest()
     }

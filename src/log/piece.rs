@@ -1,4 +1,4 @@
-//! Results of a read: references to stored bytes.
+//! The results of reading a partition's log. They refer to the stored bytes, in memory or in files.
 
 use super::{Offset, StampedBatch, UNKNOWN_TIME};
 use bytes::Bytes;
@@ -9,7 +9,8 @@ use storage::fs::File;
 /// Maximum number of buffers and file ranges that one read returns, so that the log's lock is held only briefly.
 const MAX_PIECES: usize = 2048;
 
-/// A run of bytes to send. Together, the pieces of a read form whole batches, as their producers sent them.
+/// A consecutive part of the bytes that a read returns. Together, the pieces of a read form whole batches, as their
+/// producers sent them.
 #[derive(Clone)]
 pub enum Piece {
     /// Bytes in memory, for which the reader must reserve response memory.

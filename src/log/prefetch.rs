@@ -62,8 +62,9 @@ impl Prefetched {
 
 impl Logs {
     /// Asks the operating system to load the extents of all these reads at once. For a read that continues an earlier
-    /// read, 16 times its byte limit is requested. The prefetch stops at the end of a segment, and at damage, which the
-    /// read reports later. Blocks while it reads segment files, but does not wait for the extents.
+    /// read, it asks for up to 16 times the read's byte limit. It stops at the end of a segment or at damaged data, and
+    /// leaves it to the read to report the damage. Blocks while it reads segment files, but does not wait for the
+    /// extents.
     pub fn prefetch(&self, reads: &[PlannedRead]) {
         let spans = self.spans(reads, |log, view, max_bytes, extents| {
             let bytes = bytes_ahead(&view, max_bytes).min(MAX_TOTAL_BYTES / reads.len());
@@ -178,7 +179,8 @@ impl PartitionLog {
         end
     }
 
-    /// A view of the segment that contains the offset `at`. `None` if that offset is in no segment file.
+    /// A copy of the in-memory state of the segment that contains the offset `at`. `None` if that offset is in no
+    /// segment file.
     fn file_view(&self, at: Offset) -> Option<SegmentView> {
         let state = self.state.lock();
         let end = state.tail.first().unwrap_or(state.log_end);

@@ -307,7 +307,8 @@ impl PartitionLog {
         (start, view.reach(start, bytes))
     }
 
-    /// The file position and base offset of a batch at or before the requested offset.
+    /// Where to start scanning the segment for the offset `view.at`: the file position and base offset of a batch at or
+    /// before that offset.
     pub(super) fn seek(&self, view: &SegmentView) -> (u64, Offset) {
         if let Some(start) = view.start {
             return (start, view.at);

@@ -74,7 +74,7 @@ impl Listing {
         Ok(Self { partitions })
     }
 
-    /// Truncates a partition's files to `checkpoint`.
+    /// Opens a partition's log: truncates its files to `checkpoint`, and returns the log's state.
     pub fn open(
         &mut self,
         files: &FileCache,
@@ -119,7 +119,7 @@ impl Listing {
                 remove(files, partition, name, lens)?;
                 continue;
             }
-            // An index without its segment stays: an operator may bring the segment back.
+            // Keep an index file whose segment file is missing, because an operator may bring the segment back.
             let Some(len) = lens.segment else { continue };
             let id = name.file(partition, FileKind::Segment);
             let indexed = lens.entries();
@@ -221,8 +221,8 @@ fn remove_replaced(
                 return Err(damaged(files, file, "it is newer than the checkpoint in meta.redb"));
             }
         }
-        // An index without its rewritten segment file has two possible causes. If the original segment still exists,
-        // the rewrite crashed before its final rename. Otherwise the rewrite had finished, and its file was lost later.
+        // The index of a rewritten segment may exist without its segment file. If the original segment still exists,
+        // the rewrite crashed before its final rename. Otherwise the rewrite had finished, and the file was lost later.
         let is_unfinished = id
             .rewrite
             .is_some_and(|rewrite| lens.segment.is_none() && bases.contains(&id.base) || rewrite.end > log_end);

@@ -19,8 +19,8 @@ use storage::wal::Claim;
 /// byte copied.
 const MIN_GAIN_RATIO: u64 = 4;
 
-/// When extents are copied into a new segment, the preceding segment is merged into it if it has fewer bytes than this.
-/// Repeated copying then does not leave many small segments.
+/// When extents are copied into a new segment, the preceding segment is merged into the new one if the preceding
+/// segment has fewer bytes than this. That keeps repeated copying from leaving many small segments.
 const SMALL_SEGMENT: u64 = 4 << 20;
 
 impl Logs {
@@ -111,9 +111,9 @@ impl PartitionLog {
         Some(state.segments[first].base..end)
     }
 
-    /// Rewrites the segments with these offsets so that they contain their records themselves, and no longer need
-    /// extents. Only segments that a checkpoint covers are rewritten. Of `rules`, only the settings for merging
-    /// segments apply. Blocks, and must not overlap with a compaction or a repair.
+    /// Rewrites the segments that hold `offsets`, copying the records from their extents into the segment files. Only
+    /// segments that a checkpoint covers are rewritten. Of `rules`, only the settings for merging segments apply.
+    /// Blocks, and must not overlap with a compaction or a repair.
     ///
     /// # Errors
     /// As for [`Self::compact`].
@@ -130,15 +130,15 @@ impl PartitionLog {
         self.copy_segments(offsets.start, &rules, throttle)
     }
 
-    /// Finds the extents that this partition's segments refer to, and adds each to the entry for its file in `lists`.
-    /// Skips extents whose file has no entry in `lists`.
+    /// `lists` has one entry for each write-ahead log file of interest. Adds to each entry the extents in that file
+    /// that this partition's segments refer to.
     fn collect_claims(&self, lists: &mut BTreeMap<u64, Vec<Claim>>) -> RewriteResult<()> {
         let mut at = self.first_needed_extent();
         loop {
             let view = {
                 let state = self.state.lock();
-                // Stop at the batches that are only in memory. They are too new to have extents in the files whose
-                // lists are being rebuilt.
+                // Stop at the batches that are only in memory. The caller rebuilds the extent lists of some WAL files,
+                // and these batches are too new to have extents in those files.
                 if at >= state.tail.first().unwrap_or(state.log_end) {
                     return Ok(());
                 }
@@ -156,8 +156,8 @@ impl PartitionLog {
                     let Some(extent) = batch.reference.map(|reference| reference.extent) else {
                         continue;
                     };
-                    // The extent location that the segment stores has no checksum of its own. Only a successful read of
-                    // the batch proves that the location is correct.
+                    // The partition's segment stores where the extent is, but no checksum protects that location. Only
+                    // a successful read of the batch proves that the location is correct.
                     if lists.contains_key(&extent.segment) && !self.is_readable(batch.last) {
                         let why = format!("offset {} of partition {} must be repaired first", batch.base, self.id);
                         return Err(io::Error::other(why).into());

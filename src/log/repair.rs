@@ -54,8 +54,8 @@ pub struct Repair {
     append_ms: i64,
 }
 
-/// The id of the segment that replaces the missing first segments of a log. It begins at offset 0, with fillers for the
-/// offsets before the log start.
+/// If a log's first segments are missing, the repair replaces them with one segment. Returns that segment's id. The
+/// segment begins at offset 0, with fillers for the offsets before the log start.
 fn missing_first_segment() -> SegmentId {
     SegmentId::appended(Offset(0))
 }
@@ -175,7 +175,8 @@ impl Repair {
         self.marks.compacted_end = self.marks.compacted_end.min(from);
         for batch in batches {
             let mut batch = batch?;
-            // The batch may begin before the first missing offset, because the log start may lie within a batch.
+            // The batch may begin before the first missing offset. That offset can be the log start, which may lie
+            // within a batch.
             let continues = batch.base_offset <= self.rest.start && self.rest.contains(&batch.last_offset);
             if !continues || batch.base_offset < self.draft.next() {
                 let base = batch.base_offset;

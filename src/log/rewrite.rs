@@ -88,7 +88,7 @@ impl SegmentDraft {
         self.next
     }
 
-    /// Adds a batch, and fillers for the offsets before it.
+    /// Adds a batch. If there is a gap in the offsets before the batch, adds fillers for the gap first.
     pub fn push(&mut self, batch: &StampedBatch) -> RewriteResult<()> {
         self.fill(batch.base_offset, batch.append_ms);
         self.add(batch);
@@ -133,8 +133,8 @@ impl SegmentDraft {
     /// offset. Returns by how many bytes the log has shrunk.
     ///
     /// # Errors
-    /// `Interrupted` if a trim has removed one of the old segments. After a failed sync, the node writes to no
-    /// partition log again.
+    /// `Interrupted` if a trim has removed one of the old segments. If a sync fails, the node stops writing to all of
+    /// its partition logs.
     pub fn commit(mut self, append_ms: i64, marks: CompactionMarks) -> RewriteResult<u64> {
         self.fill(self.end, append_ms);
         self.segment.close(self.end);
@@ -167,8 +167,8 @@ impl SegmentDraft {
         })
     }
 
-    /// Replaces the old segments with the new segment in the log's state. Returns the bytes saved, or `None` if a trim
-    /// has removed all the old segments.
+    /// Replaces the old segments with the new segment in the log's state. Returns the bytes saved, or `None` if all the
+    /// old segments were deleted meanwhile, for example by retention.
     fn replace(&mut self) -> Option<u64> {
         let mut state = self.log.state.lock();
         let [from, to] = [self.first.base, self.end].map(|at| state.segments.partition_point(|s| s.base < at));
@@ -181,8 +181,8 @@ impl SegmentDraft {
         state.segments.insert(from, std::mem::take(&mut self.segment));
         state.size = state.size - before + after;
         state.rewrites += 1;
-        // A hold keeps deleted records, below the log start, readable for the backup. The new segment may lack these
-        // records, so holds can now read only from the log start.
+        // A hold lets the backup read deleted records below the log start. The new segment may lack those records, so
+        // move the first offset that a hold can read up to the log start.
         if self.first.base < state.log_start && state.held_start.is_some() {
             state.held_start = Some(state.log_start);
         }

@@ -152,8 +152,8 @@ impl<'a> BatchScanner<'a> {
         check_crc(&self.read(position, len)?[..len]).map_err(|why| Damage { position, why })
     }
 
-    /// Copies a batch that [`Self::next`] returned into memory. The batch's records must be in the segment file, not in
-    /// an extent.
+    /// Returns an in-memory copy of `batch`, which must come from [`Self::next`]. The batch's records must be in the
+    /// segment file, not in an extent.
     pub fn load(&mut self, batch: &BatchLocation) -> Result<Bytes, Damage> {
         let position = batch.position;
         let len = batch.len as usize;

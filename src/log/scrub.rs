@@ -65,13 +65,13 @@ impl PartitionLog {
         intact
     }
 
-    /// Whether a read of this offset meets no damage. Blocks.
+    /// Whether the batch at `offset` can be read without finding damage. Blocks on the disk.
     pub(super) fn is_readable(&self, offset: Offset) -> bool {
         !matches!(self.read(offset, 0), Err(ReadError::Storage { .. }))
     }
 
-    /// Checks known damage at `offset` again. Forgets the damage if it is gone, because the error was transient or the
-    /// file was restored. Blocks.
+    /// Checks whether the known damage at `offset` is still there. It may be gone, if the error was transient or the
+    /// file was restored, and is then forgotten. Blocks.
     pub fn is_still_damaged(&self, offset: Offset) -> bool {
         let (segment, _) = self.segment_around(offset);
         let is_damaged = !self.is_readable(offset) || segment.is_some_and(|id| self.verify_files(id).is_err());
@@ -144,8 +144,8 @@ impl PartitionLog {
         }
     }
 
-    /// Verifies the first `entries` entries of a segment's index. `closed_at` is the length of the segment if it is
-    /// closed: the last entry must have that position.
+    /// Verifies the first `entries` entries of a segment's index. For a closed segment, `closed_at` is the segment's
+    /// length, and the last entry must point to that file position.
     fn verify_index(&self, id: SegmentId, entries: u64, closed_at: Option<u64>) -> io::Result<()> {
         let file = self.shared.files.open_again(self.file(id, FileKind::Index))?;
         let mut position = 0;

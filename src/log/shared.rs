@@ -38,8 +38,8 @@ pub enum LogHealth {
     /// Writes succeed.
     #[default]
     Good,
-    /// The disk is full. Appended batches stay in memory (and in the write-ahead log), and writing is retried. Refuse
-    /// new appends until space returns.
+    /// The disk is full. Appended batches stay in memory (and in the write-ahead log), and writing is retried. Callers
+    /// should refuse new appends until there is space again.
     Full,
     /// A write or sync failed. Logs are never written again, but can be read.
     Failed(String),
@@ -56,7 +56,7 @@ pub(super) struct LogContext {
     pub damage_found: AtomicU64,
     /// How many times records were deleted from a log since the node started.
     pub deletions: AtomicU64,
-    /// The remaining memory budget, in bytes, for the buffers from which small extents are sent
+    /// How many more bytes may be allocated for buffers that hold small extents while they are sent
     /// ([`Piece::Buffered`](crate::Piece::Buffered)).
     pub buffers: Arc<tokio::sync::Semaphore>,
     /// The topics that are compacted.
@@ -81,7 +81,7 @@ pub(super) struct LogContext {
 
 #[derive(Default)]
 struct Queue {
-    /// Partitions with unwritten batches, each once.
+    /// The logs that have unwritten batches. No log is listed twice.
     logs: Vec<Arc<PartitionLog>>,
     /// When the first partition in `logs` was queued.
     since: Option<Instant>,
@@ -297,7 +297,8 @@ impl LogContext {
         }
     }
 
-    /// Waits for the next removal. `None` once the remover is closed and its queue is empty.
+    /// Waits for the next queued request to delete files, and returns it. Returns `None` once the queue is closed and
+    /// empty.
     pub fn next_removal(&self) -> Option<Removal> {
         let mut removals = self.removals.lock();
         loop {

@@ -58,8 +58,9 @@ impl Tail {
         self.batches.iter()
     }
 
-    /// Adds unwritten batches to `slice`, beginning at the offset `slice.next`, as long as they fit within `limit`.
-    /// Returns a cursor that points after the last added batch, or `None` if no batch was added.
+    /// Adds batches that are not yet written to a segment file to `slice`. Begins at the offset `slice.next`, and
+    /// continues as long as they fit within `limit`. Returns a cursor that points after the last added batch, or `None`
+    /// if no batch was added.
     pub fn read(&self, slice: &mut Slice, limit: ReadLimit) -> Option<Cursor> {
         let mut end = None;
         for tail in self.from(slice.next) {
@@ -79,8 +80,8 @@ impl Tail {
         end
     }
 
-    /// Removes batches from the front while `gone` returns true. Returns the bytes that were charged for them, which
-    /// the caller must subtract from the node's count of unwritten bytes.
+    /// Removes batches from the front while `gone` returns true. Returns how many bytes they added to the node's count
+    /// of unwritten bytes. The caller must subtract that number from the count.
     pub fn drop_while(&mut self, gone: impl Fn(&TailBatch) -> bool) -> usize {
         let mut cost = 0;
         while let Some(batch) = self.batches.front().filter(|batch| gone(batch)) {

@@ -134,10 +134,10 @@ impl PartitionLog {
     /// Looks up the append time of `offset` in the segment's index. Returns that time, and the offset at which it stops
     /// applying.
     ///
-    /// An index entry's time applies to all batches up to the next entry. A closed segment's index always ends with an
-    /// entry that marks the segment's end. If no entry follows there, the index was truncated, and the time is
-    /// `UNKNOWN_TIME`. In the active segment, the last entry's time is valid, because recovery has checked that index
-    /// against the checkpoint.
+    /// An index entry's time applies to all batches up to the next entry. A closed segment's index ends with an entry
+    /// that marks the segment's end. If such an index has no entry after `offset`, it was truncated, and the time is
+    /// `UNKNOWN_TIME`. The active segment has no end marker, but its last entry can be trusted: recovery has checked
+    /// its index against the checkpoint.
     fn indexed_time(&self, offset: Offset) -> Option<(i64, Offset)> {
         let unknown = (UNKNOWN_TIME, offset + 1);
         let view = {

@@ -1,8 +1,8 @@
 //! Finds the offset up to which the tombstones of a replica have expired.
 //!
 //! A consumer may read a value from one replica just before compaction removes the value, and then continue on another
-//! replica. The consumer must still find the tombstone there. So no replica removes a tombstone before its delete
-//! horizon has passed on all replicas.
+//! replica. The consumer must still find the tombstone there. So no replica removes a tombstone before its expiry time
+//! (Kafka's delete horizon) has passed on all replicas.
 
 use super::Offset;
 use super::partition::{PartitionLog, PartitionLogState};
@@ -42,12 +42,13 @@ impl PartitionLog {
         self.state.lock().expired_end()
     }
 
-    /// Whether [`Self::find_expired`] needs to search for expired tombstones. Reads no file.
+    /// Whether more tombstones may have expired by `now_ms`, so that [`Self::find_expired`] needs to search. Reads no
+    /// file.
     pub fn may_have_expired(&self, now_ms: i64) -> bool {
         let state = &mut *self.state.lock();
         let compacted_end = state.compacted_end();
-        // Move the search for expired tombstones back if the compacted part of the log has shrunk. That happens when a
-        // repair brings back records that compaction had removed.
+        // The search for expired tombstones must not continue beyond the compacted part of the log. That part shrinks
+        // when a repair brings back records that compaction had removed.
         state.expiry.end = state.expiry.end.min(compacted_end);
         state.expiry.due_ms <= now_ms && state.expired_end() < compacted_end
     }

@@ -23,7 +23,8 @@ pub struct TransferMark {
 }
 
 impl PartitionLog {
-    /// Records how far the log is compacted. Call this before reading the first chunk of a transfer.
+    /// Returns a mark that says how far the log is compacted now. Take the mark before a transfer to another member
+    /// reads any records, and later pass it to `has_overtaken`.
     pub fn transfer_mark(&self) -> TransferMark {
         let state = self.state.lock();
         TransferMark {
@@ -32,9 +33,9 @@ impl PartitionLog {
         }
     }
 
-    /// Whether compaction has overtaken a transfer of this log to another member. `mark` was taken when the transfer
-    /// began. Compaction has overtaken it if it has since removed tombstones from the part of the log that was then
-    /// still uncompacted. The receiver may then have got a record, but not the tombstone that deletes it.
+    /// Whether a transfer of this log to another member may have sent a record, but missed the tombstone that deletes
+    /// it. `mark` was taken when the transfer began. Returns true if compaction has since removed tombstones from the
+    /// part of the log that was still uncompacted at `mark`.
     pub fn has_overtaken(&self, mark: TransferMark) -> bool {
         let state = self.state.lock();
         state.rewrites != mark.rewrites && state.purged_end > mark.compacted_end
@@ -53,8 +54,9 @@ impl PartitionLog {
         state.purged_end = state.purged_end.max(end);
     }
 
-    /// Encodes the batches between `from` and `to` for [`Self::append_chunk`] on another member: about `max_bytes`, but
-    /// at least one batch. Both offsets are batch boundaries. If the log start is after `from`, the chunk begins there.
+    /// Encodes the batches from `from` up to `to` as a chunk, which another member passes to [`Self::append_chunk`].
+    /// The chunk has about `max_bytes`, but at least one batch. Both offsets must be batch boundaries. If the log start
+    /// is after `from`, the chunk begins at the log start.
     ///
     /// # Errors
     ///
@@ -116,9 +118,9 @@ impl PartitionLog {
         encode(to, Vec::new())
     }
 
-    /// Appends a chunk from another member's [`Self::read_chunk`] at the log end. If the sender's log starts after this
-    /// log's end, clears this log first. Returns the new log end, at most `to`. Only for the installation of a
-    /// snapshot.
+    /// Appends the batches in `chunk`, which another member has read with [`Self::read_chunk`]. If the sender's log
+    /// starts after this log's end, clears this log first. Returns the new log end, which is at most `to`. Use this
+    /// only to install a snapshot.
     ///
     /// # Errors
     ///

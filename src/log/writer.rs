@@ -14,7 +14,8 @@ use storage::fs::{File, is_full};
 /// Maximal number of buffers per write: the limit of one system call.
 const RUN_SLICES: usize = 1024;
 
-/// Maximum bytes per write to a segment file. The limit lets readers and trims see the writer's progress.
+/// Maximum bytes per write to a segment file. With this limit, reads and trims of the log see the writer's progress in
+/// small steps.
 ///
 /// Larger writes save nothing, and are slow in a virtual machine. Linux allocates page cache in blocks as large as the
 /// write, up to 2 MiB. A virtual machine returns free blocks of 2 MiB to its host, so using one again causes page
@@ -44,7 +45,7 @@ struct BatchRun {
     next: Offset,
 }
 
-/// When a flush writes the pending index entries.
+/// Whether a flush always writes the pending index entries, or only if there are many.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum IndexFlush {
     Always,
@@ -126,7 +127,7 @@ impl PartitionLog {
                 let from = std::mem::replace(&mut segment.write_back_to, segment.written);
                 (from, segment.written - from)
             }
-            // Length 0: up to the end of the file.
+            // A length of 0 makes `write_back` continue to the end of the file.
             (FileKind::Index, Some(_)) => (0, 0),
             (FileKind::Draft, _) | (_, None) => return,
         };

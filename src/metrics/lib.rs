@@ -64,7 +64,7 @@ metrics! {
     NodeMetrics {
         /// Version of the running program.
         build_info: ByLabel<Gauge>,
-        /// Time since the start.
+        /// Time since the node started.
         uptime_seconds: Gauge<f64, AtomicU64>,
         /// Free bytes on the disk of the data directory.
         disk_free_bytes: Gauge,
@@ -80,7 +80,8 @@ metrics! {
         disk_slow: Gauge,
         /// Bytes that the scrubber has yet to verify in its current round.
         scrub_remaining_bytes: Gauge,
-        /// Expiry time of each certificate: the one presented to clients, and the one used between members or its CA.
+        /// Expiry time of the certificate for clients, and of the certificate between members (or of its CA, if that
+        /// expires first).
         certificate_expiry_timestamp_seconds: ByLabel<Gauge>,
         /// Size of the write-ahead log, from the oldest entry that is still needed.
         write_ahead_log_bytes: Gauge,
@@ -178,7 +179,8 @@ metrics! {
     TopicMetrics {
         /// Records appended to a topic, in partitions that this member leads.
         topic_appended_records: ByName<Counter>,
-        /// Bytes appended to a topic, in the size that the producer sent, in partitions that this member leads.
+        /// Bytes appended to a topic's partitions that this member leads. Batches count with the size in which the
+        /// producer sent them.
         topic_appended_bytes: ByName<Counter>,
         /// Bytes read from a topic, in partitions that this member leads.
         topic_read_bytes: ByName<Counter>,
@@ -188,7 +190,8 @@ metrics! {
         topics_left_out: Gauge,
     }
 
-    /// Metrics by consumer group. They are created for each measurement, so the series of a dropped group disappear.
+    /// Metrics by consumer group. They are rebuilt each time they are collected, so the series of a dropped group
+    /// disappear.
     GroupMetrics {
         /// Consumer lag of a group that this member coordinates, in the topics where it has committed offsets.
         group_lag_records: ByName<Gauge>,
@@ -311,7 +314,7 @@ pub enum CloseReason {
     Connections,
     /// Too many connections from one address.
     Address,
-    /// Too many connections of one tenant.
+    /// The connection's tenant has more than its share of the connections.
     Share,
     /// The port had too many connections that had not authenticated yet.
     Unauthenticated,
@@ -321,7 +324,8 @@ pub enum CloseReason {
     ProxyHeader,
     /// A client connected without TLS to a port that requires it.
     NoTls,
-    /// A TLS client on an HTTP port without TLS. On other ports, its first bytes count as an invalid frame.
+    /// A client tried to use TLS on an HTTP port that has no TLS. On the other ports, this counts as an invalid frame
+    /// instead.
     #[strum(serialize = "tls_unasked")]
     UnexpectedTls,
     /// The TLS handshake failed.
@@ -330,7 +334,7 @@ pub enum CloseReason {
     Frame,
     /// A request that is invalid or not supported.
     Request,
-    /// The client stopped sending within a request.
+    /// The client stopped sending in the middle of a request.
     HalfFrame,
     /// The client does not read its responses.
     SlowReader,
@@ -353,7 +357,7 @@ impl CloseReason {
 pub struct InProgress(Gauge, i64);
 
 impl InProgress {
-    /// Adds `amount` to `gauge`.
+    /// Adds `amount` to `gauge` until the returned guard is dropped.
     pub fn new(gauge: &Gauge, amount: usize) -> Self {
         let amount = amount as i64;
         gauge.inc_by(amount);

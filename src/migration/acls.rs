@@ -1,5 +1,5 @@
-//! Converts Kafka's ACLs into grants. If the store can't give the same access to records as an ACL does, that ACL
-//! blocks the migration.
+//! Converts Kafka's ACLs into grants. An ACL blocks the migration if grants can't reproduce its effect on access to
+//! records.
 
 use crate::review::{Destination, Review, is_from};
 use auth::topic_names::TopicNames;
@@ -161,9 +161,9 @@ struct AclTrial<'r> {
     state: CatalogState,
     names: &'r TopicNames,
     database: Scope,
-    /// The full names of existing topics that a migrated ACL could open by accident. These are the destination
-    /// database's topics and the hidden topics of running restores, except those that come from the Kafka cluster being
-    /// migrated.
+    /// The full names of the existing topics to which a migrated ACL could give access by accident: the topics of the
+    /// destination database, and those that are still being restored. Topics from the Kafka cluster that is being
+    /// migrated are left out.
     other_topics: Vec<String>,
 }
 

@@ -92,8 +92,8 @@ impl MigrationService {
         Ok(encode(&()))
     }
 
-    /// Returns the catalog after a read barrier, because the migrator may have sent its previous request to another
-    /// member.
+    /// Returns the catalog after a read barrier. The migrator may have sent its previous request to another member, and
+    /// this member must see that request's changes.
     async fn current_catalog(&self) -> Result<Arc<CatalogState>> {
         let catalog = self.broker.catalog();
         catalog.read_barrier().boxed().await.map_err(unavailable)?;

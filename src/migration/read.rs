@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 /// Maximum number of partitions in one query for offsets.
 const MAX_QUERIES: usize = 1000;
-/// The approximate bytes of batches in one response.
+/// The approximate limit on the total size of the batches in one response, in bytes.
 const READ_BYTES: usize = 1 << 20;
 /// How long a query waits for partitions to have leaders. A store creates its data ranges only when it gets its first
 /// topic, so they may not have elected leaders yet.

@@ -45,8 +45,8 @@ impl Destination {
         Some(state.database(&self.namespace, &self.database)?.id)
     }
 
-    /// The rules for interpreting the topic names in Kafka's ACLs. They are read as plain names, so that `*` and
-    /// prefixes match only topics of the destination database.
+    /// How to interpret the topic names in Kafka's ACLs: as plain names, so that `*` and prefixes match only topics of
+    /// the destination database.
     pub fn names(&self) -> TopicNames {
         TopicNames::plain(Some((self.namespace.clone(), self.database.clone())))
     }
@@ -57,7 +57,7 @@ impl Destination {
     }
 }
 
-/// The result of trying a migration on a copy of the catalog.
+/// The result of a dry run of a migration, made on a clone of the catalog's state.
 pub(crate) struct Review {
     pub source: Arc<Source>,
     pub destination: Destination,

@@ -1,6 +1,6 @@
-//! Writes the records of a migration from Kafka to its topics, which clients can't see yet, and raises their log
-//! starts. The migrator first declares a start and an end offset for each partition. The log start is never raised
-//! beyond that start, and no record is written beyond that end.
+//! Writes migrated Kafka records to the store's topics, and raises the log starts of their partitions. Clients can't
+//! see these topics yet. The migrator first declares a start and an end offset for each partition. The log start is
+//! never raised beyond that start, and no record is written beyond that end.
 
 use crate::declare::declared_offsets;
 use crate::{MigrationService, PARALLEL_STEPS, Result, blocking, ended, not_stored, unavailable};
@@ -156,9 +156,9 @@ fn stamp(
         stamped.push(StampedBatch::stored(&header, &batch, append_ms));
         next = end;
     }
-    // Fillers after the last batch get `EARLIEST_MS`, and so inherit that batch's append time. If the partition has no
-    // batch yet, they get the current time instead. Otherwise retention would delete them at once, which would raise
-    // the log start.
+    // Append times never decrease, so `EARLIEST_MS` gives the trailing fillers the append time of the last batch. If
+    // the partition has no batch yet, use the current time: with `EARLIEST_MS`, retention would delete the fillers at
+    // once, and so raise the log start.
     let append_ms = if next.0 <= declared.start { now_ms } else { EARLIEST_MS };
     stamped.extend(StampedBatch::fillers(next..Offset(to), append_ms));
     Ok(stamped)

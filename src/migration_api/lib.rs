@@ -45,7 +45,7 @@ pub enum MigrationRequest {
     /// offsets, and all records up to these ends must be stored. Topics that the request does not list stay hidden.
     /// Responds with [`Findings`].
     Finish(Source),
-    /// Compares topics whose migration is finished with Kafka, and changes nothing. Responds with [`Findings`]:
+    /// Compares fully migrated topics with their originals in Kafka, and changes nothing. Responds with [`Findings`]:
     /// `blocks` lists committed offsets that are behind Kafka's, and `differs` lists different settings and missing
     /// grants.
     Compare(Source),
@@ -82,7 +82,7 @@ pub struct Source {
     pub started_ms: i64,
     /// The topics to migrate.
     pub topics: Vec<SourceTopic>,
-    /// The committed offsets in `topics`, by group id.
+    /// The committed offsets in the topics to migrate, by group id.
     pub groups: BTreeMap<String, Vec<SourceOffset>>,
     /// The ACLs to migrate.
     pub acls: Vec<SourceAcl>,
@@ -102,8 +102,8 @@ pub struct SourceTopic {
     /// The store's id of this topic, if the migrator has seen that a migration of it is under way. If that id no longer
     /// exists, the request fails as stale.
     pub known: Option<u64>,
-    /// Whether to restart this topic's migration: `Declare` then replaces the partial copy, whose id is in `known`, by
-    /// an empty topic with a new id.
+    /// Whether to restart this topic's migration. If true, the `Declare` request replaces the partly copied topic
+    /// (`known` is its id) with an empty topic that has a new id.
     pub starts_anew: bool,
 }
 
@@ -151,8 +151,8 @@ pub struct WritePart {
     /// The offset after the last one that this write covers. It must not exceed the end offset that `Declare` has set
     /// for the partition.
     pub to: i64,
-    /// The total size of this write's batches in the request's body. The batches have Kafka's offsets, leader epoch 0
-    /// and no producer id.
+    /// The total size of this partition's batches in the request's body. The batches keep the offsets that they had in
+    /// Kafka. They have leader epoch 0 and no producer id.
     pub bytes: usize,
 }
 
@@ -214,10 +214,10 @@ pub fn encode(head: &impl Serialize) -> Vec<u8> {
     body
 }
 
-/// Splits a body into its decoded JSON line and its batches.
+/// Splits an HTTP body into its first line, which is decoded as JSON, and the record batches that follow it.
 ///
 /// # Errors
-/// The line is not the expected JSON.
+/// The first line is not the expected JSON.
 pub fn decode<T: DeserializeOwned>(mut body: Bytes) -> serde_json::Result<(T, Bytes)> {
     let newline = body.iter().position(|byte| *byte == b'\n');
     let line = body.split_to(newline.map_or(body.len(), |at| at + 1));

@@ -152,7 +152,7 @@ pub struct SchemaRegistry {
     )]
     pub registry_auth_file: Option<PathBuf>,
 
-    /// CA certificates of the registry, instead of the system's.
+    /// CA certificates to trust for the schema registry, instead of the system's CAs.
     #[arg(
         long,
         alias = "registry-authority",
@@ -243,7 +243,8 @@ pub enum Validate {
     Header,
 }
 
-/// Connections between the members of a store, with mutual TLS. The first four flags must be given together.
+/// Connections between the members of a store, with mutual TLS. The address, certificate, key and CA must be given
+/// together.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Cluster")]
 #[group(requires_all = ["cluster_address", "cluster_credential", "cluster_key", "cluster_authority"])]
@@ -293,13 +294,13 @@ pub struct Storage {
           value_parser = clap::value_parser!(u64).range(1_048_576..=2_147_483_648))]
     pub segment_bytes: u64,
 
-    /// Take a checkpoint after this many bytes in the write-ahead log.
+    /// Take a checkpoint each time this many bytes have been written to the write-ahead log.
     #[arg(long, value_name = "BYTES", env = "TESSARIDB_CHECKPOINT_BYTES",
           default_value_t = HostConfig::default().checkpoint_bytes,
           value_parser = clap::value_parser!(u64).range(1_048_576..=17_179_869_184))]
     pub checkpoint_bytes: u64,
 
-    /// Take a checkpoint after this many seconds, if anything changed.
+    /// Take a checkpoint at this interval, in seconds, if anything has changed.
     #[arg(long, value_name = "SECONDS", env = "TESSARIDB_CHECKPOINT_SECONDS",
           default_value_t = HostConfig::default().checkpoint_interval.as_secs(),
           value_parser = clap::value_parser!(u64).range(1..=3600))]
@@ -408,10 +409,11 @@ impl Config {
     }
 }
 
-/// Returns the password for `user` from `TESSARIDB_PASSWORD`. `None` if no user is given.
+/// Returns the password for `user` from `TESSARIDB_PASSWORD`. Returns `None` if no user is given, or if the variable is
+/// not set and the caller can prompt for the password (`can_ask`).
 ///
 /// # Errors
-/// The variable is not set, and there is no terminal for a password prompt (`can_ask` is false).
+/// The variable is not UTF-8, or it is not set and `can_ask` is false.
 pub fn password(user: Option<&str>, can_ask: bool) -> anyhow::Result<Option<Zeroizing<String>>> {
     if user.is_none() {
         return Ok(None);

@@ -114,11 +114,11 @@ const BEFORE_NODE: [&str; 6] = ["lock", "wal", "wal.anchor", "wal.anchor.tmp", "
 /// Files that are created only after the node id is written. Any of them proves that the data directory was in use.
 const AFTER_NODE: [&str; 3] = ["cluster", META, META_ANCHOR];
 
-/// Returns the id of the data directory's node. A new data directory first gets an empty write-ahead log, and then the
-/// id `wanted` or a random id.
+/// Returns the id of the data directory's node. If the directory is new, first creates an empty write-ahead log in it,
+/// and then stores the id `wanted`, or a random id if `wanted` is `None`.
 ///
 /// # Errors
-/// As [`existing_node_id`], or the id differs from `wanted`.
+/// The errors of [`existing_node_id`]. Also fails if the stored id differs from `wanted`.
 pub fn identify(files: &dyn FileSystem, dir: &Path, wanted: Option<NodeId>) -> anyhow::Result<NodeId> {
     if !is_store(files, dir)? {
         let id = wanted.unwrap_or_else(NodeId::random);
@@ -142,8 +142,8 @@ pub fn existing_node_id(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<No
     Ok(read_node(files, dir)?[0])
 }
 
-/// Reads the node's id, and the id that was configured with `--node-id`. They differ if the node has rejoined its store
-/// under a new id. The flag may name either one.
+/// Returns the node's current id, and the id that was configured with `--node-id`. They differ if the node has rejoined
+/// its store under a new id. At a later start, `--node-id` may have either value.
 fn read_node(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<[NodeId; 2]> {
     let ids = NodeFile::read(files, dir)?.ids;
     Wal::check_exists(files, &dir.join("wal"))?;
@@ -208,7 +208,7 @@ pub fn has_checksum(content: &[u8]) -> bool {
         .is_some_and(|(text, _)| with_checksum(text.to_owned()) == line)
 }
 
-/// Appends the CRC-32C of `text` and a line break.
+/// Returns `text`, followed by a space, its CRC-32C in hex, and a line break.
 pub fn with_checksum(text: String) -> String {
     let crc = crc_fast::crc32_iscsi(text.as_bytes());
     format!("{text} {crc:08x}\n")

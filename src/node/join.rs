@@ -10,7 +10,7 @@ use storage::version::SUPPORTED_STORE_VERSION;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
-/// How long a starting node waits for the catalog before it reports this wait as its reason for not being ready.
+/// A starting node that has waited this long for the catalog reports that it is not ready because of the catalog.
 pub(super) const CATALOG_WAIT: Duration = Duration::from_secs(10);
 /// Interval between requests to the catalog's leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);

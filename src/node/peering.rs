@@ -35,8 +35,8 @@ pub enum StopReason {
     Signal,
     /// The store with this id has asked the node to join it.
     Wanted(Uuid),
-    /// Members of the store with this id call the node as if it were already their member, for example after it has
-    /// lost its disk.
+    /// Members of another store, which has this id, treat the node as one of them. This happens, for example, when a
+    /// member has lost its disk and restarts with an empty store.
     Claimed(Uuid),
     /// The node stopped in order to join another store, but topics or users were declared in its own store meanwhile.
     /// So it keeps its own store.
@@ -56,8 +56,8 @@ pub struct PeerPort {
     pub seeds: Vec<String>,
     /// The node's addresses for clients.
     pub announcement: ReportedAddresses,
-    /// The id of another store that regards this node as its member. The node learns this from calls by that store's
-    /// members, while it runs an empty store of its own. `None` if there was no such call.
+    /// The id of another store that regards this node as its member, although this node runs an empty store of its own.
+    /// The node learns the id when a member of that other store calls it. `None` if there was no such call.
     pub claimed: Option<Uuid>,
     /// Tells the client ports when this node was out of contact with the other members.
     pub tenures: Tenures,
@@ -214,8 +214,8 @@ impl ClusterLinks {
         }
     }
 
-    /// Resolves once the data directory is damaged and may be discarded, which requires that the other members can
-    /// restore its data.
+    /// Resolves once the data directory is damaged and the other members can restore its data. The directory may then
+    /// be discarded.
     async fn must_rejoin(&self, mut damage: DataDirDamage) {
         let mut logged = String::new();
         while damage.wait_for(Option::is_some).await.is_ok() {
@@ -236,8 +236,8 @@ impl ClusterLinks {
         std::future::pending().await
     }
 
-    /// Resolves to the id of another store when that store's members treat this node as one of them. Never resolves if
-    /// this node's own store has declarations.
+    /// Waits until members of another store call this node as if it were their member, and returns that store's id.
+    /// Never resolves if this node's own store has declarations.
     async fn claimed(&self) -> Uuid {
         let store = wait_for_store(self.claimed.clone()).await;
         // The other store may be adding this node as a new member. In that case, its request to join arrives shortly

@@ -125,8 +125,8 @@ struct ReassignedRanges {
     /// The ranges that have been completely reassigned to other members. Each value holds the time at which this node
     /// noticed that, and the last Raft log entry that its replica had then.
     settled: BTreeMap<RangeId, (Instant, LastEntry)>,
-    /// The reassigned ranges whose local data is kept because the other replicas still need it. The set ensures that
-    /// the warning is logged only once.
+    /// The reassigned ranges whose local data is kept because the other replicas still need it. This set only serves to
+    /// log the warning about each such range once.
     needed: BTreeSet<RangeId>,
     /// Stopped ranges whose local data is being removed. This process can't start them again, because their partition
     /// logs are ahead of their last checkpoint.

@@ -157,8 +157,8 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
     end
 }
 
-/// Logs a message for each SIGHUP, which reloads the TLS certificates. The reload is not done here: each certificate
-/// has its own listener for the signal.
+/// Logs a message for each SIGHUP. The signal makes the node reload its TLS certificates, but that happens elsewhere:
+/// each certificate has its own listener for the signal.
 async fn log_hangups(mut hangups: Signal) {
     while hangups.recv().await.is_some() {
         tracing::info!("SIGHUP: reloading the certificates, if there are any; other settings need a restart");

@@ -245,7 +245,7 @@ pub enum ResetTarget {
     Latest,
     /// Resets to just before the first message that was appended at this time or later.
     Time(PointInTime),
-    /// After this position of a single partition.
+    /// Resets a single partition to just after the message at this position.
     Position(MessagePosition),
 }
 

@@ -177,7 +177,7 @@ impl Scripts for Engine {
     }
 }
 
-/// Runs scripts. The engine passes each statement to one of its parts, and keeps no state per script.
+/// Runs TessariQL scripts. The engine keeps no state per script.
 pub struct Engine {
     broker: Arc<Broker>,
     auth: Arc<Auth>,
@@ -247,8 +247,8 @@ impl Engine {
         }
     }
 
-    /// Adds the source of this node's load, and access to the other members. `members` is `None` if the node has no
-    /// peer port.
+    /// Sets `load`, which reports this node's load, and `members`, which gives access to the other members. `members`
+    /// is `None` if the node has no peer port.
     pub fn with_members(mut self, members: Option<Membership>, load: LoadSource) -> Self {
         self.members.membership = members;
         self.members.load = Some(load);
@@ -427,7 +427,7 @@ impl ScriptRun<'_> {
         Ok(Outcome::Done)
     }
 
-    /// Inside BEGIN, adds a command to the pending declarations. Outside of BEGIN, proposes the command at once.
+    /// Proposes `command` at once. Inside a `BEGIN` block, only adds it to the block's pending declarations.
     async fn apply(
         &mut self,
         by: Requester,

@@ -47,17 +47,18 @@ const TYPES_TO_JSON: usize = 8;
 pub struct Document {
     /// The value as compact JSON, with fields sorted by name.
     pub json: Vec<u8>,
-    /// The types that JSON lacks, if any: a JSON object that maps a type (`decimal`, `bytes`, `duration`, `datetime`,
-    /// `uuid`, `none`) to the paths of its values, as JSON Pointers (RFC 6901). The type `byte_names` lists the
-    /// fields whose name is a byte string (see [`byte_name`]).
+    /// Lists the values whose TessariQL type JSON can't express; `None` if there is nothing to list. This is a JSON
+    /// object that maps each type (`decimal`, `bytes`, `duration`, `datetime`, `uuid`, `none`) to the paths of its
+    /// values, as JSON Pointers (RFC 6901). The extra key `byte_names` lists the fields whose name is a byte string
+    /// (see [`byte_name`]).
     pub types: Option<Vec<u8>>,
 }
 
 impl Document {
     /// Encodes an object as a stored message. `byte_names` lists the fields whose names come from [`byte_name`].
     ///
-    /// Returns `None` if the JSON exceeds `limit` bytes, or if the paths in `types` exceed `TYPES_TO_JSON` times
-    /// `limit`. That can happen if many paths repeat the same long field name.
+    /// Returns `None` if the JSON exceeds `limit` bytes. Also returns `None` if the field paths in `Document::types`
+    /// together exceed `TYPES_TO_JSON` times `limit`, which can happen if many paths repeat the same long field name.
     pub fn encode(value: &Object, byte_names: &[String], limit: usize) -> Option<Self> {
         let mut json = Vec::new().limit(limit).writer();
         // Strings, numbers and maps with string keys always serialize, so the only error is the limit.
@@ -136,7 +137,8 @@ impl ByteFields {
         self.values.contains(name).then(|| decode_hex(text)).flatten()
     }
 
-    /// Decodes a field's name into its byte string. `None` if the name is ordinary text.
+    /// Decodes a field name that stands for bytes, written as `0x` and hex digits. Returns `None` if the name is
+    /// ordinary text.
     pub fn name(&self, name: &str) -> Option<Vec<u8>> {
         let digits = name.strip_prefix("0x").filter(|_| self.names.contains(name))?;
         decode_hex(digits)

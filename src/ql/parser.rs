@@ -60,8 +60,9 @@ pub(crate) fn parse_measured(script: &[u8], parameters: &Parameters) -> Result<(
     }
     let mut parser = Parser::new(script, parameters);
     for value in parameters.values() {
-        // Each parameter counts once towards the script's limit on values, in addition to each use in a statement. Its
-        // bytes are not counted here, because they were limited when the parameter was parsed.
+        // The values in each parameter count towards the script's limit on values: once here, and again wherever a
+        // statement uses the parameter. Its bytes are not counted here, because they were limited when the parameter
+        // was parsed.
         let values = ScriptSize::of(value).values;
         let script_size = ScriptSize { values, copied: 0 };
         parser

@@ -49,7 +49,8 @@ impl<'a> CopiedRecord<'a> {
     }
 }
 
-/// A batch of at least one record, with leader epoch 0 and no producer id. Its offsets may have gaps.
+/// A batch of records that are copied from another cluster. It has at least one record, leader epoch 0 and no producer
+/// id. Its offsets may have gaps.
 #[derive(Debug)]
 pub struct CopiedBatch {
     header: BatchHeader,

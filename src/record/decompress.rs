@@ -24,7 +24,7 @@ enum Codec<'a> {
     Zstd(zstd::stream::read::Decoder<'a, &'a [u8]>),
 }
 
-/// The decompressed records of one batch, chunk by chunk.
+/// Decompresses the records of one batch, a piece at a time.
 pub(super) struct Decompressor<'a> {
     codec: Codec<'a>,
     chunk: Vec<u8>,

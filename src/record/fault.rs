@@ -10,13 +10,13 @@ pub enum RecordFault {
     /// A varint with more bits than its field.
     #[error("a number exceeds the size of its field")]
     WideNumber,
-    /// A negative length (below -1 where -1 means null), or one that exceeds its record.
+    /// A length is negative, or reaches beyond the end of its record. In a field that may be null, -1 is valid.
     #[error("invalid length {0} in a record")]
     Length(i64),
-    /// The fields don't end exactly at the record's length.
+    /// The record's fields take more or fewer bytes than its length says.
     #[error("the fields of a record don't match its length")]
     Unfilled,
-    /// Offset deltas must count up from 0.
+    /// A record has the wrong offset delta. The deltas must count up from 0.
     #[error("offset delta {found}, expected {expected}")]
     OffsetDelta {
         /// The expected offset delta, which is the record's index in the batch.

@@ -115,7 +115,7 @@ impl BatchHeader {
         })
     }
 
-    /// Whether the producer or the broker set the timestamps.
+    /// Says who set the timestamps: the producer or the broker.
     pub fn timestamp_type(&self) -> TimestampType {
         if self.attributes & 0x08 != 0 {
             TimestampType::LogAppendTime

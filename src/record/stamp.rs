@@ -15,7 +15,7 @@ pub struct Restamped {
 }
 
 impl Restamped {
-    /// Joins both parts. Copies the records.
+    /// Copies `head` and `rest` into one buffer, which holds the whole batch.
     pub fn to_bytes(&self) -> Bytes {
         [&self.head[..], &self.rest].concat().into()
     }

@@ -13,8 +13,8 @@ use crate::Offset;
 
 /// The byte position in a batch at which the length field ends.
 const LENGTH_END: usize = 12;
-/// The byte position in a batch at which the magic byte ends. If fewer bytes than this follow a batch, they count as
-/// padding and not as a second batch.
+/// The byte position in a batch at which the magic byte ends. Trailing data after a batch counts as a second batch only
+/// if it is at least this long. Shorter data counts as padding.
 const MAGIC_END: usize = 17;
 /// Smallest valid value of the length field, over all batch versions.
 const MIN_LENGTH: i32 = 14;
@@ -82,7 +82,7 @@ pub enum RecordBatchError {
     /// The input is empty, or shorter than the header's length field says.
     #[error("incomplete record batch of {sent} bytes")]
     NoBatch {
-        /// Number of bytes sent.
+        /// The size of the input that the client sent, in bytes.
         sent: usize,
     },
     /// The length field is too small for any batch.

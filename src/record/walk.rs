@@ -101,7 +101,8 @@ fn check_record(
     Ok(RecordSummary { timestamp, has_key })
 }
 
-/// Validates the next record of a compressed batch, of which only a chunk is in memory.
+/// Validates the next record of a compressed batch. It decompresses the record in steps, so the whole record need not
+/// fit into memory.
 #[inline]
 fn walk_record(
     input: &mut Decompressor<'_>,
@@ -172,7 +173,7 @@ fn within(len: i32, position: u64, end: u64) -> Result<usize, RecordFault> {
 
 /// Skips `left` bytes, which must be valid UTF-8.
 fn skip_utf8(input: &mut Decompressor<'_>, mut left: usize) -> Result<(), RecordFault> {
-    // The start of a character that is split over two chunks. It is completed byte by byte.
+    // The first bytes of a character that the previous read has cut off. The rest is read byte by byte.
     let mut split = Vec::new();
     while left > 0 {
         let mut text = input.read(if split.is_empty() { left } else { 1 })?;

@@ -32,7 +32,8 @@ pub(crate) const MAX_RESPONSE_BYTES: usize = 4 << 20;
 pub(crate) struct Registered {
     pub(crate) schema: String,
     id: Option<u32>,
-    /// The schema's subject. Outside the default context, it begins with the context: `:.staging:payments-value`.
+    /// The schema's subject. If the subject is not in the registry's default context, it begins with the name of its
+    /// context: `:.staging:payments-value`.
     pub(crate) subject: Option<String>,
     /// The schema's type, such as `PROTOBUF` or `JSON`. Absent for Avro.
     #[serde(rename = "schemaType")]
@@ -107,10 +108,10 @@ impl RegistryClient {
                 let mut in_context = url.clone();
                 in_context.query_pairs_mut().append_pair("subject", subject);
                 match self.schema(with_deleted(in_context.clone())).await {
-                    // Request the id again, this time without a subject. The subject only selects the registry context
-                    // (a namespace of schema ids). It may not exist, for example if the producer names subjects after
-                    // record types. Confluent's registry then falls back to the default context, but other registries
-                    // may report the schema as unknown.
+                    // Request the schema by its id again, this time without a subject. The subject only selects the
+                    // registry context (a namespace of schema ids). The subject may not exist, for example if the
+                    // producer names subjects after record types. Confluent's registry then falls back to the default
+                    // context, but other registries may report the schema as unknown.
                     Err(SchemaFailure::Unknown) => url,
                     found => return Ok((in_context.into(), found?)),
                 }
@@ -125,7 +126,7 @@ impl RegistryClient {
         self.schema(with_deleted(url)).await
     }
 
-    /// Reads the latest version of a subject that is not deleted.
+    /// Reads the latest version of a subject, ignoring deleted versions.
     pub(crate) async fn latest(&self, subject: &str) -> Result<(SchemaId, Registered), SchemaFailure> {
         let latest = self
             .schema(self.url(&["subjects", subject, "versions", "latest"]))

@@ -1,4 +1,5 @@
-//! The HTTP client of the registry. The connector also uses it for deliveries and tokens.
+//! The HTTP client for requests to the schema registry. The connector also uses it to deliver records and to fetch
+//! OAuth tokens.
 
 use crate::ConfigError;
 use reqwest::{Certificate, Client, Url, redirect};

@@ -43,8 +43,8 @@ impl JsonSchema {
 
     pub(crate) fn decode(&self, bytes: &[u8], validate: bool) -> Result<Box<RawValue>, String> {
         let value = json::verbatim(bytes)?;
-        // Skip validation for records of Kafka Connect's converter, because they break their own schema: it declares a
-        // decimal as a number, but the converter writes base64.
+        // Skip validation for records that Kafka Connect's converter wrote, because they violate their own schema. The
+        // schema declares a decimal as a number, but the converter writes base64.
         if self.conversion.is_some() {
             return Ok(convert(self.conversion.as_ref(), &value));
         }
@@ -55,7 +55,8 @@ impl JsonSchema {
         Ok(value)
     }
 
-    /// Checks that a value is fit to be published under this schema.
+    /// Checks a value before it is published. It must be valid JSON and, if the feature `validation` is enabled, match
+    /// this schema.
     pub(crate) fn validate(&self, value: &RawValue) -> Result<(), String> {
         let value = json_tree::parse(value.get()).map_err(|e| format!("not valid JSON: {e}"))?;
         #[cfg(feature = "validation")]

@@ -1,6 +1,9 @@
 //! Converts between records and typed JSON, by the schemas of a Confluent-compatible Schema Registry. The connector and
 //! the console share it. `docs/connect/types.md` describes the JSON.
 //!
+//! The drawing shows the modules that decode a record. `frame` finds the schema id. `registry` takes that schema from
+//! its cache, or downloads and compiles it. The module for the schema's format then produces the JSON.
+//!
 //! ```text
 //!   bytes, headers -> frame: which schema, where the payload begins
 //!                  -> registry: its cache, or client + references -> schema: compiled once

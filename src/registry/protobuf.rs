@@ -60,9 +60,9 @@ impl<I> ProtobufSchema<I> {
         })
     }
 
-    /// Decodes a Protobuf message. Confluent's message indexes select its type. If the schema id came in a record
-    /// header, `header_rest` has the bytes after that id, and the indexes are read from there. Otherwise they are read
-    /// from the start of `bytes`.
+    /// Decodes a Protobuf message. Its type is given by Confluent's message indexes, which locate the type in the
+    /// `.proto` file. If the schema id came in a record header, the indexes are read from `header_rest`, the header's
+    /// bytes after that id. Otherwise they are read from the start of `bytes`.
     pub(crate) fn decode(&self, header_rest: Option<&[u8]>, bytes: &[u8]) -> Result<(Value, &I), String> {
         let (path, payload) = match header_rest {
             Some(rest) => (message_indexes(rest)?.0, bytes),

@@ -3,7 +3,7 @@
 use super::client::{MAX_RESPONSE_BYTES, Reference, Registered, RegistryClient, SchemaFailure};
 use super::schema::SchemaSource;
 
-/// The maximum length of a chain of references.
+/// The maximum depth of schema references, where a schema refers to a second one, that one to a third, and so on.
 const MAX_DEPTH: usize = 20;
 
 /// The maximum number of schemas that one schema may refer to, directly or indirectly.

@@ -37,7 +37,7 @@ pub struct Timing {
     /// How many times a schema is requested while the registry reports it as unknown. A follower of the registry may
     /// not have a new schema yet.
     pub attempts: u32,
-    /// The pause between two requests for an unknown schema.
+    /// The pause before the registry is asked again for a schema that it did not know.
     pub pause: Duration,
     /// How long the cache remembers that a schema is unknown or unusable.
     pub refusal: Duration,

@@ -54,7 +54,8 @@ impl Temporal {
         })
     }
 
-    /// RFC 3339 text, or the number itself if RFC 3339 cannot express it.
+    /// Converts `number`, a date or time of this type, to RFC 3339 text. Returns the number itself if RFC 3339 can't
+    /// express it.
     pub(crate) fn json(self, number: i64) -> Value {
         let date_time = |units: i64| {
             let nanoseconds = number.rem_euclid(units) * (NANOS / units);

@@ -100,7 +100,7 @@ impl RespPeer {
         matches!(self.subject(), Subject::User(_)) || self.shared.is_open()
     }
 
-    /// The command limits that apply to the connection now.
+    /// The limits on the size of this connection's commands. Stricter limits apply until the client has authenticated.
     pub fn limits(&self) -> CommandLimits {
         if self.is_authenticated() {
             self.shared.config.limits

@@ -110,8 +110,8 @@ struct RespConnection<'s> {
     decoder: CommandDecoder,
     /// Received bytes that are not a complete command yet.
     buffer: BytesMut,
-    /// How many bytes the input buffer may currently hold. This doubles when the buffer is full, once memory permits
-    /// for the growth are acquired.
+    /// How many bytes the input buffer may currently hold. When the buffer is full, the connection acquires memory
+    /// permits for the growth, and then doubles this limit.
     buffer_size: usize,
     /// Memory permits for the part of `buffer` beyond [`READ_AHEAD_BYTES`].
     part: BytePermit,
@@ -236,8 +236,8 @@ impl RespConnection<'_> {
         Ok(got)
     }
 
-    /// Shrinks the input buffer if it has grown beyond `READ_AHEAD_BYTES`, after `command` was taken from it. If the
-    /// remaining input fits into that size, also releases the buffer's memory permits.
+    /// Call this after `command` was taken from the input buffer. Shrinks the buffer if it has grown beyond
+    /// `READ_AHEAD_BYTES`. If the remaining input fits into that size, also releases the buffer's memory permits.
     fn free_buffer(&mut self, command: &Command) {
         if command.weight() > READ_AHEAD_BYTES || self.buffer_size > READ_AHEAD_BYTES {
             self.buffer = BytesMut::from(&self.buffer[..]);
@@ -372,7 +372,8 @@ impl RespConnection<'_> {
         Ok(())
     }
 
-    /// Queues a command for EXEC. No XADD is pending, because MULTI waited for all earlier commands.
+    /// Queues a command for EXEC. The reply can be written at once: MULTI waited for all earlier commands, so no
+    /// earlier XADD still awaits its reply.
     async fn queue(&mut self, start: &CommandStart, request: Request) -> io::Result<()> {
         let Some(transaction) = &mut self.session.transaction else {
             return Ok(());

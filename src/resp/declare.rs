@@ -57,7 +57,8 @@ fn define_topic(call: &RespCall<'_>, raw: &[u8]) -> Result<CatalogCommand, RespE
     let names = call.shared.config.names.for_scope(&view, scope);
     let path = names.parse(&view, &key.name)?;
     let mut commands = Vec::new();
-    // Only the database of plain names is created automatically on first use. Any other database must already exist.
+    // With plain names, the default database is created automatically on first use. Any other database must already
+    // exist.
     let plain = names.plain_database();
     if plain.is_some_and(|plain| plain.0 == path.namespace && plain.1 == path.database) {
         commands = view.commands_to_define(path.namespace, path.database);

@@ -114,7 +114,7 @@ pub struct CommandDecoder {
 enum Stage {
     #[default]
     Start,
-    /// An inline command, and how many of its bytes were searched for a line end.
+    /// An inline command is being read. The value is the number of bytes that were already searched for a line end.
     Words(usize),
     Array(Array),
 }
@@ -320,7 +320,8 @@ fn word<'a>(line: &'a [u8], out: &mut BytesMut) -> Result<&'a [u8], ProtocolErro
     }
 }
 
-/// Parses an escape sequence after its backslash. Returns the byte and the length of the sequence.
+/// Parses an escape sequence. `rest` begins after the backslash. Returns the byte that the sequence stands for, and how
+/// many bytes of `rest` it takes.
 fn escape(rest: &[u8]) -> Option<(u8, usize)> {
     if let [b'x', high, low, ..] = rest
         && let (Some(high), Some(low)) = (char::from(*high).to_digit(16), char::from(*low).to_digit(16))

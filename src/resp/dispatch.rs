@@ -14,7 +14,7 @@ use super::{barrier, groups, locks, read, session};
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 
-/// How long a command may take.
+/// Classifies commands by how long they can take to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CommandDuration {
     Short,
@@ -24,7 +24,7 @@ pub(crate) enum CommandDuration {
     MayBlock,
 }
 
-/// A command with its table entry, if it has one.
+/// A received command, with its row in the command table. An unknown command has no row.
 pub(crate) struct Request {
     pub command: Command,
     /// The command's index in the command table, or [`UNKNOWN`].

@@ -59,7 +59,8 @@ fn text(value: &RawValue) -> Cow<'_, str> {
     }
 }
 
-/// Writes a record as a stream entry. `documents` is true if TessariQL or XADD appended the record.
+/// Writes a record as a stream entry. The caller sets `documents` if TessariQL or XADD appended the record. The entry
+/// then omits the record's key and the header `TYPES_HEADER`.
 pub(crate) fn write(record: &RecordView<'_>, documents: bool, id: &str, out: &mut Vec<u8>) {
     let object = record
         .value

@@ -122,7 +122,7 @@ impl From<ErrorKind> for RespError {
                 return Self::new(ErrorWord::BusyGroup, "Consumer Group name already exists");
             }
             (ErrorKind::NotWritable, _) => ErrorWord::ReadOnly,
-            // The text says that the outcome is unknown. `TRYAGAIN` would make clients repeat the command.
+            // Reply with `ERR`, because `TRYAGAIN` would make clients repeat a command that may have taken effect.
             (ErrorKind::OutcomeUnknown(_), _) => ErrorWord::Err,
             (_, Code::Retry | Code::Unavailable) => ErrorWord::TryAgain,
             (_, Code::Unauthenticated) => ErrorWord::NoAuth,

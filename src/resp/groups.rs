@@ -31,7 +31,7 @@ use ql::exec::{check_writable, retry_without_leader};
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
-/// Bytes of stored batches that one request to a leader reads.
+/// How many bytes of stored batches to read with one request to a partition's leader.
 const READ_BYTES: usize = 1 << 20;
 
 /// A Redis consumer group with its stream. The caller's permission to use the group is already checked.
@@ -41,7 +41,8 @@ struct StreamGroup<'c> {
     queue: Arc<Queue>,
 }
 
-/// The stream of a key, if the caller may read it and do `action` with the group. `None` if it does not exist.
+/// Finds the stream that `key` names. Returns `None` if it does not exist. Fails unless the caller may read the stream
+/// and do `action` with the group.
 fn find_stream(
     call: &RespCall<'_>,
     action: Action,
@@ -119,7 +120,8 @@ impl<'c> StreamGroup<'c> {
         QueuePartition::new(&self.queue, self.stream.index)
     }
 
-    /// Retries a request during an election, because Redis consumers do not expect transient errors.
+    /// Runs `request`, and retries it while the range elects a leader, because Redis consumers do not expect transient
+    /// errors.
     async fn retry<T, F: Future<Output = QueueResult<T>>>(&self, request: impl Fn() -> F) -> Result<T, RespError> {
         let attempt = || async {
             match request().await {

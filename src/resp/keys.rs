@@ -18,7 +18,7 @@ const MAX_SHOWN_BYTES: usize = 200;
 pub(crate) struct Key<'a> {
     /// The topic's name.
     pub name: Cow<'a, str>,
-    /// The partition, if the key has one.
+    /// The partition, if the Redis key names one.
     pub partition: Option<u32>,
 }
 

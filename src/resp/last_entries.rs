@@ -70,8 +70,8 @@ impl StreamPartition {
     }
 }
 
-/// Moves `count` records back from the offset `end`, within the batches of `run`. Returns the offset reached, and the
-/// number of records still to go, which is 0 unless `run` had too few.
+/// Finds the offset that lies `count` records before the offset `end`, using only the batches in `run`. Returns that
+/// offset and 0. If `run` has too few records, returns the start of `run` and the number of records that are missing.
 fn step_back(run: &BatchRun, end: Offset, mut count: usize) -> Result<(Offset, usize), BatchDecodeError> {
     for batch in run.batches.iter().rev() {
         let reader = || RecordReader::new(&batch.bytes, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES);

@@ -8,7 +8,7 @@ pub(crate) enum RespVersion {
     /// RESP2, the initial version of every connection.
     #[default]
     Two = 2,
-    /// RESP3, after `HELLO 3`. It has maps and a single null.
+    /// RESP3, which a client selects with `HELLO 3`. Unlike RESP2, it has maps, and one null value for all types.
     Three = 3,
 }
 
@@ -35,7 +35,7 @@ impl Reply {
         Self::Bulk(text.into().into())
     }
 
-    /// The first word of an error reply.
+    /// If this reply is an error, its first word, such as `ERR`. `None` for any other reply.
     pub(crate) fn refused(&self) -> Option<ErrorWord> {
         match self {
             Self::Refused(refusal) => Some(refusal.word),

@@ -16,7 +16,7 @@ const REDIS_VERSION: &str = "7.2.0";
 const REFUSAL_PAUSE: Duration = Duration::from_millis(100);
 const MAX_CLIENT_NAME_BYTES: usize = 256;
 
-/// AUTH user password.
+/// Handles `AUTH user password`.
 pub(crate) async fn auth(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
     match (command.get(1), command.get(2)) {
         (Some(user), Some(password)) => authenticate(call, user, password).await,

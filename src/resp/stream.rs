@@ -42,7 +42,7 @@ pub(crate) struct EntryRange {
     pub first_whole: bool,
 }
 
-/// Encoded entries.
+/// Stream entries that are encoded for a reply.
 #[derive(Debug, Default)]
 pub(crate) struct EncodedEntries {
     bytes: Vec<u8>,
@@ -101,7 +101,7 @@ pub(crate) async fn wait_for_leader(broker: &Broker, topic: &Topic, index: u32) 
 }
 
 impl StreamPartition {
-    /// The stream that a key of `topic` stands for.
+    /// The partition of `topic` that the Redis key `key` names.
     pub(crate) fn new(key: &Key<'_>, topic: Arc<Topic>) -> Result<Self, RespError> {
         key.stream_of(&topic).map(|index| Self { topic, index })
     }
@@ -149,7 +149,8 @@ impl StreamPartition {
         Ok((id.unwrap_or(id::MIN), result.offsets))
     }
 
-    /// Reads the entries in `span`, and reserves the memory for them. `before` is the size of the reply so far.
+    /// Reads the entries in `span`, and reserves response memory for them. `before` is the number of bytes that the
+    /// reply already has.
     pub(crate) async fn read_entries(
         &self,
         call: &RespCall<'_>,

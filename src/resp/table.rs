@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-/// The handler of a command.
+/// Identifies a supported Redis command, and thus the code that handles it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CommandKind {
     Auth,

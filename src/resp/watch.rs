@@ -1,5 +1,5 @@
-//! Notifies connections of catalog changes. Blocked reads are woken when topics or permissions change, and all
-//! connections when users change. Other changes, such as new producer ids, are filtered out.
+//! Notifies connections of catalog changes. A change of users or permissions wakes all connections. A change of topics
+//! wakes only blocked reads. Other changes, such as new producer ids, wake nothing.
 
 use super::call::RespContext;
 use std::sync::Arc;

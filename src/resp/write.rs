@@ -42,8 +42,8 @@ pub(crate) async fn xadd(peer: &RespPeer, request: &Request) -> Result<Option<Pr
     let catalog = call.shared.broker.catalog();
     let version = catalog.view().version();
     let prepared = prepare(&call, command).await;
-    // Redis clients do not retry a refused XADD, so a refusal must not be based on an outdated catalog. Take a read
-    // barrier first, and validate the command again if the catalog has changed.
+    // Redis clients do not retry a refused XADD, so a refusal must not be based on an outdated catalog. Before
+    // refusing, take a read barrier, and validate the command again if the catalog has changed.
     if matches!(prepared, Ok(Some(_))) || Box::pin(catalog.confirm()).await?.version() == version {
         return prepared;
     }
@@ -138,8 +138,8 @@ pub(crate) async fn append(
         let mut trims = Vec::new();
         let mut responses = Vec::with_capacity(targets.len());
         for ((stream, trim, audit), appended) in targets.into_iter().zip(appended.await) {
-            // Write the trim's audit entry even if the append failed. Only a connection's first XADD with this trim is
-            // logged, so a successful retry would otherwise leave no trace.
+            // Write the trim's audit entry even if the append failed. Of a connection's XADD commands with the same
+            // trim, only the first has an audit entry, so a successful retry would not be logged.
             if let Some(entry) = audit {
                 entry.finish(&appended, |_| true);
             }
@@ -203,8 +203,8 @@ fn min_json_bytes<'a>(fields: impl ExactSizeIterator<Item = &'a [u8]>) -> usize 
     fields.map(<[u8]>::len).sum::<usize>() + around
 }
 
-/// Builds an object from field names and values. A value becomes a string, or bytes if it is not UTF-8. Also returns
-/// the encoded form of each name that is not UTF-8.
+/// Builds an object from `fields`, in which names and values alternate. A value becomes a string, or bytes if it is not
+/// UTF-8. A name that is not UTF-8 is encoded as text by `byte_name`. These encoded names are also returned as a list.
 fn object<'a>(mut fields: impl Iterator<Item = &'a [u8]>) -> Result<(Object, Vec<String>), RespError> {
     let mut object = Object::new();
     let mut byte_names = Vec::new();

@@ -144,9 +144,9 @@ pub(crate) async fn xread(call: &RespCall<'_>, command: &Command, protocol: Resp
     let mut cursors: Vec<_> = requested.streams.into_iter().map(cursor).collect();
     let mut changes = shared.changes.any.subscribe();
     let mut first = true;
-    // Without BLOCK, an empty reply tells the client that it has read everything. Before such a reply, confirm this by
-    // asking the partitions' leaders for their end offsets. A blocking client needs no such check, as it reads again
-    // anyway.
+    // Without BLOCK, an empty reply tells the client that it has read everything. Confirm that this is true before
+    // replying, by asking the partitions' leaders for their end offsets. A blocking client needs no such check, as it
+    // reads again anyway.
     let mut must_confirm = requested.block.is_none();
     loop {
         changes.mark_unchanged();

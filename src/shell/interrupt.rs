@@ -8,7 +8,7 @@ use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How often a wait checks whether it should end.
+/// While the shell waits for work on another thread, how often it checks for Ctrl-C or a timeout.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The flags that the handlers of Ctrl-C share.

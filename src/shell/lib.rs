@@ -94,9 +94,9 @@ impl Shell {
         Self { view, ..self }
     }
 
-    /// Runs `script`, or else the script in `file`. If neither is given, or if `file` is `-`, the script comes from
-    /// standard input. If neither is given and standard input is a terminal, starts the interactive shell. Prints
-    /// results to standard output and errors to standard error.
+    /// Runs `script` if it is given, and otherwise the script in `file`, where `-` means standard input. With neither,
+    /// starts the interactive shell if standard input is a terminal, and otherwise reads the script from standard
+    /// input. Prints results to standard output and errors to standard error.
     pub fn run(mut self, script: Option<String>, file: Option<&Path>) -> ShellOutcome {
         let mut run_script = |script: String| self.once(&script, &mut io::stdout(), &mut io::stderr());
         let outcome = match (script, file) {

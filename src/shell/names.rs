@@ -19,9 +19,9 @@ pub(super) struct Names {
 }
 
 impl Names {
-    /// Lists the names of this kind, quoted as statements need them. `typed` is what the user has typed of the name. A
-    /// topic's full name is completed part by part. Databases are listed for `namespace`, or else for the selected
-    /// namespace.
+    /// Lists the existing names for a placeholder `kind` such as `<topic>`, quoted as statements need them. `typed` is
+    /// the part of the name that the user has typed. A topic's full name is completed part by part. Databases are
+    /// listed for `namespace`, or else for the selected namespace.
     pub(super) fn of(&self, kind: &str, typed: &str, namespace: Option<&str>) -> Vec<String> {
         match kind {
             "<topic>" => self.topics(typed),

@@ -1,4 +1,4 @@
-//! Questions on the terminal.
+//! Prompts the user for input on the terminal, such as a name or a password.
 
 use auth::MAX_PASSWORD;
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr};

@@ -37,14 +37,14 @@ struct Credentials {
     name: Option<String>,
     /// The `Authorization` header with the password.
     password: Option<Zeroizing<String>>,
-    /// The `Authorization` header with a session token. It takes precedence, because a node needs much longer to check
-    /// a password.
+    /// The `Authorization` header with a session token. It is preferred to the password, because a node checks a token
+    /// much faster.
     session: Option<Zeroizing<String>>,
     /// True if the node did not open a session, for example because it has no users. The shell does not try again.
     no_session: bool,
 }
 
-/// A node's response to the question whether a list of members has joined its store.
+/// Whether all members in a given list have joined a node's store, according to that node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Formation {
     /// All listed members have joined the node's store.
@@ -123,7 +123,8 @@ impl Remote {
         };
     }
 
-    /// Exchanges the password for a session. Call this before many requests.
+    /// Exchanges the password for a session token, which later requests send instead. This is worth doing before a long
+    /// series of requests.
     pub(super) fn open_session(&self) {
         let needed = {
             let user = self.user.lock();

@@ -145,7 +145,7 @@ fn reassignments(reassignments: &Value) -> String {
     )
 }
 
-/// Formats a duration, which may also be given as a number of seconds, as in JSON.
+/// Formats a duration. Also accepts an integer number of seconds, which is how JSON responses represent durations.
 fn time(value: &Value) -> Option<String> {
     match value {
         Value::Duration(time) => Some(age(time.as_secs())),

@@ -11,7 +11,8 @@ pub(super) type Row = Vec<(String, Value)>;
 
 /// Columns that come first, in this order. The others are sorted by name.
 const FIRST_COLUMNS: [&str; 5] = ["namespace", "database", "name", "partition", "position"];
-/// How many characters of the last column must fit beside the other columns. The terminal wraps the rest.
+/// A table is used only if the terminal has space for the other columns plus this many characters of the last column.
+/// The terminal wraps the rest of that column.
 const MIN_LAST_COLUMN_WIDTH: usize = 20;
 
 /// How tables are laid out.
@@ -103,7 +104,7 @@ struct Column<'r> {
     name: &'r str,
     cells: Vec<String>,
     width: usize,
-    /// Numbers are aligned on the right.
+    /// Right for a column of numbers, and otherwise left.
     alignment: Alignment,
 }
 
@@ -194,8 +195,8 @@ fn is_table(value: &Value) -> bool {
     !items.is_empty() && items.iter().all(|item| matches!(item, Value::Object(_)))
 }
 
-/// Converts a list of objects to rows. If an object has a list in a field named `each`, it gives one row for each item
-/// of that list. An example is a topic with its partitions.
+/// Converts a list of objects to rows. An object with a list in its field `each` becomes one row per item of that list.
+/// For example, a topic becomes one row per partition.
 fn rows(items: Vec<Value>) -> Vec<Row> {
     let mut rows = Vec::new();
     for item in items {

@@ -9,7 +9,7 @@ use std::io::{IsTerminal, stderr, stdout};
 /// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
-    /// Tables, with bytes as text where they are text.
+    /// Tables. Bytes are shown as text where possible.
     Table,
     /// TessariQL, which can be parsed again.
     Tessariql,
@@ -21,7 +21,7 @@ pub(super) struct View {
     pub(super) tables: bool,
     /// Whether to show lists in place of tables.
     pub(super) expanded: bool,
-    /// Whether a terminal shows the responses.
+    /// Whether standard output is a terminal.
     terminal: bool,
     /// Whether errors underline the faulty part of the script.
     underlines_errors: bool,

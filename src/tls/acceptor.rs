@@ -24,7 +24,7 @@ pub enum AcceptError {
          must begin with https or rediss"
     )]
     PlainText(TcpStream),
-    /// The handshake failed. The client got an alert if TLS has one for the cause.
+    /// The handshake failed. If TLS defines an alert for the cause, that alert was sent to the client.
     #[error("no TLS handshake: {0}")]
     Handshake(io::Error),
     /// The connection broke, or the client closed it before the handshake.

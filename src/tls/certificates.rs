@@ -105,7 +105,7 @@ pub(super) struct Certificates<T> {
 struct FileHashes {
     /// The hash of the files in use.
     active: u64,
-    /// The hash of files that the latest read found unusable for the first time. An operator may be halfway through
+    /// The hash of the files if the latest read was the first to find them unusable. An operator may be halfway through
     /// replacing them, so the error is logged only if the next read finds the same contents.
     suspect: Option<u64>,
     /// The hash of the unusable certificate files for which an error was already logged.
@@ -157,8 +157,8 @@ impl<T: FromFiles> Certificates<T> {
                 tracing::info!(certificate = %self.paths[0].display(), "a new certificate is in use");
                 Reload::Replaced
             }
-            // The error for these contents is already logged. Don't repeat it, even if a read in between saw a partly
-            // written file.
+            // The error for these file contents is already logged. Don't log it again, even if another reload has since
+            // read a partly written file.
             Err(_) if seen.reported == Some(hash) => Reload::Unchanged,
             Err(error) if was_suspect => {
                 seen.reported = Some(hash);
@@ -208,7 +208,7 @@ pub(super) fn read_file(path: &Path) -> Result<Vec<u8>, CertificateError> {
     Ok(bytes)
 }
 
-/// Parses the certificates in `pem`, at least one.
+/// Parses the certificates in `pem`. Fails if there are none, or if one is malformed.
 pub(super) fn chain(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     chain

@@ -63,8 +63,8 @@ impl<T> Watched<T> {
 impl NodeCertificate {
     /// Reads a certificate chain and its key, both PEM, and reads them again every two seconds and on SIGHUP.
     ///
-    /// An unusable pair is logged once per change, and the former pair stays in use. Open connections keep their
-    /// session.
+    /// If the files change and are then unusable, this is logged once, and the previous certificate and key stay in
+    /// use. A reload does not affect open connections.
     ///
     /// # Errors
     /// The certificate or its key can't be read or used.

@@ -1,5 +1,5 @@
-//! The memory that declarations are charged for. Each declaration is charged to the database or namespace that contains
-//! it, until the declaration is dropped.
+//! Accounts for the memory that declarations use. Each declaration is charged to the database or namespace that
+//! contains it, until the declaration is dropped.
 
 use super::CatalogState;
 use crate::accounts::Charge;
@@ -14,11 +14,12 @@ const ROW_BYTES: u64 = 64;
 /// The bytes of catalog capacity that a tenant is charged for each partition. They account for the space that the
 /// partition takes in responses that list its topic.
 const PARTITION_BYTES: u64 = 256;
-/// The bytes of catalog capacity that a namespace, a database or a user is charged. This is far more than the size of
-/// its row, to limit their number: some requests iterate over all of them.
+/// The bytes of catalog capacity that are charged for each namespace, database or user. The charge is far more than the
+/// size of a row. This keeps the number of these objects low, because some requests iterate over all of them.
 const CONTAINER_BYTES: u64 = 8 << 10;
 
-/// The size of a row in a snapshot, plus the row's memory in the indexes.
+/// The bytes of catalog capacity that a row is charged: its size in a snapshot, plus a fixed amount for its memory in
+/// the indexes.
 pub fn row_bytes(row: &impl Serialize) -> u64 {
     // Serializing can't fail, because rows have only strings and numbers.
     ROW_BYTES + serde_json::to_vec(row).map_or(0, |json| json.len() as u64)

@@ -1,9 +1,9 @@
-//! Dropped topics, remembered for topics that are declared again under the same name.
+//! Remembers dropped topics, in case a topic is declared again under the same name.
 //!
-//! Kafka clients address topics by name, so they continue with a new topic of the same name. But they ignore a leader
-//! whose epoch is below the last epoch that they saw. A leader epoch is the term of the partition's range, and terms
-//! only grow. The partitions of the new topic therefore go to the ranges of the dropped topic. If such a range was
-//! retired, the range that replaces it raises its term.
+//! Kafka clients address topics by name, so they continue with the new topic. But they ignore a leader whose epoch is
+//! below the last epoch that they saw. A leader epoch is the term of the partition's range, and a range's term only
+//! grows. So the new topic's partitions are placed in the ranges of the dropped topic. If such a range was retired, the
+//! range that replaces it raises its own term.
 
 use super::super::model::Topic;
 use super::MAX_PARTITIONS;

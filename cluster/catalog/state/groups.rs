@@ -51,8 +51,8 @@ impl CatalogState {
         }
     }
 
-    /// Whether the group scope that `scope_key` identifies was dropped. False for a scope that is too new to be in this
-    /// state of the catalog.
+    /// Whether the group scope that `scope_key` identifies was dropped. False for a scope that was declared so recently
+    /// that this state of the catalog does not have it yet.
     pub fn was_scope_dropped(&self, scope_key: ScopeKey) -> bool {
         let group_scope = scope_key.scope();
         let was_declared = match group_scope {
@@ -74,7 +74,7 @@ impl CatalogState {
         self.group_settings.keys()
     }
 
-    /// Sets or removes settings of a group. The settings are charged to the group scope, like declarations.
+    /// Sets or removes settings of a group. Their size is charged to the account of the group scope.
     pub(super) fn alter_group(
         &mut self,
         group_scope: &ScopeName,

@@ -134,7 +134,7 @@ impl CatalogState {
         Ok(())
     }
 
-    /// The empty ranges that their pools don't need for new partitions, the newest first.
+    /// The empty ranges that their pools don't need for new partitions. Within a pool, the newest comes first.
     pub fn spare_ranges(&self) -> Vec<RangeId> {
         let factors: BTreeSet<Option<u8>> = self.ranges().map(|row| row.replication).collect();
         let mut spare = Vec::new();
@@ -168,8 +168,8 @@ impl CatalogState {
         if founders.is_empty() {
             return;
         }
-        // If all ranges of the pool have too few voters, add a range for new partitions. That helps only if there are
-        // enough members for all its voters, and a majority of them is running.
+        // If every range of the pool has too few voters, add a range for new partitions. Do so only if the new range
+        // would be better: there must be enough members for all its voters, and enough of them running for a quorum.
         let replicas = self.replicas(replication);
         let running = founders.iter().filter(|node| !self.avoided.contains(node)).count();
         let would_be_complete = founders.len() >= replicas && running > replicas / 2;

@@ -14,7 +14,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use storage::ids::{QueueId, TopicId};
 
-/// The limit on the declarations of all queues, in bytes.
+/// The most bytes that the declarations of all queues may take together.
 const MAX_QUEUE_BYTES: u64 = 64 << 20;
 
 /// The bytes that a queue is charged for each of its partitions, because listings and the backup have an entry for each
@@ -303,7 +303,7 @@ impl CatalogState {
         Ok(())
     }
 
-    /// Drops a topic's queues, and forgets its dropped message groups.
+    /// Drops a topic's queues. Also removes the catalog's list of the message groups that were dropped from this topic.
     pub(super) fn drop_queues_of(&mut self, topic: TopicId) {
         self.drop_queues(self.queues_of(topic).map(|queue| (topic, queue.id)).collect());
         self.queues.dropped.remove(&topic);

@@ -75,7 +75,8 @@ impl CatalogState {
         Ok(())
     }
 
-    /// Gives the chosen partitions to the child. Does nothing if the split is complete already.
+    /// Completes the split of `range`: moves the partitions that were chosen when the split began to `child`. Does
+    /// nothing if the split is complete already.
     pub(super) fn finish_split(&mut self, range: RangeId, child: RangeId, index: LogIndex) {
         let split = self.range(range).and_then(|row| row.split.clone());
         let Some(split) = split.filter(|split| split.child == child) else {

@@ -149,8 +149,8 @@ impl CatalogState {
     }
 }
 
-/// Whether `change` would alter the topic. A member proposes even a change that looks redundant, because its own view
-/// of the catalog may be outdated.
+/// Whether `change` would alter the topic. Changes without an effect do reach the catalog: a member can't filter them
+/// out, because its own view of the catalog may be outdated.
 fn differs(topic: &Topic, change: &TopicChange) -> bool {
     match change {
         TopicChange::Partitions(count) => topic.partitions.len() != *count as usize,

@@ -20,11 +20,11 @@ use storage::tasks;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// The deadline of a barrier. It is long enough for an election.
+/// How long a read barrier on the catalog may take. The time is long enough for an election.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The channel that wakes the callers who wait for the next read barrier, which starts when the running one ends. If
-/// that next barrier succeeds, a value is sent. If it fails, the sender is dropped. `None` while no barrier is running.
+/// The channel on which callers wait for the next read barrier. That barrier starts when the running one ends. If it
+/// succeeds, a value is sent, and if it fails, the sender is dropped. `None` while no barrier is running.
 pub(super) type NextRound = Mutex<Option<watch::Sender<()>>>;
 
 /// Rejected: this member's catalog may be outdated. Another member may be able to serve the request.

@@ -28,8 +28,8 @@ use tokio_stream::wrappers::ReceiverStream;
 
 /// The bytes of a stream's capacity that each command uses in addition to its own size.
 const COMMAND_OVERHEAD: usize = 1 << 10;
-/// The maximum number of commands that wait in the gRPC connection's send queue. They count as sent, so their outcome
-/// is `Unknown` if the connection breaks.
+/// The maximum number of commands that wait in the gRPC connection's send queue. These commands count as sent, so their
+/// outcome is `Unknown` if the connection breaks.
 const MAX_QUEUED_COMMANDS: usize = 4;
 
 /// The caller that waits for a command's response.
@@ -55,8 +55,8 @@ type Commands = mpsc::UnboundedReceiver<(Payload, Waiter)>;
 pub(super) struct ForwardStream {
     pub leader: NodeId,
     commands: mpsc::UnboundedSender<(Payload, Waiter)>,
-    /// One permit for each byte of capacity. A command holds its permits until it has an outcome. The semaphore is
-    /// closed when the stream ends.
+    /// Limits the bytes of commands in flight, with one permit for each byte. A command holds its permits until it has
+    /// an outcome. The semaphore is closed when the stream ends.
     capacity: Arc<Semaphore>,
 }
 

@@ -28,16 +28,17 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
-/// How long a request waits for a lease from the target member, in lease renewal intervals. A member that has just
-/// started or become reachable again grants the lease at the first renewal.
+/// How long a request waits for a lease from the target member, as a multiple of the interval between lease renewals. A
+/// member that has just started or become reachable again grants the lease at the next renewal.
 const LEASE_WAIT_RENEWALS: u32 = 2;
 
-/// The module that serves a forwarded request.
+/// The component that serves a forwarded request on the receiving member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ForwardEndpoint {
     /// The broker: reads from the member's ranges.
     Broker,
-    /// The Kafka port: complete client requests. They may change data.
+    /// The Kafka port, which serves whole Kafka requests that a member forwards for its clients. These requests may
+    /// change data.
     Kafka,
     /// The coordinator of consumer groups.
     Groups,
@@ -78,7 +79,7 @@ impl ResponseSender {
         // response until that member is certain to refuse the change. Otherwise the change could take effect after the
         // response.
         Origin::current().wait_for_fences().await;
-        // If the caller is gone, the handler will be dropped.
+        // Sending fails only if the caller is gone. The error can be ignored, because the handler will then be dropped.
         let _ = self.0.send(Ok(PeerResponse { part: Some(part) })).await;
     }
 }
@@ -182,8 +183,8 @@ impl Forward {
         Ok(part)
     }
 
-    /// Sends a request, and returns its response as a stream. The whole response must arrive in the time `within`, and
-    /// before the lease that this node holds from the member `to` expires.
+    /// Sends a request to the member `to`, and returns the response as a stream. The request fails if the response is
+    /// not complete after `within`. Except for a backup request, it also fails if this node's lease at `to` expires.
     pub async fn request_stream(
         &self,
         to: NodeId,

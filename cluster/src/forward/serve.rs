@@ -253,8 +253,8 @@ fn encode_outcome(outcome: Result<Applied, ProposeError>) -> ResponseMessage {
         Err(ProposeError::Late) => ResponseMessage::Revoked(proto::Revoked {}),
         // `TooLarge` should not occur here, because the sender checks the size before it forwards a command.
         Err(ProposeError::Unknown(_) | ProposeError::TooLarge(_)) => ResponseMessage::Unknown(proto::OutcomeUnknown {}),
-        // `Stalled` and `Fatal` are returned before anything is proposed. This node can't write, but another member may
-        // become the leader.
+        // Report `Stalled` and `Fatal` as `NotLeader` too. Both occur before anything is proposed, so the sender can
+        // safely retry. This node can't write, but another member may become the leader.
         Err(ProposeError::NotLeader { .. } | ProposeError::Stalled(_) | ProposeError::Fatal(_)) => {
             ResponseMessage::NotLeader(proto::NotLeader {})
         }

@@ -52,9 +52,9 @@ pub(crate) struct Ticket {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Fence {
     /// The sequence number of the last lease renewal sent before the tickets were revoked. The fence has passed once
-    /// the grantor confirms a later renewal, because that renewal no longer lists those tickets.
+    /// the member that granted the lease confirms a later renewal, because that renewal no longer lists those tickets.
     sequence: u64,
-    /// When the lease expires at the grantor, unless a later renewal arrives.
+    /// When the lease expires at the member that granted it, unless that member receives a later renewal.
     expires: Instant,
 }
 
@@ -173,7 +173,8 @@ impl AcquiredLease {
     /// little more than the lease's duration.
     pub async fn wait_for(&self, fence: Fence) {
         let mut confirmed = self.confirmed.subscribe();
-        // Ignore a timeout: by then the lease has expired at the granting member, which refuses all its tickets.
+        // Ignore a timeout. By then the lease has expired at the granting member, which therefore refuses all tickets
+        // of that lease.
         let _ = timeout_at(fence.expires, confirmed.wait_for(|last| *last > fence.sequence)).await;
     }
 }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 pub(crate) enum TicketState {
     /// The sender still waits for the outcome.
     Open,
-    /// The sender has given up this change.
+    /// The member that forwarded the change no longer waits for it, and has revoked its ticket.
     Revoked,
     /// The lease has expired, with all its tickets.
     Expired,

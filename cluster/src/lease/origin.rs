@@ -17,8 +17,8 @@ tokio::task_local! {
     static ORIGIN: Origin;
 }
 
-/// The requester of a task's work: a client connection or a member. It tells whether the requester has given up, in
-/// which case the work must change nothing. The default is the node itself, which never gives up. Cheap to clone.
+/// The client connection or member on whose behalf a task works. If that requester has given up, the task must change
+/// nothing. The default origin is the node itself, which never gives up. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Origin(Option<Arc<OriginState>>);
 
@@ -53,7 +53,7 @@ impl Origin {
         })))
     }
 
-    /// The origin of the calling task.
+    /// The requester of the calling task's work. Outside of `scope`, that is the node itself.
     pub fn current() -> Self {
         ORIGIN.try_with(Self::clone).unwrap_or_default()
     }
@@ -88,7 +88,7 @@ impl Origin {
         }
     }
 
-    /// Reports that the client has disconnected after it had `waited` for a response.
+    /// Reports that the client has disconnected. `waited` is how long it had waited for a response.
     ///
     /// In two cases the client may be retrying at another member, so its pending requests must change nothing:
     ///
@@ -114,12 +114,12 @@ impl Origin {
         }
     }
 
-    /// Waits until no receiver can still propose a forwarded change that this origin has stopped waiting for. Call this
-    /// before each response to the client, and before closing the connection. After either, the client goes on to newer
-    /// changes, which an abandoned change must not overwrite.
+    /// Waits until no other member can still propose a change that this origin has forwarded and then given up on. Call
+    /// this before each response to the client, and before closing the connection. The client then goes on to newer
+    /// changes, which the abandoned change must not overwrite.
     ///
-    /// Returns at once if all changes got an outcome, and otherwise within a little more than a lease's duration.
-    /// Cancel safe.
+    /// Returns at once if the outcomes of all forwarded changes are known. Otherwise the wait lasts at most slightly
+    /// longer than a lease. Cancel safe.
     pub async fn wait_for_fences(&self) {
         let Some(state) = &self.0 else { return };
         let next = || {

@@ -78,7 +78,7 @@ pub(super) struct TenureKeeper {
     pub voters: Vec<NodeId>,
     tenures: Tenures,
     lease: Duration,
-    /// Whether the current tenure began without a majority, and has not had a majority since.
+    /// Whether this member has been without contact to a majority ever since its current tenure began.
     lacks_majority: bool,
 }
 
@@ -115,8 +115,9 @@ impl TenureKeeper {
                 self.lacks_majority = false;
                 self.extend_from(at);
             }
-            // This node has not reached a majority since the tenure began, so it can't lose one: keep extending the
-            // tenure. The tenure then ends only if this node freezes, or when another member becomes reachable again.
+            // This node has not reached a majority since the tenure began, so it has no majority to lose. Keep
+            // extending the tenure. It then ends only if this node freezes, or when another member becomes reachable
+            // again.
             None if self.lacks_majority => self.extend_from(Instant::now()),
             None => {}
         }
@@ -138,9 +139,11 @@ impl TenureKeeper {
         }
     }
 
-    /// Extends the tenure until one lease duration after `renewed`, but never shortens it. Adding a catalog voter can
-    /// make the majority's last renewal look older. The tenure then keeps its end, which gives the new voter time to
-    /// confirm a renewal.
+    /// Extends the tenure until one lease duration after `renewed`, but never shortens it.
+    ///
+    /// `renewed` is normally the time of the last renewal that a majority of the catalog's voters confirmed. That time
+    /// can go backwards when a voter is added. The tenure then keeps its end, which gives the new voter time to confirm
+    /// a renewal.
     fn extend_from(&self, renewed: Instant) {
         let tenure = self.tenures.current();
         let lease = self.lease;

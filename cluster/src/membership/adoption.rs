@@ -3,12 +3,13 @@
 //! When a member is newly declared or has gone silent, the catalog's leader calls `Hello` at the member's address. What
 //! follows depends on the node that responds:
 //!
-//! - It belongs to this store: the member's row is bound to it, or it is noted as contacted. It then gets a replica of
-//!   the catalog.
-//! - It belongs to another store that has declarations: a join error is reported.
-//! - It has no store, or an empty one: it is adopted, and restarts as a member of this store. If the member had a node
-//!   before, that node has lost its disk, and is first removed from the row.
-//! - It has a damaged data directory: it is adopted if the directory is this member's, and the store can do without it.
+//! - The node belongs to this store: the catalog records it as the member's node, or notes that it was contacted. The
+//!   node then gets a replica of the catalog.
+//! - The node belongs to another store that has declarations: a join error is reported.
+//! - The node has no store, or an empty one: it is adopted, and restarts as a member of this store. If the member had a
+//!   node before, that previous node has lost its disk, and is first removed from the member's catalog row.
+//! - The node has a damaged data directory: it is adopted if the directory is this member's, and the store can do
+//!   without the directory's data.
 //!
 //! A node that lost its disk has forgotten its votes, so it must never return under its old id.
 
@@ -71,9 +72,9 @@ fn judge(
     may_replace: impl Fn(NodeId, Loss) -> Result<(), String>,
 ) -> Result<Finding, String> {
     let node = greeting.node;
-    // A banned node is normally told to empty its data directory, but not if it belongs to another store. After a
-    // rehearsal of a forced recovery, the recovered copy of the store bans the original store's nodes, which are still
-    // in use.
+    // A banned node is normally told to empty its data directory. Don't tell it so if it belongs to another store,
+    // because its data may still be in use. This happens when an operator rehearses a forced recovery on a copy of a
+    // store: the copy then bans the original store's nodes.
     let is_in_other_store = greeting.data_dir == DataDirState::Occupied && greeting.store != state.incarnation();
     if state.is_banned(node) && !is_in_other_store {
         return Err(format!(
@@ -123,8 +124,8 @@ fn judge(
     }
     let may_replace = |old| may_replace(old, loss).map_err(|why| format!("{} and can't replace it: {why}", stranger()));
     match (member.node, greeting.data_dir.former_ids()) {
-        // The member's catalog row no longer names its previous node. Read that node's id from the damaged data
-        // directory, and check that the store can do without that node's data.
+        // The member's catalog row names no node, and the new node has a damaged data directory. Take the id of the
+        // previous node from that directory, and check that the store can do without the previous node's data.
         (None, Some(ids)) => may_replace(ids.node.unwrap_or(node)).map(|()| Finding::Adopt(node)),
         (None, None) => Ok(Finding::Adopt(node)),
         (Some(wanted), _) if wanted == node => Ok(Finding::Adopt(node)),
@@ -155,12 +156,12 @@ fn check_owner(member: &Member, ids: FormerIds, state: &CatalogState) -> Result<
     ))
 }
 
-/// After a forced recovery, checks that the store may adopt the node at `member`'s address, if that address was
-/// inherited from the original store.
+/// After a forced recovery, checks that the store may adopt the node at `member`'s address. An address needs this check
+/// only if it was inherited from the original store.
 ///
 /// The recovery may be only a drill on a copy of the data. The original store then still runs at that address, and must
-/// not lose its node. If the surviving member's address has changed, this function assumes a drill, and fails until the
-/// operator declares `member`'s address again.
+/// not lose its node. This function assumes a drill if the member that was recovered now runs at another address than
+/// before. It then fails until the operator declares `member`'s address again.
 async fn check_inherited_address(store: &StoreHandles, state: &CatalogState, member: &Member) -> Result<(), String> {
     if member.inherited_at != member.at {
         return Ok(());
@@ -198,15 +199,16 @@ impl Adoptions {
         self.known.lock().join_errors.clone()
     }
 
-    /// Checks the members that have not joined or are silent. Returns at once; the checks run in the background.
+    /// Contacts the address of each member that has not joined or is silent, to look for a node that can join as that
+    /// member. Returns at once, and works in the background.
     pub fn check_members(&self, store: &StoreHandles, me: NodeId, state: &CatalogState, seen: &ClusterView) {
         let Some(id) = state.incarnation() else { return };
         for member in state.members().filter(|member| member.phase != MemberPhase::Leaving) {
             let Some(at) = member.at.clone() else { continue };
             let known = &mut *self.known.lock();
             let joined = |node| member.phase == MemberPhase::Joined || seen.replica(SYSTEM_RANGE, node).is_some();
-            // The member's node counts as part of the store from the moment it was found at the member's address. So if
-            // it loses its disk before it has finished joining, a new node can still replace it.
+            // A node counts as part of the store as soon as it was found at its member's address. This lets a new node
+            // take over the member even if the old node lost its disk before it had finished joining.
             let former = member.node.filter(|node| joined(*node) || member.was_found);
             let is_there =
                 |node| (former.is_none() || seen.live.contains(&node)) && (joined(node) || known.met.contains(&node));

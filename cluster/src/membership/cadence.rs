@@ -1,5 +1,5 @@
-//! Halves the rate of the membership control loop while nothing changes, because the loop causes much of an idle
-//! member's CPU use.
+//! Runs the membership control loop only half as often while nothing changes. This saves CPU, because the loop is much
+//! of an idle member's work.
 
 use std::time::Duration;
 use tokio::time::Instant;

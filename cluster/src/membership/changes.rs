@@ -19,8 +19,8 @@ pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(2);
 /// The pause before a range's leader transfer is tried again after a failure. Each failed transfer costs an election.
 ///
-/// `HoldDowns` normally prevents another transfer to the same member for a while. That is not enough, because a leader
-/// that must step down still picks that member if no other voter is ready.
+/// `HoldDowns` already bars the target of a failed transfer from leading for a while. This pause is needed too, because
+/// a leader that must step down picks even a barred member if no other voter is ready.
 const TRANSFER_BACKOFF: Duration = Duration::from_secs(15);
 
 #[derive(Default)]

@@ -12,13 +12,13 @@ use tokio::time::Instant;
 /// A replica is out of sync if it lacks an entry that was committed this long ago.
 const MAX_LAG_TIME: Duration = Duration::from_secs(5);
 
-/// The commit indexes that a range had at two past moments, for telling how long a replica has lagged. A field is
-/// `None` if no entry is known to have been committed at that moment.
+/// The commit indexes that a range had at two past moments. They show how long a replica has lagged. A field is `None`
+/// if no committed entry is known for its moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EarlierCommits {
     /// The commit index at the previous status report.
     pub previous: Option<u64>,
-    /// The commit index [`MAX_LAG_TIME`] ago.
+    /// The range's commit index as it was [`MAX_LAG_TIME`] before now.
     pub overdue: Option<u64>,
 }
 

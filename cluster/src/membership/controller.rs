@@ -47,8 +47,8 @@ impl Controller {
         started: Instant,
     ) -> BTreeSet<NodeId> {
         let limit = state.reassignments().replace_after_ms.map(Duration::from_millis);
-        // Declare no member absent just after this node has started or become the controller. It may lack their reports
-        // only because it was down or cut off itself.
+        // Declare no member absent just after this node has started or become the controller. Reports from other
+        // members may be missing only because this node itself was down or cut off.
         let Some(limit) = limit.filter(|limit| started.elapsed() >= *limit && self.since.elapsed() >= HIDDEN_AFTER)
         else {
             return BTreeSet::new();
@@ -106,8 +106,9 @@ pub fn system_goal(state: &CatalogState, known: &BTreeSet<NodeId>, seen: &Cluste
         }
     }
     let chosen = state.choose(candidates, MAX_CATALOG_VOTERS);
-    // The voters should keep a majority when any one rack fails. If the chosen voters would not, use the largest
-    // smaller set (of at least three) that would. If there is none, keep them all.
+    // A majority of the voters should survive the failure of any one rack. If that is not true of `chosen`, use the
+    // longest prefix of `chosen` for which it is true, but at least three voters. If there is no such prefix, use all
+    // of `chosen`.
     let mut counts = (3..=chosen.len()).rev();
     let count = counts.find(|count| state.crowded_rack(&chosen[..*count]).is_none());
     goal.voters = chosen[..count.unwrap_or(chosen.len())].iter().copied().collect();
@@ -115,7 +116,7 @@ pub fn system_goal(state: &CatalogState, known: &BTreeSet<NodeId>, seen: &Cluste
     goal
 }
 
-/// Whether a member that has a replica of the catalog should vote on it.
+/// Whether `node`, which has a replica of the catalog, should be a voter of the system range.
 pub fn is_due_to_vote(state: &CatalogState, seen: &ClusterView, node: NodeId) -> bool {
     let known = seen
         .range(SYSTEM_RANGE)
@@ -136,7 +137,8 @@ pub fn range_goal(state: &CatalogState, range: RangeId) -> Option<Goal> {
     })
 }
 
-/// Commands that update the rows of members, remove ranges, and raise the store version.
+/// The catalog commands that are due, judging by the status reports in `seen`. They update members, remove ranges, or
+/// raise the store version.
 fn commands(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
     let mut commands = Vec::new();
     for member in state.members() {
@@ -146,9 +148,9 @@ fn commands(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
             if member.reported != addresses {
                 commands.push(MemberCommand::ReportAddresses { node, addresses });
             }
-            // A member that is marked as joined can get data ranges. So mark it only once it has caught up with the
-            // catalog, and has its vote there if it is meant to have one. This way the catalog is replicated before the
-            // data is.
+            // Mark a member as joined only once it has caught up with the catalog, and has become a voter of the
+            // catalog if it is meant to be one. A joined member can get data ranges, so this replicates the catalog
+            // before the data.
             let holds_catalog = |replica: &ReplicaReport| {
                 replica.is_caught_up() && (replica.voter || !is_due_to_vote(state, seen, node))
             };
@@ -156,9 +158,9 @@ fn commands(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
                 commands.push(MemberCommand::Joined { node });
             }
         }
-        // Remove a leaving member once it holds no replica. The leader of each range that the member may have held must
-        // confirm that. A lost range has no leader to confirm it, so a member that may have its data stays for as long
-        // as that range exists.
+        // Remove a leaving member once it holds no replica. For each range that the member may have held, the range's
+        // leader must confirm that the replica is gone. A lost range has no leader to do so. A member that may have
+        // data of a lost range therefore stays for as long as that range exists.
         let is_empty = || holds_no_range(state, seen, node) && is_without(seen, SYSTEM_RANGE, node);
         if member.phase == MemberPhase::Leaving && is_empty() {
             commands.push(MemberCommand::Left { node });
@@ -176,7 +178,7 @@ fn commands(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
 }
 
 /// The ranges that should be marked as lost: they have no leader, and all their voters are silent and were dropped from
-/// the store. If such a voter returns later, it still hands the range over to other members.
+/// the store. If such a voter returns later, it hands the range over to other members despite the mark.
 fn lost(state: &CatalogState, seen: &ClusterView) -> impl Iterator<Item = RangeId> {
     let is_gone = |node: &NodeId| {
         let row = state.member(*node);
@@ -191,12 +193,12 @@ fn lost(state: &CatalogState, seen: &ClusterView) -> impl Iterator<Item = RangeI
     state.ranges().filter(lost).map(|row| row.id)
 }
 
-/// Empty ranges that can never have a majority again, because too many of their voters were dropped or lost their
-/// disks.
+/// Returns the empty ranges that can never have a majority again, because too many of their voters were dropped or lost
+/// their disks.
 fn useless(state: &CatalogState, seen: &ClusterView) -> impl Iterator<Item = RangeId> {
     let may_return = |node| !state.is_banned(node) || seen.live.contains(&node);
-    // Check whether any dropped member is gone for good. It may have been a voter of a range that was being reassigned,
-    // although that range's catalog row no longer names it.
+    // Check whether any dropped member is gone for good. Such a member may still be a voter of a range that was being
+    // reassigned, even if the range's catalog row no longer names it.
     let mut leaving = state.members().filter(|member| member.phase == MemberPhase::Leaving);
     let one_is_gone = leaving.any(|member| member.node.is_some_and(|node| !may_return(node)));
     let is_stranded = move |row: &RangeRow| match seen.range(row.id) {

@@ -11,7 +11,8 @@ use std::time::Duration;
 /// How often this node checks whether silent members have moved to another address.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Looks for silent members at the configured seed addresses and at their declared addresses, for ever.
+/// Periodically searches for members that have gone silent, in case their address has changed. Tries the seed addresses
+/// and the addresses in the catalog. Does nothing if no seed addresses are configured. Never returns.
 pub(super) async fn run(identity: &Identity, peers: &Peers) -> Infallible {
     if identity.seeds.is_empty() {
         return std::future::pending().await;

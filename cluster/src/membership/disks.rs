@@ -1,4 +1,5 @@
-//! What members derive from each other's reports about their disks and the state of their replicas.
+//! Draws conclusions from the members' reports about their disks and replicas, such as who should take over from a
+//! leader with an unhealthy disk.
 
 use super::gossip::ClusterView;
 use super::redundancy::Replica;
@@ -25,7 +26,8 @@ pub(super) fn successor(
     let candidates = ready.map(|(node, _)| *node).filter(may_lead);
     let (held_down, others): (Vec<NodeId>, _) = candidates.partition(|node| replicas[node].is_held_down);
     let candidates = if others.is_empty() { held_down } else { others };
-    // All leaderships are transferred at once, so use the range id to spread them over the candidates.
+    // The leaderships of all ranges are transferred at the same time. Choose by range id, so that they don't all go to
+    // the same candidate.
     let spread = || candidates.get(range.0 as usize % candidates.len().max(1)).copied();
     preferred.filter(|node| candidates.contains(node)).or_else(spread)
 }
@@ -40,8 +42,10 @@ pub(super) fn lacks_space(seen: &ClusterView, range: RangeId) -> bool {
     report.voters().any(|node| is_full(&node)) && writable.count() * 2 <= report.voters().count()
 }
 
-/// Returns `None` unless full disks leave the range without a writable majority ([`lacks_space`]). Otherwise picks the
-/// majority of voters that has the most free disk space, and returns the lowest free bytes among them.
+/// The free disk space, in bytes, that a majority of the range's voters still has. Among the voters with the most space
+/// that together form a majority, this is the space of the fullest one.
+///
+/// Returns `None` unless full disks leave the range without a writable majority ([`lacks_space`]).
 pub(super) fn shortage(seen: &ClusterView, range: RangeId) -> Option<u64> {
     if !lacks_space(seen, range) {
         return None;
@@ -49,7 +53,7 @@ pub(super) fn shortage(seen: &ClusterView, range: RangeId) -> Option<u64> {
     let report = seen.range(range)?;
     let heard = report.voters().filter(|node| report.members[node].heard);
     // A member that has not reported its free disk space yet counts as having unlimited space. Until that member
-    // reports, writes are limited only by the leader's check of the leader's own disk.
+    // reports, only the free space on the leader's own disk limits writes.
     let mut free: Vec<u64> = heard
         .map(|node| seen.load(node).map_or(u64::MAX, |load| load.disk_free))
         .collect();
@@ -58,12 +62,13 @@ pub(super) fn shortage(seen: &ClusterView, range: RangeId) -> Option<u64> {
     Some(free.into_iter().rev().take(majority).min().unwrap_or(0))
 }
 
-/// Like [`shortage`], but for a range that no leader reports on. Returns the lowest free bytes among the live `voters`
-/// whose disks are full. `None` if there is no such voter, if a leader reports, or if a majority can write.
+/// Like [`shortage`], but for a range on which no leader reports. Among the live `voters` whose disks are full, returns
+/// the free bytes of the one with the least space. `None` if there is no such voter, if a leader reports, or if a
+/// majority can write.
 ///
-/// A member with a full disk accepts more log entries than usual if it knows that the range lacks a writable majority.
-/// It normally learns that from the leader's report. But a new leader reports only after its first commit, and that
-/// commit may need the member with the full disk.
+/// A member with a full disk accepts more log entries than usual if it knows that full disks keep a majority of the
+/// range from writing. It normally learns that from the leader's report. But a new leader reports only after its first
+/// commit, and that commit may need the member with the full disk.
 pub(super) fn shortage_without_leader(seen: &ClusterView, range: RangeId, voters: &[NodeId]) -> Option<u64> {
     let live = voters.iter().filter(|node| seen.live.contains(node));
     let (full, writable): (Vec<NodeId>, _) = live.partition(|node| seen.disk(**node) == DiskState::Full);
@@ -75,7 +80,7 @@ pub(super) fn shortage_without_leader(seen: &ClusterView, range: RangeId, voters
         .min()
 }
 
-/// Whether clients should avoid `me`, because its disk is full or slow while most members have healthy disks.
+/// Whether clients should avoid the member `me`. True if its disk is full or slow, and most members have healthy disks.
 pub(super) fn avoids_clients(state: &CatalogState, seen: &ClusterView, me: NodeId) -> bool {
     let members: Vec<NodeId> = state.members().filter_map(|member| member.node).collect();
     let is_healthy = |node: NodeId| {

@@ -35,7 +35,7 @@ pub struct ReplicaReport {
     /// Whether the replica lacks entries that the leader has purged. The replica then starts from a snapshot, and
     /// copies the records from other members. `lag_bytes` does not include these records.
     pub is_copying: bool,
-    /// Whether the replica lacks entries that were already committed at the leader's previous report.
+    /// Whether the replica lacks entries that were already committed when the leader made its previous status report.
     pub lacks_committed: bool,
     /// Whether the replica lacks entries that were committed several seconds ago.
     pub is_stalled: bool,
@@ -164,8 +164,8 @@ pub struct ClusterView {
     pub reports: BTreeMap<NodeId, Arc<StatusReport>>,
     /// Members with a recent report.
     pub live: BTreeSet<NodeId>,
-    /// The members that have been silent for so long that their replicas are replaced. Only the controller fills this
-    /// set.
+    /// The members that have been silent for so long that their replicas are reassigned to other members. Only the
+    /// controller fills this set.
     pub absent: BTreeSet<NodeId>,
     /// The term and the leader of each range. If several live members report that they lead a range, the highest term
     /// wins.
@@ -200,7 +200,7 @@ impl Gossip {
         &self.reporting_within(SILENT_AFTER) - &*self.ended.lock()
     }
 
-    /// The members whose last report is more recent than `silence`.
+    /// The members whose last status report arrived less than `silence` ago.
     pub fn reporting_within(&self, silence: Duration) -> BTreeSet<NodeId> {
         let reported = self.reported.lock();
         let lately = reported.iter().filter(|(_, (_, at))| at.elapsed() < silence);
@@ -232,7 +232,7 @@ impl Gossip {
         self.view_within(SILENT_AFTER)
     }
 
-    /// Like [`Self::seen`], but a member counts as live if its last report is more recent than `silence`.
+    /// Like [`Self::seen`], but a member counts as live if the age of its last report is less than `silence`.
     pub fn view_within(&self, silence: Duration) -> ClusterView {
         self.view(self.reporting_within(silence))
     }
@@ -278,7 +278,7 @@ impl ClusterView {
         self.reports.get(&self.leading(SYSTEM_RANGE)?)?.join_errors.get(&member)
     }
 
-    /// The latest leader of a range, if that member has sent a status report recently.
+    /// The live member that reports leading `range` in the highest term. `None` if no live member reports leading it.
     pub fn leading(&self, range: RangeId) -> Option<NodeId> {
         self.leaders.get(&range).map(|(_, node)| *node)
     }

@@ -30,8 +30,8 @@ pub(super) struct HoldDowns {
     starting: BTreeSet<NodeId>,
 }
 
-/// A member that is expected to lead a range. Either it is the preferred leader and leads already, or it is the target
-/// of a leader transfer. If another member leads instead, this member counts as having lost the leadership.
+/// A member that is expected to lead a range: either the preferred leader, if it leads already, or the target of a
+/// leader transfer. If another member leads instead, the expected leader counts as having lost the leadership.
 #[derive(Clone, Copy)]
 struct ExpectedLeader {
     node: NodeId,
@@ -50,8 +50,8 @@ struct HoldDown {
 }
 
 impl HoldDowns {
-    /// Detects members that have lost a leadership unexpectedly. Call this in each round of the control loop, with all
-    /// ranges and their preferred leaders.
+    /// Detects members that have unexpectedly lost the leadership of a range. Call this in each round of the control
+    /// loop, with all ranges and their preferred leaders.
     pub fn observe(
         &mut self,
         seen: &ClusterView,

@@ -1,4 +1,5 @@
-//! Keeps the `peer` module supplied with this node's status, and with the other members' addresses from the catalog.
+//! Gives the `peer` module this node's status and the other members' addresses from the catalog, and keeps both up to
+//! date.
 
 use super::discovery;
 use super::gossip::Gossip;
@@ -13,7 +14,7 @@ use storage::ids::NodeId;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-/// Interval between searches for members whose address may differ from the catalog.
+/// Interval between searches for members that may no longer be at the address that the catalog declares.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Addresses of nodes, `host:port`.
@@ -119,8 +120,8 @@ impl Identity {
         }
     }
 
-    /// Confirms that this process is the one that listens at the node's declared address. It keeps calling that address
-    /// until a call arrives here, either its own or one from another member.
+    /// Confirms that this process is the one that listens at the node's declared address. Keeps calling that address
+    /// until this process receives a call, whether from itself or from another member.
     async fn confirm_address(&self, peers: &Peers, mut reached: watch::Receiver<bool>) {
         let calls = async {
             while let Some(address) = peers.unconfirmed_address() {
@@ -156,11 +157,11 @@ impl Identity {
         }
     }
 
-    /// Publishes this node's status and the members' addresses, as the catalog `state` has them.
+    /// Publishes this node's status and the members' addresses from the catalog `state`.
     ///
-    /// After a restart, log entries that are not applied yet may give some members new addresses. The result lists
-    /// these members with their new addresses. The caller tries each address, and passes the ones that respond to the
-    /// next call in `found`. Only then are they published.
+    /// After a restart, log entries that are not applied yet may give some members new addresses. Returns those members
+    /// and addresses. The caller tries each address, and passes the ones that respond as `found` in its next call. A
+    /// new address is published only once it is in `found`.
     fn publish(&self, state: &CatalogState, found: &BTreeMap<NodeId, String>) -> BTreeMap<NodeId, String> {
         let mut now = node_status(state, self.node, self.adopted);
         let mut addresses = addresses(state, self.node);
@@ -232,9 +233,9 @@ fn addresses(state: &CatalogState, node: NodeId) -> BTreeMap<NodeId, String> {
         .collect()
 }
 
-/// Whether anything is declared in the store of `node`. If so, the node must not leave its store for another store. The
-/// initial owner account, which a node creates from its settings, does not count: a node that is about to join may have
-/// the same settings as the members.
+/// Whether anything is declared in the store of `node`. If so, the node must not leave its store to join another. The
+/// initial owner account does not count. A new node creates that account from its settings, and may have been given the
+/// same settings as the members that it is meant to join.
 pub fn has_declarations(state: &CatalogState, node: NodeId) -> bool {
     let others = state.members().any(|member| member.node != Some(node));
     let named = state.member(node).is_some_and(|member| member.name.is_some());

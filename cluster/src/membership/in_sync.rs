@@ -107,8 +107,8 @@ fn is_caught_up(state: &CatalogState, me: NodeId, seen: &ClusterView, began_empt
                 return Err(NotInSync::NoReport(row.id));
             }
             // No leader reports on this range, but that does not make this member out of sync. Either the member is not
-            // needed for the range, or the range lacks a majority because other members are down. In that case, their
-            // failing readiness probes already hold up a rolling restart.
+            // needed for the range, or the range lacks a majority because other members are down. If members are down,
+            // their own failing readiness probes already hold up a rolling restart.
             None => false,
         };
         if is_behind {

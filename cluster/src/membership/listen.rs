@@ -1,4 +1,4 @@
-//! Subscribes to updates from each other member: who leads that member's ranges, and that member's status.
+//! Subscribes to two kinds of updates from each other member: the leaders of its ranges, and its status.
 
 use super::gossip::{Gossip, SILENT_AFTER};
 use super::identity::Identity;

@@ -27,11 +27,12 @@ const MAX_REPLICAS_PER_MEMBER: usize = 32;
 /// A range is split only if its load is more than this percentage of the average member's load. Smaller ranges can be
 /// balanced without a split.
 const MIN_SPLIT_PERCENT: u64 = 25;
-/// When it looks for a range to split, the planner simulates splitting this many ranges of the busiest members, and
-/// this many ranges of the least busy members.
+/// To choose a range to split, the planner simulates the split of a few candidates. It takes this many from the busiest
+/// members, and as many from the least busy members.
 const SPLITS_TRIED: usize = 2;
 
-/// The commands that bring the placement closer to the rules. Empty if the store is balanced.
+/// Plans the next changes to the placement of replicas and leaders, including splits. Returns no commands if the store
+/// is balanced.
 pub fn placement(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
     let mut required = Layout::new(state, seen);
     required.fill_replicas(seen);
@@ -57,7 +58,7 @@ pub fn placement(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand>
     let place = |range| {
         let (voters, leader) = layout.nodes(range);
         let row: &RangeRow = range.row;
-        // A range without a leader can't be reassigned, so it waits for its election.
+        // Skip a range without a leader: it can't be reassigned until it has elected one.
         let is_due = (voters != row.voters || leader != row.leader && !keeps_leaders) && seen.range(row.id).is_some();
         is_due.then_some(MemberCommand::Place {
             range: row.id,

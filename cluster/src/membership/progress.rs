@@ -18,7 +18,8 @@ use tokio::time::Instant;
 
 /// A long-running operation, such as a reassignment, counts as stuck after this long without progress.
 const STUCK_AFTER: Duration = Duration::from_secs(5 * 60);
-/// The minimum time between two checks of the operations' progress, because a check visits all partitions.
+/// The minimum time between two progress checks of long-running operations, such as reassignments. A check is costly,
+/// because it visits all partitions.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// The progress of an operation, such as a reassignment, is forgotten once the operation has not been seen for this
 /// long. It is not forgotten at once, because an election can hide an operation for a moment. That must not reset the

@@ -72,10 +72,10 @@ pub enum Obstacle {
     CannotReplicate,
 }
 
-/// Checks whether `node` may give up its replica of a range with these members.
+/// Checks whether `node` may give up its replica of a range. `members` describes the range's replicas.
 ///
 /// Normally the remaining replicas must form a majority that has all the data, accepts writes, and is not known to be
-/// damaged. In two cases, keeping the replica would not help, so it is enough that this majority has all the data:
+/// damaged. It is enough that this majority has all the data in two cases, in which keeping the replica would not help:
 ///
 /// - The data of `node` is already gone.
 /// - `node` is unreachable, and gives up only its vote.
@@ -93,8 +93,8 @@ pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>
         // Count this node's own vote when computing the majority, because it remains a voter until the other voters
         // have removed it.
         Loss::Id | Loss::DataDir { .. } => (others.len() + usize::from(own.voter)) / 2 + 1,
-        // Before this replica's files are deleted, all remaining voters must have all the data. A majority would do,
-        // but waiting for all costs only disk space.
+        // Before this replica's files are deleted, all remaining voters must have all the data. A majority would be
+        // enough, but the only cost of waiting for all is that the disk space is freed later.
         Loss::Files => others.len().max(1),
     };
     let complete: Vec<_> = others
@@ -110,9 +110,9 @@ pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>
     if let Some((other, _)) = others.iter().find(|(_, replica)| replica.has_damaged_records) {
         return Err(Obstacle::Damaged(**other));
     }
-    // Whether this node's damaged data directory is still useful as a fallback. If so, the node keeps it while the
-    // majority depends on another member whose directory is damaged too. A directory that the node can't even open is
-    // no fallback: keeping it would only delay the repair.
+    // Whether this node's damaged data directory still works well enough to be a fallback. If it does, other members
+    // with damaged directories count as unhealthy, so the node keeps its directory while the majority depends on them.
+    // A directory that the node can't even open is no fallback: keeping it would only delay the repair.
     let can_stand_in = !matches!(loss, Loss::DataDir { is_serving: false, .. });
     let mut unhealthy = complete.iter().filter_map(|(other, replica)| {
         if replica.is_ineligible {

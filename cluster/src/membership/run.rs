@@ -143,12 +143,12 @@ impl Membership {
         tasks
     }
 
-    /// This node's clock. It is compared with the other members' clocks at each report.
+    /// This node's clock. It is regularly compared with the times that the other members report.
     pub fn clock(&self) -> Arc<Clock> {
         self.inner.clock.clone()
     }
 
-    /// Adds this node's load to its reports, from now on. Only the first call counts.
+    /// Sets the source from which this node's status reports get its load. Calls after the first are ignored.
     pub fn report_load(&self, load: LoadSource) {
         let _ = self.inner.load.set(load);
     }
@@ -181,7 +181,8 @@ impl Membership {
         self.inner.has_damaged_data_dir.store(is_damaged, Ordering::Relaxed);
     }
 
-    /// Checks that this node may stop serving from its damaged data directory, in order to copy everything again.
+    /// Checks that this node may rejoin the store: stop serving from its damaged data directory, and copy all data
+    /// again from the other members.
     ///
     /// # Errors
     /// The node must not rejoin yet. The message says what it must wait for.
@@ -207,9 +208,9 @@ impl Membership {
         affected.try_for_each(|row| redundancy::check_range(state, &seen, row.id, self.me(), Loss::Files))
     }
 
-    /// Whether a range has completely moved to other members, so that this node's copy is no longer needed. The catalog
-    /// must assign the range to other members. In addition, a leader of `term` or later must recently have reported
-    /// that exactly these members vote, and that none of them still copies data.
+    /// Whether a range has completely moved to other members, so that this node's copy is no longer needed. Two
+    /// conditions must hold. The catalog assigns the range only to other members. And the range's leader, in `term` or
+    /// a later term, has recently reported that exactly those members vote and that none of them still copies data.
     pub fn has_settled_without_me(&self, state: &CatalogState, range: RangeId, term: u64) -> bool {
         let row = state.range(range).filter(|row| !row.voters.contains(&self.me()));
         let seen = self.inner.gossip.seen();
@@ -325,8 +326,9 @@ impl Membership {
         }
     }
 
-    /// The control loop: publishes this node's status, and moves the ranges that this node leads towards their goals.
-    /// It runs when the catalog changes, and twice a second. While nothing changes, it runs once a second.
+    /// The control loop: publishes this node's status, and moves the ranges that this node leads towards their desired
+    /// voters and leader. It runs whenever the catalog changes. It also runs on a timer: twice a second, or once a
+    /// second while nothing changes.
     async fn run(self, store: StoreHandles, started: Instant) {
         let mut changed = store.catalog.changed();
         let mut broken_links = store.peers.broken_links();

@@ -96,8 +96,8 @@ impl Adoption for Membership {
 }
 
 impl Peers {
-    /// Requests that the node that sent `greeting` empties its data directory and joins the caller's store. The node
-    /// refuses if its state has changed since the greeting.
+    /// Asks the node that sent `greeting` to empty its data directory and join `store`. The node refuses if its state
+    /// has changed since the greeting.
     pub(super) async fn adopt(&self, address: &str, greeting: &Greeting, store: Uuid) -> Result<(), PeerError> {
         let mut client = AdoptionClient::new(self.connection(address, Some(greeting.node))?);
         let call = client.adopt(AdoptRequest {

@@ -76,15 +76,15 @@ pub(super) fn note_silent(status: &mut MemberStatus, state: &CatalogState, silen
     }
 }
 
-/// Hides the members whose process has ended from clients, without waiting for a timeout. If such a member stayed in
-/// the metadata, consumers in its rack would be told to fetch from it, and Java's share consumer would not switch to
-/// the new leader.
+/// Hides the members in `ended` from clients, without waiting for a timeout. Their processes have ended. If such a
+/// member stayed in the metadata, consumers in its rack would be told to fetch from it, and Java's share consumer would
+/// not switch to the new leader.
 pub(super) fn hide_ended(status: &mut MemberStatus, ended: &BTreeSet<NodeId>) {
     for in_sync in status.in_sync.iter_mut().flat_map(BTreeMap::values_mut) {
         in_sync.retain(|node| !ended.contains(node));
     }
-    // Hide the stopped members only while a majority is still up. Otherwise, when the whole store shuts down, clients
-    // would be left knowing only the last member that stopped.
+    // Hide the stopped members from clients only while a majority is still up. Otherwise, during a shutdown of the
+    // whole store, clients would forget all members except the one that stops last.
     let is_up = |node: &&NodeId| !status.unreachable.contains(node) && !ended.contains(node);
     if status.catalog_voters.iter().filter(is_up).count() * 2 > status.catalog_voters.len() {
         status.unreachable.extend(ended);

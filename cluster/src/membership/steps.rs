@@ -45,7 +45,7 @@ pub fn next_step(me: NodeId, goal: &Goal, members: &BTreeMap<NodeId, Replica>) -
     let heard = |node: &NodeId| members.get(node).is_some_and(|m| m.heard);
     let ready = |node: &NodeId| members.get(node).is_some_and(Replica::ready);
     let is_held_down = |node: &&NodeId| members[node].is_held_down;
-    // Returns the voters without `node`, if the range can do without that node.
+    // Returns the set of voters minus `node`, or `None` if the range can't spare that node's vote.
     let without = |node: &NodeId| {
         let mut fewer = voters.clone();
         fewer.remove(node);

@@ -69,9 +69,9 @@ impl CallerCheck {
         if !self.allow_other_stores {
             node_status.admits_process(caller, field(metadata, PROCESS_KEY)?)?;
         }
-        // When a node looks for members at its seed addresses, one of those addresses may be its own. Such a call to
-        // itself must not set `reached`: it does not prove that the node's address in the catalog leads to this
-        // process.
+        // `reached` means that the node's address in the catalog is known to lead to this process. A node that looks
+        // for members at its seed addresses may call itself. That call proves nothing about the address in the catalog,
+        // so it must not set `reached`.
         let is_own_search = caller == self.node && to.is_none();
         if store == node_status.store && !is_own_search && !*self.reached.borrow() {
             self.reached.send_replace(true);

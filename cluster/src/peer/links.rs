@@ -38,7 +38,8 @@ pub(super) enum LinkState {
     /// refuses them too, the caller gets its error message.
     #[default]
     Untested,
-    /// The member responds to the probes. The value has the paths on which it offers to relay calls to other members.
+    /// The member responds to the probes. The field lists the paths on which that member offers to relay calls to other
+    /// members.
     Up(Vec<Path>),
     /// The member does not respond to the probes.
     Down,
@@ -47,8 +48,8 @@ pub(super) enum LinkState {
 /// The network path and the connection that a call to another member uses.
 pub(super) struct CallRoute {
     pub path: Path,
-    /// Which of the connections to the path's first member the call uses, such as the one for urgent or for bulk
-    /// traffic.
+    /// Selects one of the connections to the first member on `path`, such as the one for urgent traffic or the one for
+    /// bulk traffic.
     pub class: Class,
     /// Cancelled when this node gives up the route. The call then fails at once, instead of waiting for a TCP timeout.
     pub ended: CancellationToken,
@@ -84,8 +85,8 @@ impl Link {
         std::mem::take(&mut self.calls).cancel();
     }
 
-    /// Whether calls may switch back from the relayed path `detour` to this direct link. Since its recovery, the link
-    /// must have been up for as long as the outage lasted, or for `MAX_TRIAL_TIME` if that is shorter.
+    /// Whether this direct link has been up long enough for calls to switch back to it from the relayed path `detour`.
+    /// It must have been up for as long as its outage lasted, or for `MAX_TRIAL_TIME` if that is shorter.
     fn has_passed_trial(&self, detour: &Detour) -> bool {
         let trial_time = |up: Instant| MAX_TRIAL_TIME.min(up - detour.since);
         self.state != LinkState::Down && self.up_since.is_none_or(|up| up.elapsed() >= trial_time(up))
@@ -98,7 +99,7 @@ impl LinkTable {
         Self { me, links }
     }
 
-    /// The route for a call to `to`, directly or through relays. `None` if there is no path.
+    /// The route for a call to the member `to`, either direct or relayed by other members. `None` if there is no path.
     pub fn route(&mut self, to: NodeId, class: Class) -> Option<CallRoute> {
         let Some(detour) = self.links.get(&to).and_then(|link| link.detour.as_ref()) else {
             return self.direct_route(to, class);
@@ -128,7 +129,7 @@ impl LinkTable {
         self.links.entry(node).or_default().padding.clone()
     }
 
-    /// The paths on which this node offers to relay calls for other members.
+    /// The paths by which this node can reach other members. It offers to relay calls along these paths.
     pub fn paths(&self) -> Vec<Path> {
         if planted::has(Bug::NeverRelays) {
             return Vec::new();
@@ -172,8 +173,8 @@ impl LinkTable {
         }
         let was_blocked = link.blocked.remove(&class);
         if was_blocked {
-            // The traffic class has its own connection again, so end the running calls. Otherwise long-lived streams
-            // that fell back to the connection of `Class::Urgent` would stay there for ever.
+            // The connection for `class` works again. End the running calls, because long-lived streams that fell back
+            // to the connection of `Class::Urgent` would otherwise stay there for ever.
             link.end_calls();
             self.choose_paths();
         }

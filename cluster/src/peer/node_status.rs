@@ -28,8 +28,8 @@ pub struct NodeStatus {
     /// This guards against a second process that is started on a copy of a member's data directory. Calls to the
     /// address reach only the original, so the copy never requests votes.
     pub unconfirmed_address: Option<String>,
-    /// What the status reports of each other member have shown. Has only the members that have reported since this node
-    /// started.
+    /// What this node has learned about each other member from its status reports. A member is missing if it has not
+    /// reported since this node started.
     pub observed: BTreeMap<NodeId, ObservedPeer>,
 }
 

@@ -22,12 +22,13 @@ const ETHERNET_BYTES: usize = 1500;
 /// On a link that has carried no large messages recently, one in this many probes is padded to fill an ordinary
 /// Ethernet frame.
 const ETHERNET_EVERY: u64 = 3;
-/// On a link without large messages, one in this many probes is padded to fill a jumbo frame.
+/// On a link that has carried no large messages recently, one in this many probes is padded to fill a jumbo frame.
 const FULL_EVERY: u64 = 120;
 /// The size from which a message counts as large. Some faulty links drop only large packets. To detect that, a link's
 /// probes are padded for a while after a large message was sent on it.
 const LARGE_BYTES: usize = 1000;
-/// Probes are padded to a jumbo frame for this long after the last large message, or the last slow or failed probe.
+/// A link's probes are padded to the size of a jumbo frame for this long after a large message, or after a slow or
+/// failed probe.
 const FULL_FOR: Duration = Duration::from_secs(3);
 
 /// Decides how much padding the probes of one link carry. Large probes detect a link that drops only large packets.
@@ -65,10 +66,8 @@ impl Padding {
     /// two cases:
     ///
     /// - The probe had that size.
-    /// - This node's own probes are currently enlarged. The other member then notices if large packets from this node
-    ///   get lost.
-    ///
-    /// The response to a probe without padding is never padded.
+    /// - The probe has some padding, and this node's own probes currently have the size of a jumbo frame. The other
+    ///   member then notices if large packets from this node get lost.
     pub fn of_reply(&self, probe: &[u8]) -> &'static [u8] {
         if probe.len() >= FULL.len() || (!probe.is_empty() && self.is_enlarged()) {
             &FULL
@@ -77,8 +76,8 @@ impl Padding {
         }
     }
 
-    /// Wraps the body of a call to watch for large messages. After each large message, the link's probes are padded for
-    /// a while, to detect whether the link drops large packets.
+    /// Wraps the body of a call to watch for large messages. After each large message, the probes that test the network
+    /// link are padded for a while. That shows whether the link drops large packets.
     pub fn observe(&self, body: Body) -> Body {
         let padding = self.clone();
         Body::new(ObservedBody { body, padding })

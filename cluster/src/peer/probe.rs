@@ -22,18 +22,18 @@ use tonic::{Request, Response, Status};
 
 /// Interval between the probes of a link.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The interval between the probes of a link after a failure, and shortly after the link has recovered or its relay has
-/// changed.
+/// The interval between the probes of a link while it is failing. Also used for a short time after the link has
+/// recovered, or after another member has become the relay for its calls.
 const SHORT_INTERVAL: Duration = Duration::from_millis(250);
 /// After a link has broken or recovered, or its relay has changed, probes are sent at `SHORT_INTERVAL` for this long.
 const SETTLING_TIME: Duration = Duration::from_secs(3);
-/// A link is down once its probes have failed for this long. With the default lease, Raft gives up on a leader at about
-/// the same time.
+/// A link counts as down once its probes have failed for this long. With the default lease duration, a Raft follower
+/// gives up on a silent leader after about the same time.
 const DOWN_AFTER: Duration = Duration::from_secs(2);
-/// The interval between the probes of each non-urgent connection.
+/// The interval between two probes of the same connection, for connections whose class is not `Class::Urgent`.
 const CONNECTION_INTERVAL: Duration = Duration::from_secs(2);
-/// A probe that takes longer than this may be stuck behind a large packet that the link drops. The next probes are then
-/// padded, to detect such a link.
+/// If a probe takes longer than this, the link may be dropping large packets, and the probe may be stuck behind one.
+/// The next probes are then padded to a large size, to test that.
 const SLOW_AFTER: Duration = Duration::from_millis(500);
 
 impl Peers {
@@ -140,8 +140,8 @@ impl Peers {
                 continue;
             };
             let fails = |class| self.probe(node, class, &[]).map(|response| response.is_err());
-            // The connection counts as blocked only if it fails both before and after a successful probe of the urgent
-            // connection. A single failure could mean that the member has merely restarted.
+            // The connection counts as blocked only if its probe fails both before and after a successful probe of the
+            // member's connection for urgent traffic. A single failure could mean that the member has merely restarted.
             let test = async { fails(class).await && !fails(Class::Urgent).await && fails(class).await };
             if let Some(is_blocked) = route.ended.run_until_cancelled(test).await
                 && self.change_links(|links| links.set_blocked(node, class, is_blocked))

@@ -36,7 +36,7 @@ pub(crate) struct RoutedConnection {
 }
 
 impl RoutedConnection {
-    /// A direct connection, for calls that don't depend on the state of the link.
+    /// A connection that uses no relay. Its calls are sent even if the link is considered down.
     pub(super) fn direct(connection: Connection) -> Self {
         Self {
             connection,

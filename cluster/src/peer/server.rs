@@ -60,7 +60,7 @@ pub struct Serving {
 }
 
 impl PeerServer {
-    /// Creates a server that responds to Hello and publishes the ranges' leaders.
+    /// Creates a server with one service, which responds to `Hello` calls and tells other members who leads each range.
     pub fn new(node: NodeId, node_status: watch::Receiver<NodeStatus>, feed: LeadershipFeed) -> Self {
         let caller_check = CallerCheck::new(node, node_status);
         let hello = membership::Service {

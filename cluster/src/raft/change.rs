@@ -91,9 +91,9 @@ pub struct MemberProgress {
 }
 
 impl RangeHost {
-    /// Adds a node as a learner to a range that this node leads: it gets a replica but no vote. The node must have
-    /// started the range ([`Start::Join`](super::Start)) or do so soon. Does nothing if the node is already a member.
-    /// Returns once the change is committed, long before the replica is complete.
+    /// Adds a node as a learner to a range that this node leads. The learner gets a replica but no vote. It must have
+    /// started the range ([`Start::Join`](super::Start)) or do so soon. Does nothing if the node is already a voter or
+    /// learner of the range. Returns once the change is committed, long before the replica is complete.
     pub async fn add_learner(&self, range: RangeId, node: NodeId) -> Result<(), ChangeError> {
         let has_whole_log = self.progress(range).is_some_and(|progress| progress.purged.is_none());
         if let Some(local) = self.range(range)

@@ -1,5 +1,5 @@
-//! Schedules the checkpoints of a range: after a number of bytes, or some time after the first change. Purges the log
-//! entries that a checkpoint covers.
+//! Schedules the checkpoints of a range. One is due once enough bytes have been written, or some time after the first
+//! change since the last checkpoint. Also purges the Raft log entries that a checkpoint covers.
 
 use super::headroom::Headroom;
 use super::store::durable;
@@ -29,7 +29,7 @@ pub(super) struct ReplicaState {
     /// How much the range has applied since its last checkpoint. Receivers are woken at only two changes: from
     /// [`Unsaved::Nothing`] to any other value, and to [`Unsaved::Due`].
     pub unsaved: watch::Sender<Unsaved>,
-    /// A checkpoint is due after this many bytes of commands.
+    /// A checkpoint is due once the range has applied this many bytes of commands since the last one.
     limit: u64,
     /// The index up to which the leader must purge its log, even if a follower still needs the entries. A follower that
     /// lacks any of them is no longer sent the log, and needs a snapshot.
@@ -43,8 +43,8 @@ pub(super) struct ReplicaState {
     pub awaits_chunk: watch::Sender<bool>,
     /// Set once Raft has started.
     pub started: AtomicBool,
-    /// Two hashes of the replica's state, which members compare to detect divergence: the one from the last multiple of
-    /// `DIGEST_INTERVAL` entries, and the one from the last checkpoint.
+    /// Two hashes of the replica's state, which members compare to detect divergence. One is computed every
+    /// `DIGEST_INTERVAL` entries, and the other at each checkpoint. Only the latest of each kind is kept.
     pub digests: parking_lot::Mutex<[Option<StateDigest>; 2]>,
     /// Cancelled when the range stops. After that, the state machine's data is not written any more.
     pub stop: CancellationToken,
@@ -111,8 +111,9 @@ impl ReplicaState {
         let _ = self.unsaved.subscribe().wait_for(|unsaved| *unsaved >= level).await;
     }
 
-    /// Cancels the token `self.stop`, and returns once the state machine no longer writes to the disk. A running write
-    /// may finish before the token is cancelled, unless it is waiting for a snapshot's records from another member.
+    /// Cancels the token `self.stop`, and returns once the state machine no longer writes to the disk. If a write is
+    /// running, waits for it to finish before cancelling the token. A write that is waiting for a snapshot's records
+    /// from another member is cancelled at once.
     ///
     /// # Errors
     /// The write takes longer than `limit`. The token is then not cancelled.
@@ -216,8 +217,8 @@ async fn next(raft: &Raft, group: &GroupLog, state: &ReplicaState, log: &NodeLog
     Some(())
 }
 
-/// Takes a checkpoint of all applied entries and waits until Raft knows that it is durable. `None` if the range has
-/// stopped.
+/// Takes a checkpoint of all applied entries and waits until Raft knows that it is durable. Requests the checkpoint
+/// again each time that `wait` has passed. `None` if the range has stopped.
 async fn checkpoint(raft: &Raft, state: &ReplicaState, wait: Duration) -> Option<()> {
     let mut metrics = raft.data_metrics();
     let next = state.next.load(Ordering::Relaxed);
@@ -268,8 +269,8 @@ pub(super) async fn purge_damaged(
     }
 }
 
-/// Purges the first entries of the log, so that a member with an empty log must begin with a snapshot. `None` if the
-/// range has stopped.
+/// Purges the first entries of the log. A member with an empty log can then only begin with a snapshot. Returns `None`
+/// if the range has stopped.
 pub(super) async fn purge_start(raft: &Raft, state: &ReplicaState, log: &NodeLog) -> Option<()> {
     checkpoint(raft, state, log.config.checkpoint_interval).await?;
     raft.trigger().purge_log(1).await.ok()

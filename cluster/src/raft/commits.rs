@@ -49,8 +49,9 @@ impl Range {
         applied.is_some_and(|last| last.index >= index.0)
     }
 
-    /// Resolves once this replica has applied an entry that another member knows to be committed. The call does not
-    /// wait for Raft's own notice of the commit, which may be delayed. Returns `false` if the range has stopped.
+    /// Waits until this replica has applied the entry `committed`, which another member knows to be committed. The
+    /// entry is applied without waiting for Raft's own notice of the commit, which may be delayed. Returns `false` if
+    /// the range has stopped.
     pub async fn apply_up_to(&self, committed: LogId) -> bool {
         let learn = async {
             let mut metrics = self.raft().metrics();

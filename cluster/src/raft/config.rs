@@ -15,7 +15,7 @@ pub struct HostConfig {
     /// [leases](crate::lease), and of Raft's leader lease. It must be long compared to a round trip, and to the pauses
     /// of a process on a busy machine. Default 1.2 s.
     pub lease: Duration,
-    /// Bytes of commands after which a range takes a checkpoint. Default 256 MiB.
+    /// A range takes a checkpoint once it has applied this many bytes of commands since the last one. Default 256 MiB.
     pub checkpoint_bytes: u64,
     /// Longest time from a change to the checkpoint that covers it. Default 30 s.
     pub checkpoint_interval: Duration,
@@ -83,7 +83,8 @@ impl HostConfig {
             // a timer of their own.
             enable_tick: false,
             enable_pre_vote: Some(true),
-            // A restarted leader must win a new term. The first entry of that term then confirms what is committed.
+            // A leader that restarts must not resume its old term, but win a new election. Committing the first entry
+            // of the new term then confirms which earlier entries are committed.
             enable_leader_restore: Some(false),
             // If a follower has lost entries that it had acknowledged, the leader sends them again.
             allow_log_reversion: Some(true),

@@ -5,7 +5,7 @@
 //! - A follower with a full disk accepts no records and no snapshots. It keeps its headroom for commands that free
 //!   space.
 //!
-//! `headroom.rs` has the limits for commands without records.
+//! `headroom.rs` limits how much of the headroom the commands without records may use.
 
 use super::checkpoint::NodeLog;
 use super::host::RangeHost;
@@ -44,10 +44,10 @@ impl RangeHost {
 
     /// Whether this node, as a follower, has the disk space to accept these commands from the range's leader.
     ///
-    /// With a full disk, the node normally applies the limits of `Headroom::admit`. But if the range has no quorum
-    /// without the voters whose disks are full, the node applies the looser limits of `Headroom::admit_backlog`. In
-    /// that case the leader already restricts new commands. Refusing a command that is already in the leader's log
-    /// would block all later ones, including those that free space.
+    /// With a full disk, the node normally applies the limits of `Headroom::admit`. But if the range needs voters with
+    /// full disks for its quorum, the leader already restricts new commands, and this node applies the looser limits of
+    /// `Headroom::admit_backlog`. Refusing a command that is already in the leader's log would then block all later
+    /// commands, including those that free space.
     pub(super) fn admit_as_follower<'a>(&self, id: RangeId, commands: impl Iterator<Item = &'a Payload>) -> bool {
         let log = &self.inner.log;
         let Some(space) = log.wal.full_space() else { return true };

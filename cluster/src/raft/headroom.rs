@@ -25,15 +25,15 @@ use tokio::time::Instant;
 /// On a full disk, commands that add or update state share a budget of bytes, which refills over time. The budget is
 /// the headroom divided by this number.
 ///
-/// Why 32: up to two budgets are spent between checkpoints. Each byte of a command takes three bytes on the disk, one
-/// in the write-ahead log and two in the metadata store. So these commands use up to 6/32 of the headroom. That must
-/// stay below 1/4, because the free space that each kind of command requires is only a quarter of the headroom above
-/// what the next more important kind requires.
+/// Why 32: a kind of command must not use up the quarter of the headroom that separates it from the next kind in the
+/// chart above. Up to two budgets are spent between checkpoints. Each byte of a command takes three bytes on the disk:
+/// one in the write-ahead log and two in the metadata store. That makes 6/32 of the headroom, which is less than a
+/// quarter.
 const BUDGETS: u64 = 32;
 
 /// On a full disk, commands share a budget of bytes that refills over time. This is the minimum time for a complete
-/// refill. It is far longer than a member's report of its free space takes to arrive, so a leader can't admit many
-/// bytes on the basis of an outdated report.
+/// refill. Members' reports of their free space arrive much faster than that. So the budget refills only a little while
+/// a leader relies on an outdated report.
 const MIN_REFILL_TIME: Duration = Duration::from_secs(30);
 
 /// Each applied command reserves the disk space that it may need in the next checkpoint. Once a range has reserved this
@@ -85,8 +85,8 @@ impl Headroom {
     /// A looser form of [`Self::admit`], for a follower with a full disk. It applies to commands that are already in
     /// the leader's log and can't commit without this node.
     ///
-    /// A command without records is refused only temporarily, however large it is. A full disk has a budget for such
-    /// commands, which refills over time.
+    /// A full disk has a budget for commands without records, which refills over time. So such a command is admitted
+    /// eventually, however large it is.
     pub fn admit_backlog(&self, need: SpaceNeed, free: u64) -> bool {
         let bytes = need.bytes.min(self.bytes / BUDGETS / 4);
         free >= self.bytes / 2 || need.purpose < SpaceUse::Records && self.charge(bytes)

@@ -9,8 +9,8 @@ use openraft::async_runtime::watch::WatchReceiver;
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
-/// Sends the heartbeats of one range whenever this node leads it, until the range stops. Intervals count from `origin`,
-/// which is the same for all ranges of the node.
+/// Sends the heartbeats of one range whenever this node leads it, until the range stops. Heartbeats are due at `origin`
+/// plus multiples of `interval`. All ranges of the node have the same `origin`.
 pub(super) async fn run(raft: Raft, origin: Instant, interval: Duration) {
     let mut server = raft.server_metrics();
     let mut ticks = interval_at(origin, interval);

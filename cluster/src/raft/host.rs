@@ -74,7 +74,8 @@ pub enum Start {
     CreateWith(BTreeSet<NodeId>),
     /// Starts the range only if the write-ahead log already has data of it.
     Restart,
-    /// If the log has no data of the range, starts an empty replica that waits until a leader adds this node.
+    /// Starts the range. If the write-ahead log has no data of it, the replica starts empty, and waits until a leader
+    /// adds this node.
     Join,
 }
 
@@ -117,7 +118,8 @@ impl Running {
 }
 
 impl RangeHost {
-    /// Opens the write-ahead log in `dir` and recovers all ranges in it. The node has no peers.
+    /// Opens the write-ahead log in `dir` and recovers all ranges in it. The ranges of this host can't reach other
+    /// members.
     pub async fn open(
         files: Arc<dyn FileSystem>,
         dir: &Path,
@@ -228,8 +230,9 @@ impl RangeHost {
         self.inner.running.lock().get(&id)?.bulk.clone()
     }
 
-    /// The source of record data of any one running range. It is the fallback when another member fetches records of a
-    /// range that does not run on this node. After a split, this node may hold those records in a different range.
+    /// The `BulkSource` (reader of record data) of an arbitrary running range. It is used when another member fetches
+    /// records of a range that does not run on this node. After a split, this node may hold those records in a
+    /// different range.
     pub(super) fn any_bulk(&self) -> Option<Arc<dyn BulkSource>> {
         self.inner
             .running
@@ -428,7 +431,7 @@ impl RangeHost {
         self.inner.fatal.subscribe()
     }
 
-    /// Resolves with the reason once this node no longer writes.
+    /// Waits until a fatal error ends this node's writes, and returns the error's message.
     pub async fn failed(&self) -> String {
         let why = self.fatal().wait_for(Option::is_some).await.map(|why| why.clone());
         why.ok().flatten().as_deref().unwrap_or("stopped").to_owned()

@@ -38,14 +38,16 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 /// invalid, unknown (may still be applied) or fatal.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Rejected: surely not applied. Another member leads, or none yet; the caller may try another member.
+    /// Rejected: surely not applied. Another member leads the range, or it has no leader yet. The caller may try
+    /// another member.
     #[error("this node does not lead range {range}")]
     NotLeader {
         range: RangeId,
         /// The member that leads the range, if this node knows it.
         leader: Option<NodeId>,
     },
-    /// Rejected: surely not applied. The disk has no space for the log. Recovers when space returns.
+    /// Rejected: surely not applied. The disk has no space for the write-ahead log. Commands are accepted again once
+    /// space is freed.
     #[error("the disk is full; nothing is stored until space is freed")]
     NoSpace,
     /// Rejected: surely not applied. Too many commands are pending, and the range is making no progress on them. It
@@ -120,8 +122,8 @@ struct Inner {
     /// The value of `applied()` when the range was last found stalled. The range counts as stalled until that value
     /// changes.
     stalled_at: AtomicU64,
-    /// Set while no majority of the range's voters has enough disk space: the free bytes that a majority still has. See
-    /// [`Range::set_shortage`].
+    /// The free disk space, in bytes, that a majority of the range's voters still has. `None` unless full disks leave
+    /// the range without a writable majority. See [`Range::set_shortage`].
     shortage: Mutex<Option<u64>>,
     /// The latest term in which another member is known to have replaced this node as the leader. openraft's metrics
     /// may lag, and still show this node as the leader of an earlier term. Such metrics are ignored, so that this node
@@ -205,8 +207,8 @@ impl Range {
         self.inner.abandoned.notify_waiters();
     }
 
-    /// Sets whether this node is isolated: so cut off that a majority of the voters may continue without it. Call this
-    /// regularly.
+    /// Sets whether this node is isolated, which means that it can't call a majority of the voters, or that a majority
+    /// can't call it. That majority may continue without it. Call this regularly.
     ///
     /// An isolated leader would never learn of its successor, and would serve old data for ever. So the node resigns,
     /// and stands for no election while it is isolated.
@@ -230,9 +232,9 @@ impl Range {
         }
     }
 
-    /// Records whether the range is short of disk space, which means that no majority of its voters has a disk with
-    /// room. During a shortage, `free` is the number of free bytes that a majority of the voters still has. Otherwise
-    /// it is `None`.
+    /// Records whether the range is short of disk space. It is short if the voters whose disks have room are not a
+    /// majority. `free` is then the number of bytes that are still free on each voter of some majority. `None` means no
+    /// shortage.
     pub(crate) fn set_shortage(&self, free: Option<u64>) {
         *self.inner.shortage.lock() = free;
     }
@@ -358,8 +360,8 @@ impl Range {
         self.inner.state.is_installing.load(Relaxed)
     }
 
-    /// Marks a leader transfer as in progress until the returned guard is dropped. Waits briefly for the results of all
-    /// commands in flight.
+    /// Marks a leader transfer as in progress until the returned guard is dropped. Before it returns, waits up to
+    /// `DRAIN_TIMEOUT` for the commands in flight to finish.
     pub(super) async fn begin_transfer(&self) -> DropGuard {
         let inner = &self.inner;
         let guard = inner
@@ -368,7 +370,8 @@ impl Range {
             .insert(CancellationToken::new())
             .clone()
             .drop_guard();
-        // The transfer proceeds after the timeout. Commands that are still in flight then may be refused.
+        // The leadership transfer proceeds even if this wait times out. Commands that are still in flight may then be
+        // refused.
         let _ = timeout(DRAIN_TIMEOUT, inner.free_capacity.acquire_many(inner.capacity as u32)).await;
         guard
     }

@@ -24,7 +24,8 @@ use storage::planted;
 use storage::wal::{self, GroupLog, SpaceReservation};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// The most entries that are applied in a row before their effects are published to readers with `Machine::applied`.
+/// The maximum number of entries that are applied in a row before `Machine::applied` makes their effects visible to
+/// reads.
 const MAX_RUN_ENTRIES: usize = 1024;
 
 /// Other members may commit a large entry before this node has written it to its own write-ahead log. This node then
@@ -89,7 +90,7 @@ pub(super) fn quorum(configuration: &[BTreeSet<NodeId>]) -> u32 {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Requester {
     Raft,
-    /// Another member, which knows that the entries are committed before the local Raft instance does. See
+    /// Another member, which has learned before the local Raft instance that the entries are committed. See
     /// [`StateMachine::apply_ahead`].
     Peer,
 }
@@ -113,7 +114,8 @@ pub(super) struct StateMachine {
 }
 
 impl StateMachine {
-    /// The machine must be in the state of its last checkpoint, which covers the log up to `position`.
+    /// Wraps `machine`, which must be in the state of its last checkpoint. `position` says up to which Raft log entry
+    /// that checkpoint reaches.
     pub fn new(
         machine: Box<dyn Machine>,
         position: SnapshotMeta,
@@ -394,7 +396,7 @@ impl RaftStateMachine<Types> for StateMachine {
         self.catch_panic(|machine| machine.applied())
     }
 
-    /// A snapshot of the current state, which is never older than the purged part of the log.
+    /// Returns a snapshot of the current state. It always covers all entries that were purged from the Raft log.
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, Bytes>>> {
         // While openraft starts, it needs only the position of the last durable checkpoint, and no data.
         if !self.state.started.load(Ordering::Acquire) {
@@ -405,8 +407,8 @@ impl RaftStateMachine<Types> for StateMachine {
             }));
         }
         // Make the commit index durable before a snapshot is sent. The receiver can't help to form a quorum until it
-        // has fetched the snapshot's records. If this node restarts meanwhile, it needs the saved commit index to apply
-        // its log and serve those records without a quorum.
+        // has fetched the snapshot's records. If this node restarts meanwhile, it may thus have no quorum. It then
+        // needs the saved commit index to apply its log and serve those records.
         self.sync_committed().await?;
         Ok(Some(Snapshot {
             snapshot: self.with_whole_state(|machine| machine.snapshot()).flatten()?,

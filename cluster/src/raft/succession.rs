@@ -27,8 +27,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 /// After a leader has failed, its followers take turns at standing for election, so that they don't split the vote.
 /// This is the length of a turn in the first round. It doubles with each round.
 const FIRST_TURN_TIME: Duration = Duration::from_millis(80);
-/// Delay before the first follower stands for election, because the other followers may notice slightly later that the
-/// leader is down.
+/// Delay before the first follower stands for election. It gives the other followers time to notice that the leader is
+/// down.
 const START_DELAY: Duration = Duration::from_millis(10);
 
 /// The order in which followers stand for election, so that they don't split the vote.
@@ -86,9 +86,10 @@ impl RangeHost {
         self.inner.down.contains(node)
     }
 
-    /// Tells the ranges that the member `node` responds again, so that they resume sending to it at once. A range that
-    /// this node leads starts an election if it had lost its quorum and `node` is a voter. Returns when those ranges
-    /// have a leader, or after one lease duration.
+    /// Tells the ranges that the member `node` responds again, so that they resume sending to it at once.
+    ///
+    /// If this node leads a range that has lost its quorum, and `node` is a voter there, the range also starts an
+    /// election. Waits until these elections have produced leaders, but at most for one lease duration.
     pub async fn member_responds(&self, node: NodeId) {
         self.inner.down.remove(node);
         join_all(self.running_ranges().into_iter().map(|range| async move {

@@ -19,13 +19,13 @@ use storage::wal;
 /// consider itself a candidate, and would not give up its leadership of an earlier term.
 const NO_MEMBER: NodeId = NodeId(0);
 
-/// Makes this follower grant votes to other candidates at once, by ending its Raft leader lease. `vote` identifies the
-/// leader whose lease ends.
+/// Ends the Raft leader lease on this follower, so that it grants votes to other candidates at once. `vote` identifies
+/// the leader whose lease ends.
 ///
-/// Forged message: a leader transfer from that leader to itself.
+/// To do so, it forges a message in which that leader transfers its leadership to itself.
 ///
-/// Assumption: a node that is not the target of a transfer only ends the lease, and only if it still holds `vote`.
-/// Raft's safety does not depend on leases.
+/// This relies on how openraft handles a transfer on a node that is not its target: the node only ends the lease, and
+/// only if its vote is still `vote`. Raft's safety does not depend on leases.
 ///
 /// Tests: `a_leader_whose_process_ended_is_not_waited_for`, `one_follower_cannot_depose_a_live_leader`.
 pub(super) async fn end_lease(raft: &Raft, vote: Vote) -> Result<(), Fatal<Types>> {
@@ -117,13 +117,13 @@ pub(super) async fn elect_above(raft: &Raft, term: u64) -> Result<bool, Fatal<Ty
 }
 
 /// Tells a follower's Raft instance that the entry `committed` is committed, so that it applies its log up to there.
-/// The code that serves reads on a follower learns of commits before Raft does.
+/// This is needed because the code that serves reads on a follower learns of commits before Raft does.
 ///
 /// Forged message: a heartbeat of the leader that this node follows.
 ///
 /// Assumption: that leader could have sent the heartbeat itself. This is certain only if the entry is from that
-/// leader's term. For any other entry, this function does nothing: a leader of a later term may lack the entry, if that
-/// leader was deposed before the entry was committed (Raft paper, figure 8).
+/// leader's term, so this function ignores any other entry. For example, the leader may have a later term than the
+/// entry, but have been deposed before the entry was committed. It may then lack the entry (Raft paper, figure 8).
 ///
 /// Test: `a_follower_applies_a_commit_that_raft_has_not_reported`.
 pub(super) async fn learn_commit(raft: Raft, committed: LogId) {

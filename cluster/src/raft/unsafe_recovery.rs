@@ -1,8 +1,9 @@
-//! Manual recovery of a range that lost its majority for good: it continues with this node as its only member. This
-//! gives up Raft's guarantees on purpose. Entries that only the lost members held are gone, even acknowledged ones.
+//! Manual recovery of a range that has lost its majority for good. The range continues with this node as its only
+//! member. This gives up Raft's guarantees on purpose: entries that only the lost members held are gone, even
+//! acknowledged ones.
 //!
-//! The range must not run. A membership with this node alone is appended to its log, in a term in which no lost member
-//! can have led. After a restart the node elects itself and commits its whole log.
+//! The range must be stopped first. The recovery appends a membership entry that names only this node, with a term in
+//! which no lost member can have led. After a restart, the node elects itself and commits its whole log.
 
 use super::host::{HostError, RangeHost};
 use super::state_machine::{decode_marker, quorum};
@@ -61,10 +62,12 @@ impl RangeHost {
         })
     }
 
-    /// Applies all log entries after the last checkpoint, committed or not, to inspect the data. Blocks on file I/O.
+    /// Applies all log entries after the last checkpoint to `machine`, committed or not, so that the caller can inspect
+    /// the data. Blocks on file I/O.
     ///
     /// # Errors
-    /// The log or the checkpoint's log id and membership can't be read, or a newer version wrote them.
+    /// The Raft log or the checkpoint's marker (its last entry and membership) can't be read, or a newer version wrote
+    /// it.
     pub fn apply_all(&self, range: RangeId, machine: &mut dyn Machine) -> Result<(), HostError> {
         let marker = machine.recovered();
         self.each_command(range, marker.as_deref(), |at, command| {
@@ -104,12 +107,12 @@ impl RangeHost {
         Ok(())
     }
 
-    /// Makes this node the only member of a stopped range. The range keeps all data that this node has of it. The
-    /// change is durable when this returns.
+    /// Makes this node the only voter of a stopped range. The range keeps all data that this node has of it. The change
+    /// is durable when this returns. `marker` is the encoded log id and membership of the range's last checkpoint.
     ///
     /// # Errors
-    /// The log or the checkpoint's `marker` can't be read, or the log can't be written. In that case nothing has
-    /// changed except possibly this node's vote.
+    /// The log or `marker` can't be read, or the log can't be written. In that case nothing has changed except possibly
+    /// this node's vote.
     pub async fn force_sole_voter(&self, range: RangeId, marker: Option<&[u8]>) -> Result<(), HostError> {
         let group = self.group(range);
         let last = newest(&group, marker)?.last_log_id.map(from_raft);

@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
 
-/// The status of the members as this node knows it. The default is for a node without peers: all are alive and in sync.
+/// The status of the members as this node knows it. The default value suits a node without peers: it reports no member
+/// as unreachable or out of sync.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// The members that count as unreachable. A member does if its process has ended, if it is cut off from the
-    /// majority, or if neither this node nor any range's leader can reach it.
+    /// The members that count as unreachable. A member is unreachable if its process has ended, if it is cut off from
+    /// the majority, or if neither this node nor any range's leader can reach it.
     pub unreachable: BTreeSet<NodeId>,
     /// Members that this node can't call now, neither directly nor through another member. A member appears here some
     /// seconds before it counts as `unreachable`.
@@ -45,7 +46,7 @@ pub struct MemberStatus {
 /// A member that can't call another one directly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BrokenLink {
-    /// The member that calls.
+    /// The member that makes the calls, and can't reach `to` directly.
     pub from: NodeId,
     /// The member that is called.
     pub to: NodeId,
@@ -53,11 +54,11 @@ pub struct BrokenLink {
     pub relay: NodeId,
 }
 
-/// Long-running work of the store that should finish without an operator. Members are given by name, because a joining
-/// member may have no node id yet.
+/// Long-running work of the store that should finish without an operator. The variants identify members by name,
+/// because a joining member may have no node id yet.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Operation {
-    /// A member repairs damaged segments, or replaces its damaged data directory.
+    /// The member with this name is repairing damaged segments, or replacing its damaged data directory.
     Repair(String),
     /// The member with this name was added to the store, and is still receiving its replica of the catalog.
     Join(String),

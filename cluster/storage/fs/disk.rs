@@ -18,8 +18,8 @@ use std::sync::OnceLock;
 /// Most buffers per `pwritev` (`IOV_MAX` on Linux).
 const MAX_SLICES: usize = 1024;
 
-/// The bytes that one prefetch call requests. Linux cuts a longer request down to the disk's read-ahead, which has this
-/// size by default.
+/// The number of bytes that one prefetch call requests. This is Linux's default read-ahead size. Linux would shorten a
+/// larger request to the read-ahead size.
 #[cfg(target_os = "linux")]
 const PREFETCH_STEP: usize = 128 << 10;
 

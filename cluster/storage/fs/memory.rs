@@ -153,7 +153,8 @@ impl MemoryFs {
         }
     }
 
-    /// The threads that waited for the disk since [`Self::forget_pages`], one entry per read.
+    /// One entry for each read that had to wait for the disk since [`Self::forget_pages`]: the thread that made the
+    /// read.
     pub fn waited(&self) -> Vec<ThreadId> {
         self.state.lock().waited.clone()
     }
@@ -186,7 +187,8 @@ impl MemoryFs {
         state.generation += 1;
         state.faults = Faults::default();
         state.locks.clear();
-        // Metadata is journalled: a prefix of the unsynced name changes survives.
+        // Simulate a journalling file system: the unsynced changes of file names survive in order, up to a random
+        // point.
         let kept = state.random.random_range(0..=state.unsynced.len());
         let unsynced = std::mem::take(&mut state.unsynced);
         for change in unsynced.into_iter().take(kept) {

@@ -43,7 +43,7 @@ struct OverlayFile {
 }
 
 impl Overlay {
-    /// A view of `base` without changes.
+    /// Creates an overlay that at first shows the same files as `base`.
     pub fn new(base: Arc<dyn FileSystem>) -> Self {
         Self {
             base,

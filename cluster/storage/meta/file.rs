@@ -41,8 +41,8 @@ pub(super) fn reopen(files: &dyn FileSystem, path: &Path) -> Result<Database, Me
 /// Replaces a missing or damaged anchor of the metadata store at `path`. The anchor is a file that counts the writes to
 /// the metadata store, so that an outdated metadata store is noticed.
 ///
-/// The caller must be sure that the metadata store is up to date. An outdated one would be accepted, and the node's
-/// next start would delete the records that are unknown to it.
+/// The caller must be sure that the metadata store is up to date. After this call, an outdated metadata store is no
+/// longer noticed, and the node's next start deletes all records that it does not know of.
 ///
 /// # Errors
 /// The metadata store itself is damaged, or the anchor can't be written.
@@ -89,7 +89,7 @@ fn create(files: &dyn FileSystem, path: &Path) -> Result<Database, MetaError> {
     reopen(files, path)
 }
 
-/// Writes the rows of `damaged` into a new file at `draft`, and verifies that they are complete and current.
+/// Copies the rows of `damaged` into a new file at `draft`. Then verifies that no row is missing or outdated.
 pub(super) fn copy(
     files: &dyn FileSystem,
     damaged: &Database,

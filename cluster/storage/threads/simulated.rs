@@ -129,7 +129,7 @@ impl Ended {
         if CURRENT_YIELDER.get().is_null() {
             return true;
         }
-        // The sender is gone if the thread panicked.
+        // If the thread has panicked, the channel's sender was dropped, so the wait fails and the result is false.
         wait_for(async { self.0.wait_for(|ended| *ended).await.is_ok() })
     }
 }

@@ -20,7 +20,7 @@ pub(super) struct DiskGroup {
 }
 
 impl DiskGroup {
-    /// Notes that the segment that contains this entry must be kept for the Raft group.
+    /// Notes that the Raft group needs the write-ahead log segment that contains the entry `record`.
     pub fn add_entry(&mut self, record: &EntryRecord) {
         let end = self.segments.entry(record.seq).or_default();
         *end = (*end).max(record.id.index + 1);

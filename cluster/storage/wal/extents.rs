@@ -66,8 +66,7 @@ pub struct Extents {
 struct ExtentState {
     /// The write-ahead log segments that Raft still uses or that are kept for their extents, by sequence number.
     files: BTreeMap<u64, ExtentFile>,
-    /// New extents that are not yet durably recorded in the file that lists their segment's extents, by the segment's
-    /// sequence number.
+    /// New extents that are not yet durable in an extent list file. The key is the sequence number of their segment.
     unlisted: BTreeMap<u64, Vec<Claim>>,
     /// The file names of the segments that Raft no longer needs, and that wait to be moved to the extents directory, by
     /// sequence number.
@@ -77,11 +76,11 @@ struct ExtentState {
     /// Whether the next sync must rewrite the file `sums`, which holds the checksums of the extent lists, even if no
     /// extent was added.
     sums_changed: bool,
-    /// Replacements for damaged extent lists that wait to be written, by the segment's sequence number. These are for
-    /// segments that Raft has released. The sweeper thread, which frees their space, also writes their lists.
+    /// New extent lists that will replace damaged ones, keyed by the sequence number of their write-ahead log segment.
+    /// Raft has already released these segments, so the sweeper thread manages their files and writes the new lists.
     rebuilt: BTreeMap<u64, Vec<Claim>>,
-    /// The write-ahead log's segment files in which the needed extents fill only a small part. Maps each file's
-    /// sequence number to its length in bytes.
+    /// The write-ahead log's segment files that are mostly empty: the extents that are still needed fill only a small
+    /// part of them. Maps each file's sequence number to its length in bytes.
     sparse: BTreeMap<u64, u64>,
     /// The sequence number at which the next call of [`Extents::pinned`] resumes its scan of the mostly empty segment
     /// files (`sparse`). Each call examines only some of them.
@@ -94,8 +93,8 @@ struct ExtentState {
 struct ExtentFile {
     /// The file's name in the WAL directory. `None` once the file has been moved to the extents directory.
     wal_name: Option<String>,
-    /// The row count and checksum of the durable part of the file that lists this segment's extents. `None` if that
-    /// list is damaged.
+    /// The row count and checksum of this segment's extent list. They cover only the durable part of the list's file.
+    /// `None` if the list is damaged.
     sum: Option<ListSum>,
     /// The open file. All readers share this one handle, so that the thread that punches holes can tell whether the
     /// file is being read.
@@ -147,8 +146,8 @@ impl Extents {
         segments.for_each(|(seq, segment)| extents.add_segment(seq, segment));
         let entries = extents.fs.list(&extents.dir)?;
         let mut state = std::mem::take(&mut *extents.state.lock());
-        // If a segment has a file in both the extents directory and the WAL directory, use the one in the extents
-        // directory. The other may be incomplete.
+        // A write-ahead log segment may have a file in both the extents directory and the WAL directory. Use the file
+        // in the extents directory, because the other may be incomplete.
         for (seq, sum) in entries.iter().filter_map(|entry| sums::parse_data_name(&entry.name)) {
             let wal_name = None;
             let handle = None;
@@ -367,7 +366,7 @@ impl Extents {
         self.state.lock().files.get(&seq)?.sum
     }
 
-    /// Reads the extents that are durably recorded in a segment's list file.
+    /// Reads the file that lists the extents of segment `seq`, and returns those that were durably recorded in it.
     ///
     /// # Errors
     /// `Damaged` if the list is damaged.
@@ -386,7 +385,7 @@ enum ExtentError {
     /// The file at this path is damaged or missing. Retrying does not help, only a repair does.
     #[error("{0} is damaged or missing")]
     Damaged(PathBuf),
-    /// Another I/O error. A later attempt may succeed.
+    /// An I/O error that does not indicate a damaged or missing file. A later attempt may succeed.
     #[error(transparent)]
     Io(#[from] io::Error),
 }

@@ -31,7 +31,7 @@ pub(super) enum RecordKind {
     Moved = 2,
     /// The whole state of a Raft group.
     State = 3,
-    /// Entries are dropped from an index on.
+    /// Removes the entries of a Raft log from a given index on.
     Truncate = 4,
     /// A Raft group was deleted.
     GroupDeleted = 5,

@@ -16,7 +16,7 @@ pub(super) type SharedLog = Arc<Mutex<MemoryLog>>;
 #[derive(Clone, Copy)]
 pub(super) struct EntryRecord {
     pub id: LogId,
-    /// The sequence number of the record's segment. 0 until the record is written.
+    /// The sequence number of the write-ahead log segment that holds the entry. 0 until the entry is written.
     pub seq: u64,
     /// The WAL record's byte position in its segment.
     pub offset: u32,

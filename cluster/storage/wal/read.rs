@@ -43,8 +43,8 @@ impl StoredEntry {
     }
 }
 
-/// Reads the record bodies of a group's entries, and verifies them. If a read or a check fails, the segment is marked
-/// as damaged.
+/// Reads and verifies the bodies of a Raft group's `entries` from the write-ahead log. If a read or a check fails,
+/// marks the affected log segment as damaged.
 pub(super) fn read_bodies(segments: &Segments, group: RangeId, entries: &[StoredEntry]) -> io::Result<Vec<Bytes>> {
     let begin = |entry: &StoredEntry| u64::from(entry.record.offset);
     let end = |entry: &StoredEntry| begin(entry) + RECORD_HEADER_LEN as u64 + u64::from(entry.record.len);

@@ -53,8 +53,8 @@ pub(super) fn recover(files: Arc<dyn FileSystem>, dir: &Path, config: &WalConfig
     let (used, spare) = find_segments(&*files, dir)?;
     let anchor = open_anchor(&*files, dir, &used)?;
     let anchored = anchor.point();
-    // Segments that were released may still have valid headers. The segments in use are numbered consecutively, so
-    // replay skips all segments before the last gap in the sequence numbers.
+    // A segment that is no longer in use may still have a valid header. The segments in use are numbered consecutively,
+    // so replay skips all segments before the last gap in the sequence numbers.
     let newest = used.keys().next_back().copied().unwrap_or(1);
     let mut begin = newest;
     while used.contains_key(&begin.wrapping_sub(1)) {
@@ -78,8 +78,8 @@ pub(super) fn recover(files: Arc<dyn FileSystem>, dir: &Path, config: &WalConfig
         tail = Some(read_segment(*header, segment, *seq == newest, durable, &mut replays)?);
     }
     // The anchor file names the last segment that is known to be durable. Replay must begin at or before that segment.
-    // Each segment begins with the states of all ranges, but in a newer segment they may be only partly written. A
-    // replay that began there could miss whole ranges.
+    // Each segment begins with the states of all ranges, but in a segment after that one, these states may be only
+    // partly written. A replay that began in such a segment could miss whole ranges.
     if begin > anchored.sequence.max(1) {
         let why = bad.unwrap_or_else(|| format!("it is missing, or {} is outdated", Anchor::path(dir).display()));
         return Err(OpenError::Corrupt(format!("segment {}: {why}", anchored.sequence)));
@@ -92,8 +92,8 @@ pub(super) fn recover(files: Arc<dyn FileSystem>, dir: &Path, config: &WalConfig
         })?;
         groups.insert(id, group);
     }
-    // `Segments::new` must run only after the log has proved complete: on a full disk, it removes unneeded segments at
-    // once.
+    // Call `Segments::new` only after checking that no log entry is missing, because on a full disk it deletes unneeded
+    // segments at once.
     let used = used.into_iter().map(|(seq, (_, segment))| (seq, segment)).collect();
     let segments = Segments::new(files.clone(), dir, config, used, begin, spare)?;
     // A killed process may have left directory entries and data that are not durable yet. The directory is synced even
@@ -217,8 +217,8 @@ fn find_segments(files: &dyn FileSystem, dir: &Path) -> Result<(UsedSegments, Ve
     // records show that it is the newest segment and has been synced, its header was once durable. The file is then
     // reported as damaged.
     let newest = used.values().next_back().map(|(header, _)| header);
-    // The salt is the random value that marks this log's records. If no segment has a valid header, it is unknown, and
-    // records with any salt are accepted.
+    // The salt is the random value that marks this log's records. If no segment has a valid header, the salt is
+    // unknown, and records with any salt are accepted.
     let salt = newest.map(|header| header.salt);
     let newest = newest.map_or(0, |header| header.seq);
     for segment in headless {
@@ -284,7 +284,7 @@ fn read_segment(
 }
 
 /// Finds the WAL record that follows the byte position `end`, and returns its position, header and body. The record
-/// must match `expected` in its segment number, its `chain` (the previous record's checksum) and its salt.
+/// must have the same segment number, `chain` (the previous record's checksum) and salt as `expected`.
 pub(super) fn next_record(bytes: &[u8], end: usize, expected: SegmentHeader) -> Option<(usize, RecordHeader, &[u8])> {
     // The next record follows directly, unless it begins a new WAL write batch. Then it is at the next page boundary.
     let offsets = [format::align(end as u64) as usize, end.next_multiple_of(PAGE as usize)];
@@ -301,15 +301,16 @@ fn body(bytes: &[u8], at: usize, head: RecordHeader) -> Option<&[u8]> {
     (format::crc([body]) == head.body_crc).then_some(body)
 }
 
-/// Whether a valid WAL record within the byte `range` meets `condition`. If `salt` is `None`, a record's header is not
-/// checked, only the checksum of its body.
+/// Whether the byte `range` contains a valid WAL record that meets `condition`. If `salt` is `None`, headers are not
+/// verified, and a record counts as valid if its body has the right checksum.
 fn has_record(
     bytes: &[u8],
     range: Range<usize>,
     salt: Option<Salt>,
     condition: impl Fn(&RecordHeader) -> bool,
 ) -> bool {
-    // Most of the range was never written. Comparing a page with zeros skips it much faster than a search for records.
+    // Most bytes in `range` were never written. Skip pages of zeros, which is much faster than searching them for
+    // records.
     const EMPTY: [u8; PAGE as usize] = [0; _];
     let end = range.end.min(bytes.len());
     let pages = (range.start..end).step_by(EMPTY.len());

@@ -1,9 +1,10 @@
-//! Disk space that is promised to later writes.
+//! Reserves disk space for later writes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Bytes that do not count as [free](super::Space::free) until this is dropped. Nothing is allocated on the disk.
+/// A reservation of disk space. Until it is dropped, its bytes do not count as [free](super::Space::free). Nothing is
+/// allocated on the disk.
 #[derive(Debug)]
 pub struct SpaceReservation {
     bytes: u64,
@@ -23,15 +24,14 @@ impl SpaceReservation {
 
     /// Reserves further bytes, even if the disk does not have them.
     pub fn grow(&mut self, bytes: u64) {
-        // Skips the atomic update for zero bytes, which is the usual case, because all ranges contend for the shared
-        // total.
+        // All ranges contend for the shared total, so skip its atomic update if `bytes` is 0. That is the usual case.
         if bytes > 0 {
             self.bytes += bytes;
             self.total.fetch_add(bytes, Ordering::Relaxed);
         }
     }
 
-    /// Moves all bytes into a new reservation.
+    /// Moves all reserved bytes into a new reservation, and leaves this one empty.
     pub fn take(&mut self) -> Self {
         std::mem::replace(self, Self::new(self.total.clone()))
     }

@@ -31,22 +31,22 @@ use std::time::{Duration, Instant};
 /// the large commands in flight, to keep the latency of the small ones low. The threshold is low, so that a bulk
 /// producer's last, partly filled batch rarely counts as small.
 const SMALL_BYTES: usize = 12 << 10;
-/// To keep the latency of small commands with records low, the large commands in flight are limited. The limit applies
-/// for this long after the last such small command.
+/// After a small command with records, the scheduler limits the large commands in flight for this long. That keeps the
+/// latency of small commands low.
 const APPLIES_FOR: Duration = Duration::from_secs(1);
-/// The lowest value that the limit on the total bytes of large commands in flight can have. It is enough for one
+/// The scheduler limits the total bytes of large commands in flight, but never to less than this. It is enough for one
 /// request of 1 MiB.
 const MIN_IN_FLIGHT_BYTES: usize = 1_100_000;
-/// A write is large enough to get its own fdatasync if its duration is at least this multiple of the quickest recent
-/// write and sync. The fixed cost of the sync is then only a small part of the write's duration.
+/// A write is large enough to get its own fdatasync if it takes at least this many times as long as the quickest recent
+/// write, including that write's sync. The fixed cost of a sync is then only a small part of the total time.
 const SYNC_RATIO: f64 = 8.0;
 /// A [`RecentMinimum`] forgets old samples one period at a time. A period lasts at least this long.
 const MIN_PERIOD: Duration = Duration::from_secs(1);
 /// The minimum number of samples in one period of a [`RecentMinimum`], which forgets old samples a whole period at a
 /// time.
 const MIN_SAMPLES: u32 = 16;
-/// A large command's permit to be in flight expires after this many times the average duration of a large write, so
-/// that slow or stalled followers can't block other large commands for ever.
+/// How long a large command's permit to be in flight lasts, as a multiple of the average duration of a large write.
+/// Permits expire so that slow or stalled followers can't block other large commands for ever.
 const PERMIT_WRITES: u32 = 8;
 
 /// Schedules the writes of one node's write-ahead log: when large commands are proposed, and when and in which order
@@ -87,8 +87,8 @@ impl WriteScheduler {
     }
 
     /// Waits until a leader may propose `command`, but at most half a second. Only large commands wait, and only while
-    /// small records are also being written. Drop the returned permit once the command is committed or refused.
-    /// Cancel-safe.
+    /// small commands with records are also being written. Drop the returned permit once the command is committed or
+    /// refused. Cancel-safe.
     pub async fn acquire(&self, command: &Payload) -> Option<WritePermit> {
         let bytes = command.size();
         if bytes < self.large_bytes {
@@ -126,9 +126,9 @@ impl WriteScheduler {
         }
     }
 
-    /// Blocks until the minimum interval between small WAL writes has passed, if that interval currently applies.
-    /// `queued` returns the number of queued jobs. If several waits bring no new jobs, the interval is suspended for a
-    /// while.
+    /// Delays a small WAL write so that more jobs can join it: blocks until the minimum interval between such writes
+    /// has passed. If several of these waits bring no new jobs, writes are not delayed for a while. `queued` returns
+    /// the number of queued jobs.
     pub(super) fn wait_until_due(&self, queued: impl Fn() -> usize) {
         let half = threads::spin_time(self.gather.lock().delay(Instant::now())) / 2;
         if !half.is_zero() {

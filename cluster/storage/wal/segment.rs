@@ -31,13 +31,13 @@ pub struct Space {
     /// Free space as the file system reports it.
     pub unallocated: u64,
     pub size: u64,
-    /// The disk counts as full if less than this is free.
+    /// The disk counts as full if fewer bytes than this are free.
     pub headroom: u64,
     /// Whether the disk counts as full, so that records are refused.
     pub full: bool,
 }
 
-/// A file of the log.
+/// One file of the write-ahead log.
 #[derive(Debug)]
 pub(super) struct WalSegment {
     pub file: Arc<dyn File>,
@@ -80,7 +80,7 @@ pub(super) struct Segments {
     preparing: AtomicBool,
     preparer: Mutex<Option<Thread>>,
     full: AtomicBool,
-    /// The free bytes at the last check, less all reservations.
+    /// The free bytes on the disk at the last check, minus the bytes that `SpaceReservation`s hold.
     free: AtomicU64,
     /// The free bytes at the last check, as the file system reported them.
     unallocated: AtomicU64,

@@ -41,9 +41,8 @@ impl Wal {
         }
     }
 
-    /// Each write-ahead log segment in use has a file that lists its extents. Verifies these lists, and marks a segment
-    /// as damaged if its list is. The segment is then taken out of use, which allows the list to be rebuilt. Blocks on
-    /// file I/O.
+    /// Verifies the extent list of each write-ahead log segment in use. If a list is damaged, marks its segment as
+    /// damaged. The segment is then taken out of use, so that the list can be rebuilt. Blocks on file I/O.
     pub fn verify_extent_lists(&self) {
         let segments = &self.shared.segments;
         for (seq, error) in segments.extents.verify_open_lists() {

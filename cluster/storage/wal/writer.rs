@@ -1,11 +1,12 @@
-//! The writer: takes all queued jobs, does one write and one fdatasync, then completes every job.
+//! The writer of the write-ahead log: takes all queued jobs, does one write and one fdatasync, then completes every
+//! job.
 //!
-//! Records are gathered in private pages and written with direct I/O. Adding pages to the page cache costs more than
-//! this copy, and the log is rarely read back: only after a crash, or for a member that lags far behind.
+//! Log records are copied into the writer's own buffer and written with direct I/O. That copy costs less than adding
+//! pages to the page cache. The log is rarely read back: only after a crash, or for a member that lags far behind.
 //!
-//! Large parts are different: they become extents, which consumers read. They go straight from the request's buffer
-//! into the page cache. The rest of their segment is also written through the page cache, because direct I/O must not
-//! race with readers of the same file.
+//! The records of large batches are different: they become extents, which consumers read. They go straight from the
+//! request's buffer into the page cache. The rest of their log segment is also written through the page cache, because
+//! direct I/O must not race with readers of the same file.
 
 mod idle;
 mod records;

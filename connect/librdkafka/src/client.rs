@@ -1,4 +1,4 @@
-//! Single calls on a client: commits, fetch positions and OAuth tokens.
+//! Wrappers for librdkafka's functions for offset commits, fetch positions and OAuth tokens.
 
 use crate::pointer::{Owned, c_string, text};
 use rdkafka::bindings::*;

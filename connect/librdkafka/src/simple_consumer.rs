@@ -14,11 +14,11 @@ use std::time::Duration;
 pub struct SimpleConsumer<C: ConsumerContext> {
     queue: Owned<rd_kafka_queue_t>,
     topics: BTreeMap<String, Owned<rd_kafka_topic_t>>,
-    /// The last field, because the client must be dropped after its queue and topics.
+    /// This must be the last field, so that the client is dropped after its queue and topics.
     consumer: Arc<BaseConsumer<C>>,
 }
 
-/// A partition that is fetched until this is dropped.
+/// Keeps a partition being fetched. Dropping this value stops the fetching.
 pub struct PartitionFetch<'c> {
     topic: &'c Owned<rd_kafka_topic_t>,
     partition: i32,

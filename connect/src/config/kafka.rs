@@ -21,10 +21,11 @@ pub struct KafkaProperties {
     tokens: Option<Arc<Tokens>>,
 }
 
-/// What a client is used for. The purpose selects the default properties, and the properties that are filtered out.
+/// What a Kafka client is used for. This decides which default properties the client gets, and which of the configured
+/// properties it does not get.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
-    /// Joins the consumer group.
+    /// The client consumes records as a member of the consumer group.
     Consume,
     /// Publishes records and dead letters.
     Produce,
@@ -41,12 +42,12 @@ const FIXED_PROPERTIES: [(&str, &str); 7] = [
     ("enable.auto.offset.store", "false"),
     ("enable.idempotence", "true"),
     ("acks", "all"),
-    // A watchdog detects a hung client by the absence of these statistics reports. They also trigger the check for
-    // topics that were deleted and created again.
+    // Makes librdkafka report statistics every second. A watchdog considers the client hung if the reports stop. Each
+    // report also triggers the check for topics that were deleted and created again.
     ("statistics.interval.ms", "1000"),
 ];
 
-/// Properties whose value must come from a file or a variable.
+/// Properties whose value must come from a file or an environment variable.
 const SECRET_PROPERTIES: [&str; 7] = [
     "sasl.password",
     "sasl.oauthbearer.client.secret",
@@ -77,7 +78,7 @@ const CONSUMER_ONLY: [&str; 16] = [
     "offset.",
 ];
 
-/// Producer properties that a consumer would warn about, by prefix.
+/// The name prefixes of properties that apply only to producers. A consumer would warn if it were given them.
 const PRODUCER_ONLY: [&str; 16] = [
     "enable.idempotence",
     "acks",

@@ -23,7 +23,7 @@ pub struct MigrationConfig {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MigrationSection {
-    /// The HTTP port of any member, as `HOST:PORT`. With `https://` before it, the system's CAs are trusted.
+    /// The HTTP address of any member, as `HOST:PORT`. The prefix `https://` turns TLS on, and trusts the system's CAs.
     pub to: String,
     /// The store's certificate authority in PEM form. It turns TLS on.
     pub authority: Option<PathBuf>,

@@ -81,8 +81,9 @@ impl Breaker {
                 open.probing = false;
                 open.failed_probes += 1;
                 open.outage = outage;
-                // The pause between trial deliveries never grows beyond the configured `base` pause. The trials may be
-                // failing because their records are bad, and a longer pause would delay the good records behind them.
+                // The pause between trial deliveries never grows beyond the configured `base` pause. A trial may fail
+                // because its record is bad, although the handler works. A longer pause would then only delay the good
+                // records.
                 open.pause = match outage {
                     Outage::Unclear => (open.pause * 2).min(self.base),
                     Outage::Unavailable => self.base,

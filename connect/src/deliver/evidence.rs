@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-/// The handler counts as working only if it accepts more than this many records at the first try for each record that
-/// it accepts after a retry. A failed delivery is blamed on the record only while the handler is working.
+/// The handler counts as working only if its first-try successes are more than this many times its successes after a
+/// retry. A failed delivery is blamed on the record only while the handler is working.
 const DIRECT_PER_RECOVERED: u64 = 4;
 
 /// Statistics of the records that the handler has accepted. It reads no clock: the caller passes the time.
@@ -19,7 +19,7 @@ pub struct Evidence {
     direct: u64,
     /// Records that the handler accepted after it had failed on them. Those failures were the handler's fault.
     recovered: u64,
-    /// The latest start time among the deliveries that the handler has accepted.
+    /// The time at which the most recently started of the accepted deliveries began.
     latest_start: Option<Instant>,
     /// A flag that is shared by all failures since the last accepted record: each `FailureMark` holds a clone. It is
     /// set if these failures turn out to be an outage of the handler. They then do not count against their records.
@@ -59,8 +59,8 @@ impl Evidence {
         }
     }
 
-    /// Marks all failures since the last accepted record as part of an outage, so that they do not count against their
-    /// records.
+    /// Ends an outage of the handler. All failures since the handler last accepted a record are blamed on the outage,
+    /// and not on the records that failed.
     pub fn end_outage(&mut self) {
         if let Some(in_outage) = self.in_outage.take() {
             in_outage.store(true, Ordering::Relaxed);

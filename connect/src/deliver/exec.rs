@@ -126,7 +126,8 @@ impl ExecRun {
             line: event.body.clone(),
             response,
         };
-        // Ignore a send error: it drops the request's reply channel, so the wait for the verdict ends at once.
+        // A send error can be ignored. A failed send drops the request with its reply channel, so the wait for the
+        // verdict ends at once.
         let _ = requests.send(request).await;
         verdict
             .await
@@ -159,8 +160,9 @@ async fn supervise(
             continue;
         };
         let waiting = Mutex::new(PendingEvents::default());
-        // Completes when the delivery of an event in flight is cancelled. `select!` must poll it last, so that it also
-        // watches the events that were just written to the command.
+        // Completes when the delivery of an event in flight is cancelled. It watches only the events that are in flight
+        // when it is polled. So `select!` must poll it last, after `write` has sent new events to the handler's
+        // process.
         let cancelled = poll_fn(|context| waiting.lock().poll_cancelled(context));
         let reason = tokio::select! {
             biased;

@@ -122,7 +122,8 @@ async fn judge(mut response: Response, sent: &HeaderMap) -> Verdict {
     Verdict::of_status(status.as_u16(), &redact(message, sent), run, pause)
 }
 
-/// Removes the request's secrets from a response that repeats them, with or without a scheme such as `Bearer`.
+/// Replaces the secrets of the request headers `sent` with `[redacted]` wherever `text` repeats them. Each word of a
+/// secret header is replaced separately, so a token is found even without its `Bearer` prefix.
 fn redact(text: String, sent: &HeaderMap) -> String {
     let secrets = sent.values().filter(|value| value.is_sensitive());
     let words = secrets

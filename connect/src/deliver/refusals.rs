@@ -24,8 +24,8 @@ pub struct Refusals {
     accepted: u64,
     /// The number of different records that the handler has refused since it last accepted one.
     in_a_row: u32,
-    /// Set while the refusals are blamed on the handler rather than on the records: the time when that began, and the
-    /// reason for the last refusal.
+    /// Set while the handler, rather than the records, is blamed for refusing records. Holds the time since when it has
+    /// been blamed, and the reason for its last refusal.
     fault: Option<(Instant, String)>,
 }
 
@@ -46,11 +46,11 @@ impl Refusals {
         self.fault = None;
     }
 
-    /// Counts a refusal, and decides whether the record or the handler is at fault. If the handler is ([`Blame::Run`]),
-    /// it is also at fault for all earlier refusals that were still undecided.
+    /// Counts that the handler has refused a record, and decides which of the two is at fault. [`Blame::Run`] blames
+    /// the handler, both for this refusal and for all earlier ones that were still undecided.
     ///
     /// The caller keeps `mark` with the record, initially as `None`. This method sets it to the number of records
-    /// accepted so far, so that the next refusal can tell whether the handler accepted any in between.
+    /// accepted so far. If the record is refused again, `mark` shows whether the handler accepted others in between.
     pub fn refuse(&mut self, mark: &mut Option<u64>, reason: &str, now: Instant) -> Blame {
         match mark.replace(self.accepted) {
             Some(before) if before < self.accepted && self.fault.is_none() => return Blame::Record,

@@ -32,7 +32,8 @@ pub(super) struct Dispatcher {
     /// not cover this: it opens only after several records have failed, and there may be only one record to deliver.
     misconfigured: Option<(Instant, String)>,
     refusals: Refusals,
-    /// Refused records that wait until it is known whether they or the handler are at fault.
+    /// Records that the handler has refused. They wait here until it is known whether the record or the handler is at
+    /// fault.
     undecided: Vec<Item>,
 }
 
@@ -274,8 +275,9 @@ impl Dispatcher {
         }
     }
 
-    /// Gives up on all refused records that were held back because the handler itself might be broken. Called when the
-    /// handler accepts a record, which shows that it works, or when no other record is left to try.
+    /// Gives up on the records in `undecided`. The handler refused them, but it was not clear whether the records or
+    /// the handler were at fault. Called when the handler accepts a record, which shows that it works, or when no other
+    /// record is left to try.
     fn blame_undecided(&mut self) {
         for item in std::mem::take(&mut self.undecided) {
             self.give_up(item, Stage::Deliver);
@@ -287,8 +289,8 @@ impl Dispatcher {
         self.scheduler.release(item.queue);
     }
 
-    /// Handles a record that is at fault. It becomes a dead letter. Without a dead-letter topic, it blocks its key and
-    /// is retried every `retry.max`.
+    /// Handles a record that was found to be the cause of its own failure. It becomes a dead letter. If there is no
+    /// dead-letter topic, it is retried every `retry.max`, and later records with its key must wait.
     fn give_up(&mut self, mut item: Item, stage: Stage) {
         if self.work.dead_letters.is_some() {
             item.step = ItemStep::DeadLetter(stage);
@@ -305,14 +307,14 @@ impl Dispatcher {
         self.hold(item, self.environment.retry.max);
     }
 
-    /// Handles a failed delivery for which the record itself may be at fault: retries the record, or gives it up after
-    /// `retry.attempts` attempts. An attempt counts only if the handler has proved to be working, on other records,
-    /// since this record's last failure.
+    /// Handles a failed delivery for which the record itself may be at fault. Retries the record, or gives it up after
+    /// `retry.attempts` attempts if there is a dead-letter topic. An attempt counts only if other records have shown
+    /// that the handler works since this record's last failure (see `Evidence::has_worked_since`).
     fn retry_or_give_up(&mut self, mut item: Item, failure: &Failure, partition: &mut Partition) {
         let is_outage = self.breaker.open().is_some();
-        // Keep the old `failed_at` until the handler has accepted another record, or has an outage. A failure counts
-        // against this record only if the handler has accepted another one since `failed_at`. If every retry reset that
-        // time, a slow handler might never accept a record between two retries, and no failure would count.
+        // A failure counts against this record only if the handler has accepted another record since `failed_at`. So
+        // keep the old `failed_at` until that has happened, or until the handler has an outage. If every retry reset
+        // `failed_at`, a slow handler might never accept a record between two retries, and no failure would count.
         if item.failed_at.is_none() || item.was_overtaken || is_outage {
             item.failed_at = Some(self.evidence.fail(Instant::now()));
         }

@@ -106,7 +106,7 @@ impl ClientContext for Callbacks {
     fn stats_raw(&self, json: &[u8]) {
         self.watchdog.heartbeat();
         // Parsing can fail because librdkafka does not escape strings such as `client.id`. Send empty statistics then,
-        // because the driver relies on the periodic signal.
+        // because the engine's event loop relies on getting this signal regularly.
         let statistics = serde_json::from_slice(json).unwrap_or_else(|_| {
             let reason = "the client's statistics are unreadable, so the lag may be unknown".into();
             self.signal(Signal::Trouble { code: None, reason });
@@ -158,7 +158,8 @@ pub(super) fn committed(
     Ok(commits)
 }
 
-/// Accepts partitions, with the offsets to begin at.
+/// Accepts the partitions that a rebalance has assigned to this consumer. `partitions` also gives the offsets to begin
+/// at.
 pub(super) fn accept(consumer: &ConnectorConsumer, partitions: &TopicPartitionList) -> KafkaResult<()> {
     match consumer.rebalance_protocol() {
         RebalanceProtocol::Cooperative => consumer.incremental_assign(partitions),

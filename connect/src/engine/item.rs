@@ -28,7 +28,7 @@ pub struct Item {
     pub queue: QueueId,
     /// What to do next with the record: deliver it, or write it as a dead letter.
     pub step: ItemStep,
-    /// Why the record has not been accepted so far.
+    /// The failures of the attempts to deliver this record so far.
     pub failures: Option<Failures>,
     /// The record's key as it appears in the event. `None` until decoded, or if the record has no key.
     pub key: Option<Box<RawValue>>,
@@ -39,8 +39,8 @@ pub struct Item {
     pub retries: u8,
     /// When the record's latest delivery or dead-letter write began. Before the first one, when the record was read.
     pub started: Instant,
-    /// The time of a failure that this record may have caused, and how many deliveries had succeeded by then. The
-    /// counts show whether the handler has accepted other records since.
+    /// The time of a failure that this record may have caused, with the handler's counts of successful deliveries at
+    /// that time. Comparing them with the current counts shows whether the handler has accepted other records since.
     ///
     /// A later failure replaces this value in only two cases: the handler has accepted another record in between, or
     /// the handler has an outage.
@@ -51,7 +51,7 @@ pub struct Item {
     /// Whether the handler proved to be working, on other records, between this record's failure (`failed_at`) and the
     /// start of its current attempt. If so, another failure counts towards `retry.attempts`.
     pub is_suspect: bool,
-    /// How many records the handler had accepted when it last refused this one.
+    /// The total number of records that the handler had accepted at the time when it last refused this record.
     pub refused_at: Option<u64>,
     /// Whether the warning that this record blocks its key has been logged.
     pub is_reported: bool,
@@ -114,7 +114,7 @@ pub enum StepOutcome {
     DeadLetterFailed(String),
 }
 
-/// The decoder, handler and dead-letter writer that the steps of all records share.
+/// The decoder, handler and dead-letter writer. All records are processed with the same ones.
 #[derive(Debug)]
 pub struct Work {
     decoder: Decoder,

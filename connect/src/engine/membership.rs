@@ -1,4 +1,5 @@
-//! Joins the group, and handles rebalances. Deliveries drain and offsets are committed before a partition is given up.
+//! Joins the consumer group, and handles rebalances. Before the connector gives up a partition, it waits for the
+//! partition's deliveries in flight, and commits the offset.
 
 use super::committer::Committer;
 use super::dispatcher::Dispatcher;
@@ -31,7 +32,7 @@ pub(super) struct Membership {
     query_due: Instant,
 }
 
-/// Partitions that are given up as soon as their deliveries have ended.
+/// Partitions that this consumer will release as soon as the running deliveries of their records have ended.
 struct Leaving {
     assignments: Vec<Assignment>,
     /// The partitions that the rebalance revokes, possibly none. They are unassigned in librdkafka once their

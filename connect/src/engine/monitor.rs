@@ -21,8 +21,8 @@ use tokio::sync::oneshot;
 /// Shortest time between two polls of the cluster for topic ids and end offsets.
 const POLL_INTERVAL: Duration = Duration::from_millis(1500);
 
-/// A partition whose fetched records are still queued in librdkafka. Its fetching may have paused, so its end offset
-/// must be queried separately.
+/// A partition whose fetched records are still queued in librdkafka. librdkafka may have paused its fetches, which
+/// normally report the partition's end offset. The monitor therefore queries that offset.
 pub(super) struct Backlog {
     pub assignment: Assignment,
     pub topic: Arc<str>,

@@ -15,7 +15,8 @@ use std::time::Instant;
 pub(super) struct ReadLimit {
     /// The partition's share of `source.buffer`, in bytes.
     pub share: usize,
-    /// How many keys beyond `MAX_KEYS` may have unfinished records in the partition.
+    /// Raises the limit on how many record keys may have unfinished records in the partition. It is added to the base
+    /// limit, `MAX_KEYS`.
     pub read_ahead: usize,
 }
 
@@ -39,7 +40,8 @@ pub(super) struct Partition {
     /// A failure counts towards `retry.attempts` only if the handler accepts other records. If all buffered records
     /// belong to failing keys, that can't happen, and the partition would be stuck without reading further.
     pub needs_other_key: bool,
-    /// The last stable offset, which ends what `read_committed` may read. `None` until the cluster has reported it.
+    /// The last stable offset: a `read_committed` consumer can read only the records before it. `None` until the
+    /// cluster has reported it.
     pub end: Option<i64>,
     /// Whether everything up to the end was read. Offsets alone do not show this, because transaction markers may
     /// follow the last record.

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 
 /// Time that librdkafka may take to confirm a seek.
 const SEEK_TIMEOUT: Duration = Duration::from_secs(1);
-/// The maximum records that are read from one partition before the next partition is read.
+/// The maximum number of records to read from one partition before moving on to the next.
 const RECORDS_PER_TURN: usize = 500;
 
 /// The partitions that the consumer group has assigned to this process.
@@ -168,7 +168,7 @@ impl Partitions {
         self.owned.clear();
     }
 
-    /// Reads from each partition that has records and capacity.
+    /// Reads records into `dispatcher` from each partition that has new records and room in its buffer.
     pub fn read(&mut self, dispatcher: &mut Dispatcher) -> Result<(), EngineError> {
         let readable: Vec<Assignment> = self.readable.iter().copied().collect();
         let used = self.owned.values().map(|partition| partition.bytes).sum();
@@ -178,9 +178,11 @@ impl Partitions {
             .try_for_each(|assignment| self.read_one(assignment, &mut reserve, dispatcher))
     }
 
-    /// Reads records from one partition into the dispatcher. If all of a partition's buffered records have keys whose
-    /// delivery fails, the partition may exceed its share of `source.buffer` to find a record with another key.
-    /// `reserve` is the memory left for that, in bytes.
+    /// Reads records from one partition into the dispatcher.
+    ///
+    /// A partition normally buffers no more than its share of `source.buffer`. If delivery is failing for all keys in
+    /// its buffer, it may read on to find a record with another key. `reserve` is the memory left for those extra
+    /// records, in bytes.
     fn read_one(
         &mut self,
         assignment: Assignment,
@@ -253,9 +255,9 @@ impl Partitions {
                 observer.metrics.skipped.inc();
             }
         }
-        // This call has read its maximum number of records, and more may be waiting. Signal the event loop to continue.
-        // Normally the end of a delivery wakes the loop, but there is no delivery if the partition's former owner had
-        // already finished all these records.
+        // This call has read its maximum number of records, and more may be waiting, so signal the event loop to
+        // continue. The end of a delivery would also wake the loop, but there may be no delivery: the partition's
+        // former owner may have finished all the records that were just read.
         let _ = self.environment.signals.send(Signal::Readable(assignment));
         Ok(())
     }
@@ -325,8 +327,9 @@ impl Partitions {
         sought
     }
 
-    /// Updates the partitions' end offsets from librdkafka's statistics. Returns the partitions that have fetched
-    /// records waiting to be read. For these partitions, librdkafka's end offset may be outdated.
+    /// Updates the partitions' end offsets from librdkafka's statistics. Returns the partitions for which librdkafka
+    /// has fetched records that the connector has not read yet. For these partitions, librdkafka's end offset may be
+    /// outdated.
     pub fn on_statistics(&mut self, statistics: &Statistics) -> Vec<Backlog> {
         let mut backlogs = Vec::new();
         for (assignment, partition) in &mut self.owned {

@@ -8,8 +8,9 @@ use crate::deliver::{Breaker, Outage};
 use crate::ledger::MAX_KEYS;
 use crate::scheduler::Scheduler;
 
-/// Takes the next record to deliver. While the circuit breaker is open, trial deliveries take turns among three
-/// choices: the newest record that has never failed, a random such record, and the next record in normal order.
+/// Takes the next record to deliver. While the circuit breaker is open, each delivery is a trial of the handler. The
+/// trials cycle through three choices: the newest record that has never failed, a random record that has never failed,
+/// and the next record in normal order.
 pub(super) fn take(scheduler: &mut Scheduler<Item>, breaker: &Breaker) -> Option<Item> {
     let is_untried = |item: &Item| item.failures.is_none();
     let chosen = match breaker.failed_probes().map(|(count, _)| count % 3) {

@@ -57,16 +57,16 @@ impl ClusterInspector {
     }
 }
 
-/// Reads the members and committed offsets of groups. The client caches group coordinators, so create a new inspector
-/// after an error.
+/// Reads the members and committed offsets of groups. After an error, create a new inspector, because its Kafka client
+/// may have cached an outdated group coordinator.
 pub(crate) struct GroupInspector(Arc<BaseConsumer<Callbacks>>);
 
 impl ConsumerContext for Callbacks {}
 
 impl GroupInspector {
     pub fn new(kafka: &KafkaProperties) -> Result<Self, EngineError> {
-        // librdkafka crashes in a client without `group.id` if OffsetFetch fails with NOT_COORDINATOR. The client never
-        // joins this group.
+        // Set a `group.id`, although this client never joins a group. Without one, librdkafka crashes if OffsetFetch
+        // fails with NOT_COORDINATOR.
         let consumer: BaseConsumer<_> = kafka
             .client(Purpose::Inspect)
             .set("group.id", "tessaridb-connect")

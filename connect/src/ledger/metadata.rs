@@ -1,8 +1,9 @@
-//! Encodes, as the metadata of an offset commit, which records beyond the committed offset are finished. All records
-//! below `end` are finished, except that each listed key is unfinished from its listed offset on.
+//! Encodes the metadata of an offset commit. The metadata says which records beyond the committed offset are finished.
+//! It consists of an offset `end` and a list of record keys, each with an offset. All records below `end` are finished,
+//! except for a listed key's records from its listed offset on.
 //!
-//! The text is `t2:` and the base64url of these fields. The checksum and a key's hash have four bytes; the other
-//! numbers are LEB128.
+//! The text is `t2:`, followed by the fields below in base64url. The checksum and a key's hash have four bytes; the
+//! other numbers are LEB128.
 //!
 //! ```text
 //!   checksum | end - committed offset | for each key: offset - previous offset, attempts * 2 + has hash, hash
@@ -38,14 +39,15 @@ pub enum MetadataError {
     Damaged,
 }
 
-/// The progress beyond a committed offset. All records below `end` are finished, with one exception: for each ordering
-/// key in `heads`, the records from the head's offset on are unfinished.
+/// The progress beyond a committed offset. All records below `end` are finished, except for the ordering keys in
+/// `heads`. For each such key, `heads` gives its first unfinished record, and the key's later records are unfinished
+/// too.
 pub(super) struct Progress {
     pub end: i64,
     pub heads: BTreeSet<Head>,
 }
 
-/// The first unfinished record of a key.
+/// The oldest record with a given key whose delivery is not finished yet.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Head {
     pub offset: i64,
@@ -54,8 +56,8 @@ pub(super) struct Head {
 }
 
 /// Encodes `progress` as metadata for the committed offset `frontier`. The metadata lists the keys that have unfinished
-/// records. If the list does not fit, the metadata ends at the first unfinished record that it has to omit. Records
-/// from there on are delivered again after a restart.
+/// records. If the list is too long, the metadata covers only the offsets before the first unfinished record that does
+/// not fit. That record and all later ones are delivered again after a restart.
 pub(super) fn encode(frontier: i64, order: Order, progress: &Progress) -> String {
     let mut heads = Vec::new();
     let mut from = frontier;

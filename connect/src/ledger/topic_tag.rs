@@ -1,7 +1,8 @@
 //! Tags an offset commit with the id of its topic. Kafka stores commits by topic name, which a later topic can reuse.
 
-/// Hashes of a cluster's id and a topic's id. The tag is appended to a commit's metadata, as `@` and 16 hexadecimal
-/// digits. A tessaridb node recognises the groups of connectors by this tag.
+/// Identifies a topic by a hash of its cluster's id and a hash of its topic id. The tag is appended to the metadata of
+/// an offset commit, as `@` and 16 hexadecimal digits. A tessaridb node uses it to recognise the consumer groups that
+/// belong to connectors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
 #[display("@{cluster:08x}{topic:08x}")]
 pub struct TopicTag {
@@ -28,7 +29,8 @@ impl TopicTag {
         self.cluster == former.cluster && self.topic != former.topic
     }
 
-    /// Splits the tag off the metadata of a commit. `None` if it has no tag.
+    /// Splits the metadata of an offset commit into the text before the tag, and the tag. `None` if the metadata has no
+    /// tag.
     pub(super) fn split(metadata: &str) -> Option<(&str, Self)> {
         let (rest, digits) = metadata.rsplit_once('@')?;
         let hash = |digits| u32::from_str_radix(digits, 16).ok();

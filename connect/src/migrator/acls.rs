@@ -55,8 +55,8 @@ impl Migrator {
 
 /// Splits ACLs into those that are migrated and those that stay in Kafka. These are migrated:
 ///
-/// - The ACLs that `is_of_wave` selects.
-/// - If one of those is a topic ACL: all ACLs of the same user on resources other than topics.
+/// - The ACLs for which `is_of_wave` returns true.
+/// - For each topic ACL among those: all ACLs of the same user on resources other than topics.
 /// - Each DENY that restricts a migrated ACL.
 fn select(mut acls: Vec<SourceAcl>, is_of_wave: impl Fn(&SourceAcl) -> bool) -> (Vec<SourceAcl>, Vec<SourceAcl>) {
     acls.sort();

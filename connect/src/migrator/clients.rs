@@ -98,8 +98,8 @@ impl Migrator {
         }
     }
 
-    /// Warns that Kafka's clients may authenticate in ways that the store does not support. A failed query for SCRAM
-    /// users is no error, because not every cluster lists them.
+    /// Warns that Kafka's clients may authenticate in ways that the store does not support. If the query for Kafka's
+    /// SCRAM users fails, the failure is ignored, because not every cluster lists them.
     pub(super) fn warn_of_sasl_mechanisms(&self) {
         self.report.differs(
             "clients: the store has only SASL PLAIN and TLS 1.3, and refuses a transactional.id. Check each one".into(),

@@ -242,8 +242,8 @@ impl Pass {
             return Ok(None);
         };
         // Read the records that clients wrote to the store after the cut-over, and exclude their keys from the
-        // comparison. Also count the offsets there that compaction has emptied. Each may have held a tombstone, and so
-        // can explain one key that is missing in the store.
+        // comparison. Also count the offsets after the cut-over whose records compaction has removed. Each of them may
+        // have held a tombstone, which would explain one key that is missing in the store.
         let end = cursor.bounds.end;
         let mut removed = end - cursor.span.to;
         while let Some(later) = cursor.next_below(end)? {

@@ -22,8 +22,8 @@ const PARTITIONS_AT_ONCE: usize = 16;
 /// A read from Kafka fails as stalled if, for this long, it gets no record and receives fewer than [`STALL_BYTES`]
 /// bytes.
 const STALL_TIME: Duration = Duration::from_secs(30);
-/// Receiving this many bytes from Kafka restarts a read's timeout, even if they yield no record. Bytes yield no record
-/// if they belong to aborted transactions, whose records the client drops.
+/// Receiving this many bytes from Kafka restarts a read's timeout, even if no record has arrived. That happens with
+/// aborted transactions, whose records the client drops.
 const STALL_BYTES: u64 = 4 << 20;
 /// The memory that librdkafka needs for each record, in addition to the record's bytes.
 const RECORD_OVERHEAD_BYTES: usize = 400;
@@ -35,7 +35,7 @@ pub(super) struct SpanFetcher {
     consumer: SimpleConsumer<ReceivedBytes>,
 }
 
-/// A span that is being fetched. Dropping it stops the fetching.
+/// A span of one partition's offsets that is being fetched. Dropping this value stops the fetch.
 struct ActiveSpan<'c> {
     index: usize,
     fetch: PartitionFetch<'c>,
@@ -136,8 +136,8 @@ impl SpanFetcher {
         }
     }
 
-    /// Measures the memory, in bytes, that the decompressed first fetch of a span takes. The client must be configured
-    /// not to fetch ahead.
+    /// Fetches once from the start of `span`, and returns how many bytes of memory the fetched records take after
+    /// decompression. The client must be configured not to fetch ahead.
     pub fn measure_fetch(&self, span: &Span<'_>) -> Result<usize, StepError> {
         let _active = self.start(0, span)?;
         let first = self.receive(span)?;
@@ -158,8 +158,8 @@ impl SpanFetcher {
         })
     }
 
-    /// Waits for the next message from Kafka. On a timeout, the error names the partition of `oldest`, the span that
-    /// has been fetched for the longest time.
+    /// Waits for the next message from Kafka. On a timeout, the error names the partition of `oldest`, the span of
+    /// offsets whose fetch began first.
     fn receive(&self, oldest: &Span<'_>) -> Result<FetchedMessage<'_>, StepError> {
         let received = || self.consumer.client().context().0.load(Ordering::Relaxed);
         let mut since = Instant::now();

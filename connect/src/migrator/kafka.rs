@@ -74,8 +74,8 @@ impl SourceCluster {
         self.id()?;
         self.query(|inspector| {
             let mut groups = inspector.list_groups()?;
-            // Describe the groups only if there are any. The client for that looks up a coordinator, which would make
-            // Kafka create `__consumer_offsets`.
+            // Skip this step if there are no groups. Describing groups needs a client that looks up a coordinator, and
+            // that lookup would make Kafka create `__consumer_offsets` if it does not exist.
             if !groups.is_empty() {
                 let client = self
                     .groups

@@ -5,7 +5,7 @@ use bytesize::ByteSize;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use std::time::{Duration, Instant};
 
-/// The rate is checked and the display updated only once per this many bytes.
+/// The rate limit is checked, and the progress display is updated, each time this many more bytes have been read.
 const STEP_BYTES: u64 = 8 << 10;
 /// After a stall, reading may exceed the rate limit to make up for at most this much lost time.
 const MAX_BURST: Duration = Duration::from_millis(250);

@@ -15,14 +15,14 @@ const SMALL_FETCH_BYTES: &str = "4096";
 /// The normal fetch size, in bytes, unless `[kafka]` sets `fetch.max.bytes`. Topics with a very high compression ratio
 /// are read with smaller fetches, to bound memory.
 const LARGE_FETCH_BYTES: &str = "262144";
-/// How many records are read ahead by the Kafka consumer that fetches `LARGE_FETCH_BYTES` at a time.
+/// How many records the Kafka consumer reads ahead when its fetch size is `LARGE_FETCH_BYTES`.
 const QUEUED_RECORDS: usize = 2000;
-/// The reader tests each topic with a small fetch. If that decompresses to at least this many bytes, the topic is read
-/// with small fetches only. For such a topic, small fetches are fast enough, and one large fetch could decompress to
-/// 100 MB.
+/// The reader samples each topic with one small fetch. If the fetched records decompress to at least this many bytes,
+/// the topic is read with small fetches only. They are fast enough for such a topic, and one large fetch could
+/// decompress to 100 MB.
 const EXPANDED_BYTES: usize = 1536 << 10;
-/// The reader samples each topic with small fetches, to choose its fetch size. It does not sample an offset range with
-/// this many offsets or fewer.
+/// The reader chooses a topic's fetch size by first reading a sample with small fetches. An offset range must have more
+/// than this many offsets to serve as the sample.
 const SHORT_SPAN: i64 = 4;
 
 /// The offsets `from..to` of a partition.
@@ -35,7 +35,8 @@ pub(super) struct Span<'a> {
     pub to: i64,
 }
 
-/// An event while reading a span: first its records in order, then either `Complete` or `Gone`.
+/// An event while reading a span of a partition's offsets. The span's records come first, in order, followed by either
+/// `Complete` or `Gone`.
 pub(super) enum SpanEvent<'a> {
     Record(CopiedRecord<'a>),
     Complete,
@@ -79,9 +80,10 @@ impl SpanReader {
         Ok(())
     }
 
-    /// Chooses small or large fetches for each topic that has no choice yet. Makes test fetches at the start and the
-    /// middle of the topic's longest span of offsets. Chooses small fetches only if both tests decompress to too many
-    /// bytes, so that one unusually large batch does not slow down the whole topic.
+    /// Chooses between small and large fetches for each topic in `spans`, unless that was already decided. Makes two
+    /// test fetches, at the start and in the middle of the topic's longest span of offsets. Chooses small fetches only
+    /// if both results decompress to `EXPANDED_BYTES` or more, so that one unusually large batch does not slow down the
+    /// whole topic.
     fn sample(&self, spans: &[Span<'_>]) -> Result<(), StepError> {
         let mut sampled = self.allows_large.borrow_mut();
         let mut spans = Vec::from_iter(spans.iter().filter(|span| span.to - span.from > SHORT_SPAN));

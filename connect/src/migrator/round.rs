@@ -60,7 +60,8 @@ impl Migrator {
     }
 
     /// Runs one round of copying, and returns the number of offsets copied. `survey` lists Kafka's topics and the end
-    /// offsets to copy up to. The round also declares these topics in the store, and records the result in `survey`.
+    /// offsets to copy up to. Before copying, the round declares these topics in the store, and updates `survey`
+    /// accordingly.
     pub(super) fn round(&mut self, survey: &mut Survey) -> Result<u64, StepError> {
         self.report.check()?;
         let reader = self.reader(survey)?;
@@ -100,8 +101,9 @@ impl Migrator {
         Ok(offsets)
     }
 
-    /// Updates the store's copies of the topics, which clients can't see yet, to match `survey`. Then stores their new
-    /// state in `survey`. The topics in `renewals` are copied again from the beginning.
+    /// Updates the store's copies of the topics to match the Kafka topics listed in `survey`. Clients can't see these
+    /// copies yet. Then records the copies' new state in `survey`. The topics in `renewals` are copied again from the
+    /// beginning.
     pub(super) fn declare(&mut self, survey: &mut Survey, renewals: Renewals) -> Result<(), StepError> {
         if !survey.deleted.is_empty() {
             let ids = survey.deleted.iter().map(|copy| copy.id).collect();
@@ -171,9 +173,10 @@ impl Migrator {
                 .any(|(declared, now)| declared.end > now.end)
             {
                 TRUNCATED
-            // If tombstones may have been missed, restart the topic's copy, but only once per command. Otherwise the
-            // restarts would never end if each round takes longer than `delete.retention.ms`. This is safe, because
-            // `move finish` finds missed tombstones by comparing the keys.
+            // If tombstones may have been missed, copy the topic again from its start. Do so only once per `move`
+            // command, or the restarts would never end if each round of copying takes longer than
+            // `delete.retention.ms`. Once is enough, because `move finish` finds missed tombstones by comparing the
+            // keys.
             } else if topic.may_lack_tombstones() && !self.renewed.contains(&kafka.name) {
                 "its last round is older than delete.retention.ms, so a tombstone may be missing"
             } else {
@@ -187,8 +190,8 @@ impl Migrator {
             renewals.insert(kafka.name.clone(), reason);
         }
 
-        // Check that Kafka has not truncated what was copied. From the offset of the last copied record to the copy's
-        // end offset, Kafka must have that same record and no other.
+        // Check that Kafka has not truncated its log within the copied offsets. Kafka must still have the last copied
+        // record, and must have no other record between that one and the end offset of the copy.
         let reads = futures::stream::iter(copied).map(|(id, span)| self.last_record(id, span));
         let (spans, mut expected): (Vec<_>, Vec<_>) =
             Handle::current().block_on(reads.buffered(READS_AT_ONCE).try_collect())?;

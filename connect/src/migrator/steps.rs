@@ -70,9 +70,9 @@ impl Migrator {
         let looked = Instant::now();
         self.warn_of_groups(&first, &groups);
         repeat(|| self.warn_of_expired(&first, &self.reader(&first)?))?;
-        // Wait until `QUIET_TIME` has passed, so that the next look at Kafka's state shows whether clients are still
-        // active. The wait comes before the last round of copying, so that active clients are reported at once instead
-        // of after a long copy.
+        // Let `QUIET_TIME` pass between two queries of Kafka's state, so that comparing them shows whether clients are
+        // still active. Wait before the last round of copying, so that active clients are reported at once instead of
+        // after a long copy.
         std::thread::sleep(QUIET_TIME.saturating_sub(looked.elapsed()));
         let mut first_request = None;
         let migrated = repeat(|| {
@@ -82,8 +82,8 @@ impl Migrator {
             self.check_keys(&mut survey)?;
             let (_, mut source) = self.resurvey(&first, &groups)?;
             self.report.check()?;
-            // Put the ids of the copies that were just checked into the cut-over request. Another migrator may have
-            // restarted a copy since, under a new id, and that unchecked copy must not become visible.
+            // The cut-over request names each topic's copy by the id that was just checked. Another migrator may since
+            // have restarted the copying under a new id, and such an unchecked copy must not become visible.
             for topic in &mut source.topics {
                 topic.known = survey.topics.get(&topic.name).and_then(|checked| checked.kafka.known);
             }
@@ -138,10 +138,10 @@ impl Migrator {
     }
 
     /// Looks for keys that were deleted in Kafka but not in the store. This can happen if copying a topic took so long
-    /// that Kafka removed a tombstone before it was copied.
+    /// that Kafka removed a tombstone before the migrator copied it.
     ///
-    /// For such topics, compares each key's last value in Kafka and in the store. A topic that differs is emptied in
-    /// the store, to be copied again.
+    /// For each topic whose copying took that long, compares each key's last value in Kafka and in the store. If they
+    /// differ, empties the topic in the store, so that it is copied again.
     fn check_keys(&mut self, survey: &mut Survey) -> Result<(), StepError> {
         if !survey.pending().any(SurveyedTopic::may_lack_tombstones) {
             return Ok(());

@@ -34,10 +34,11 @@ pub(super) struct SurveyedTopic {
     pub kafka: SourceTopic,
     /// The end offset of each partition in Kafka, including the records of open transactions.
     pub high_watermarks: Vec<i64>,
-    /// The topic's copy in the store, with the end offsets that a migrator last saw in Kafka.
+    /// The topic's copy in the store. It includes the end offsets that a migrator last saw in Kafka.
     ///
-    /// The copy is read before Kafka is queried, so its end offsets are the older ones, even if another migrator is
-    /// running. If one of them is higher than Kafka's current end offset, Kafka has lost records.
+    /// This field is read from the store before Kafka is queried. Its end offsets are therefore older than
+    /// `high_watermarks`, even if another migrator is running. If one of them is nevertheless higher, Kafka has lost
+    /// records.
     pub copy: Option<MigratedTopic>,
 }
 
@@ -219,8 +220,8 @@ impl Migrator {
         Ok(survey)
     }
 
-    /// Reports a blocker for each topic with too few in-sync replicas. Kafka still acknowledges `acks=1` writes to such
-    /// a topic, but hides those records from consumers until the replicas return.
+    /// Reports each topic with too few in-sync replicas as a problem that blocks the migration. Kafka still
+    /// acknowledges `acks=1` writes to such a topic, but hides those records from consumers until the replicas return.
     pub(super) fn check_replicas(&self, survey: &Survey) {
         for topic in survey.pending() {
             let name = &topic.kafka.name;
@@ -236,7 +237,8 @@ impl Migrator {
         }
     }
 
-    /// Reports patterns that match nothing, and topics and groups that Kafka may hide from the user.
+    /// Reports the configured name patterns that match nothing. Also reports if Kafka may be hiding topics or groups
+    /// because the migrator's user lacks permissions.
     pub(super) fn check_selection(&self, survey: &Survey) -> Result<(), StepError> {
         const CURE: &str = "Allow the user of [kafka] Describe on all topics, or name each one in move.topics";
         let is_hidden = |name: &str| {

@@ -18,7 +18,7 @@ const BATCH_BYTES: usize = 128 << 10;
 const REQUEST_BYTES: usize = 2 << 20;
 /// A write request to the store is sent once it has this many batches.
 const REQUEST_BATCHES: usize = 1000;
-/// A request is sent once this much time has passed since the previous request.
+/// A write request to the store is sent once this much time has passed since the previous one, even if it is not full.
 const REQUEST_AGE: Duration = Duration::from_secs(1);
 /// The number of concurrent write requests. Each partition uses one uploader, so its batches stay in order.
 const UPLOADERS: usize = 4;

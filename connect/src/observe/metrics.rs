@@ -127,7 +127,7 @@ impl Metrics {
         self.dead_letters.get_or_create(&[("stage", stage)]).inc();
     }
 
-    /// Counts a record that a client wanted to publish, by the HTTP status of its response.
+    /// Counts a client's attempt to publish a record. `status` is the HTTP status of the response to the client.
     pub fn published(&self, status: u16) {
         self.published.get_or_create(&[("status", status)]).inc();
     }

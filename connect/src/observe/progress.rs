@@ -7,7 +7,7 @@ use std::io::Write;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Standard error, shared between log lines and progress.
+/// Standard error, shared between log lines and progress bars.
 #[derive(Debug, Clone, Default)]
 pub struct Terminal(MultiProgress);
 

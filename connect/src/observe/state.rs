@@ -17,7 +17,7 @@ pub struct Snapshot {
     pub buffered_bytes: usize,
     /// The number of keys that are blocked because their oldest unfinished record has failed.
     pub blocked_keys: usize,
-    /// Set while the handler accepts no records.
+    /// The handler's current outage, in which it accepts no records. `None` if there is no outage.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub run: Option<RunState>,
     /// Set while records wait for the Schema Registry. It holds the error of one such record.
@@ -53,9 +53,9 @@ pub struct PartitionState {
     pub oldest: Option<i64>,
     /// Records that were read and are not finished.
     pub unfinished: usize,
-    /// Offsets from `committed` to the last record that was read.
+    /// The number of offsets from the first unfinished record to the next offset to read.
     pub gap: i64,
-    /// Length of the commit's metadata: 4,096 bytes at most.
+    /// The length in bytes of the metadata string that is committed with the offset. It is at most 4,096.
     pub metadata_bytes: usize,
     /// Whether reading has paused, because too many records or keys wait behind failed records.
     pub full: bool,

@@ -1,4 +1,4 @@
-//! The trace: one JSON line per attempt, without the record's value.
+//! Writes the trace: one JSON line for each attempt to deliver a record. The lines omit the record's value.
 
 use super::Attempt;
 use crate::config::{ConfigError, KeyTrace, Observe};
@@ -20,7 +20,7 @@ use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 /// down.
 const MAX_QUEUED_LINES: usize = 10_000;
 
-/// Writes one JSON line per attempt.
+/// Writes one line of JSON for each attempt to deliver a record or to write its dead letter.
 #[derive(Debug)]
 pub struct Trace {
     lines: SyncSender<String>,
@@ -118,7 +118,7 @@ impl Trace {
 }
 
 impl Drop for Trace {
-    /// Writes the last lines.
+    /// Waits until the writer thread has written the queued lines.
     fn drop(&mut self) {
         let (closed, _) = sync_channel(0);
         self.lines = closed;

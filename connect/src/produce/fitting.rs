@@ -26,7 +26,7 @@ impl FittingPublisher {
     /// all topics accept it.
     pub const BATCH_BYTES: usize = 16 << 10;
 
-    /// A publisher to the cluster of the connector file. Fails if librdkafka refuses the properties.
+    /// Creates a publisher for the cluster that `kafka` configures. Fails if librdkafka refuses the properties.
     pub fn new(kafka: &KafkaProperties) -> Result<Self, ConfigError> {
         Ok(Self {
             kafka: kafka.clone(),

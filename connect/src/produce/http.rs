@@ -29,7 +29,7 @@ const MAX_STREAMS: usize = 16;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to keep reading and discarding the body of a refused request.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time limit for open requests after the endpoint begins to stop.
+/// How long requests in progress may still run once the HTTP endpoint begins to stop.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The HTTP endpoint that publishes records.

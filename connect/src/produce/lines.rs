@@ -1,4 +1,4 @@
-//! A stream of records, one JSON document per line, and one response for each.
+//! Publishes a stream of records, given as one JSON document per line. Returns one response for each record.
 
 use super::encoder::Encoder;
 use super::{PublishError, PublishResponse, Publisher};
@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 use tokio_util::codec::{Decoder, LinesCodec, LinesCodecError};
 
-/// Longest line, in bytes. Also the largest body of a single record.
+/// The maximum size in bytes of an input line, and of a request body that holds a single record.
 pub(super) const MAX_LINE_BYTES: usize = 8 * 1024 * 1024;
 /// The maximum number of records from one input stream that may await the cluster's response at a time.
 const MAX_IN_FLIGHT: usize = 10_000;

@@ -99,7 +99,7 @@ impl Publisher {
     ///
     /// Records of one partition are written in the order of these calls.
     pub fn submit(&self, topic: &str, record: &OutgoingRecord) -> Result<Receipt, PublishError> {
-        // The second iteration runs only if the producer was replaced after a fatal error.
+        // The loop below makes a second attempt only if the producer was replaced after a fatal error.
         let mut failure = lost();
         for _ in 0..2 {
             let client = self.current.read().clone();
@@ -134,7 +134,7 @@ impl Publisher {
         Err(failure)
     }
 
-    /// Queues a record, and waits while the producer's queue is full.
+    /// Adds a record to the producer's queue. If the queue is full, first waits until it has room.
     pub async fn submit_when_possible(&self, topic: &str, record: &OutgoingRecord) -> Result<Receipt, PublishError> {
         loop {
             match self.submit(topic, record) {

@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 /// Time limit for reading one record.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Reads the original record from its source topic. `None` if its offset is now empty, or holds a different record.
-/// Blocks the thread.
+/// Reads the record that a dead letter refers to from its source topic. Returns `None` if that offset no longer has a
+/// record, or has a different one. Blocks the thread.
 pub(super) fn read(config: &ConnectorConfig, origin: &DeadLetterOrigin) -> Result<Option<Record>, EngineError> {
     let DeadLetterOrigin {
         topic,
@@ -23,8 +23,8 @@ pub(super) fn read(config: &ConnectorConfig, origin: &DeadLetterOrigin) -> Resul
         offset,
         ..
     } = origin;
-    // Use a new consumer. A reused one could still return records from earlier fetches, whereas a new one's first
-    // result shows whether the wanted record still exists.
+    // Use a new consumer, so that its first result shows whether the wanted record still exists. A reused consumer
+    // could first return records from earlier fetches.
     let consumer = reader::consumer(config)?;
     let mut assignment = TopicPartitionList::new();
     assignment.add_partition_offset(topic, *partition, Offset::Offset(*offset))?;

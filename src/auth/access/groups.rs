@@ -4,7 +4,7 @@
 //! grant that names a group, other users with the role `viewer` need a grant of their own for that group.
 //!
 //! Groups in different group scopes may have the same id. The exception then applies to only one of them: the group
-//! that the grant's holder reaches under that name.
+//! that the grant's holder gets when it uses that name.
 
 use super::{AccessTarget, Action, Permissions};
 use crate::group_names::full_name;
@@ -47,9 +47,9 @@ impl Permissions<'_> {
                 || self.has_grant(action.operation(), ResourceKind::Group, group))
     }
 
-    /// True if the user's role allows `action` on a group. The role `viewer` is not enough for a closed group, which is
-    /// a group that some user's `read` grant names. `is_closed_by(scope)` returns whether any user of `scope` has such
-    /// a grant.
+    /// Whether the user's role allows `action` on a group. The role `viewer` is not enough for a closed group. A group
+    /// is closed if any user has a `read` grant that names it. `is_closed_by(scope)` returns whether a user of `scope`
+    /// has such a grant.
     fn role_allows(&self, action: Action, group_scope: Scope, is_closed_by: impl Fn(Scope) -> bool) -> bool {
         self.role() >= action.role()
             && (self.role() > Role::Viewer || !self.view.scopes_around(group_scope).any(is_closed_by))

@@ -73,8 +73,8 @@ impl RestorePoint {
         };
         let own = declarations::decode(&closed.declarations)?.saved_rows();
         let rows = self.declarations.saved_rows();
-        // Put the rows saved with the dropped topic last, so that they replace the restore point's rows of the same
-        // name.
+        // Put the catalog rows that were saved with the dropped topic (`own`) last. If the restore point has a row of
+        // the same name, the later row replaces it.
         let rows = SavedRows {
             namespaces: [rows.namespaces, own.namespaces].concat(),
             databases: [rows.databases, own.databases].concat(),

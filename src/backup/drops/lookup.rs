@@ -18,8 +18,8 @@ impl Backup {
     /// waits for the backup to save that topic.
     ///
     /// # Errors
-    /// The members still have unsaved records of the topic after the wait. Records in a range that does not respond
-    /// cause no error: the range may be lost for good, and the operator may be restoring for that very reason.
+    /// The members still have unsaved records of the topic after the wait. Unsaved records in a range that does not
+    /// respond cause no error. That range may be lost for good, and its loss may be the reason for the restore.
     pub(crate) async fn history_for(&self, request: &RestoreRequest) -> Result<History> {
         let bucket = self.bucket()?;
         // This member may not know of the drop yet.

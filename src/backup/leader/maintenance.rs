@@ -35,31 +35,32 @@ pub(super) struct Maintenance {
     /// Objects of the restore point that are lost or damaged.
     pub damaged: BTreeSet<ObjectId>,
     /// The partitions in which compaction may have removed a tombstone before the backup saved it. A restore would
-    /// bring the deleted key back, so each partition must be uploaded again as a whole.
+    /// bring the deleted key back, so each of these partitions must be uploaded again as a whole.
     pub overtaken: BTreeSet<PartitionId>,
     rounds_since_plan: u32,
     paused_until: Option<Instant>,
     rewrite: JoinSet<(Uploaded, Duration)>,
-    /// The running background re-upload names its objects `data/<rewrite_number>-<random>`. The value is the number
-    /// that the next manifest had when the re-upload began.
+    /// The number in the object names of the background re-upload that is running: `data/<rewrite_number>-<random>`. It
+    /// is the number that the next manifest had when the re-upload began.
     rewrite_number: u64,
-    /// For each partition in the running background re-upload: a counter, as it was when the re-upload was planned. The
-    /// counter grows whenever the backup replaces the whole partition. If it has grown since, the re-upload's result is
-    /// outdated.
+    /// The backup counts how often it has replaced each partition as a whole. This map has those counts for the
+    /// partitions in the running background re-upload, as of the time when it was planned. If a count has grown since,
+    /// the re-upload's result for that partition is outdated.
     planned: BTreeMap<PartitionId, u64>,
     clean_up: JoinSet<Result<Losses>>,
     cleaned_up: Option<Instant>,
 }
 
 impl Maintenance {
-    /// While a background re-upload runs: the manifest number that is part of the names of its new objects. No manifest
-    /// refers to these objects yet, so the clean-up must spare all objects with this number or a later one.
+    /// Returns the manifest number in the names of the objects that a background re-upload is writing, or `None` if no
+    /// re-upload is running. No manifest refers to these objects yet, so the clean-up must spare all objects with this
+    /// number or a later one.
     pub fn open_since(&self) -> Option<u64> {
         (!self.rewrite.is_empty()).then_some(self.rewrite_number)
     }
 
-    /// Collects the results of the background tasks that have finished: stages re-uploaded backup runs for the next
-    /// manifest, and notes the lost objects that the tasks found.
+    /// Collects the results of the background tasks that have finished. Backup runs that they have uploaded again will
+    /// go into the next manifest. Also notes the objects that the tasks found to be lost from the bucket.
     pub fn collect(&mut self, chain: &mut Chain) {
         if let Some(Ok((uploaded, time))) = self.rewrite.try_join_next() {
             if let Some(why) = uploaded.problem {
@@ -96,9 +97,9 @@ impl Maintenance {
         }
     }
 
-    /// Starts two background tasks, if they are due: one uploads backup runs again to replace their objects, and one
-    /// deletes expired objects. `chain` must have no unwritten changes. Restore points from before `old_ms`, on the
-    /// backup's clock, have expired.
+    /// Starts two background tasks, if they are due. One uploads backup runs again, so that their old objects are no
+    /// longer needed. The other deletes expired objects. `chain` must have no unwritten changes. Restore points from
+    /// before `old_ms`, on the backup's clock, have expired.
     pub fn start(&mut self, backup: &Arc<Backup>, chain: &Chain, schedule: BackupSchedule, old_ms: i64) {
         let point = &chain.point;
         if !self.damaged.is_empty() {

@@ -38,8 +38,8 @@ pub(super) fn of_restore_point(read: &LoadedRestorePoint, topics: &[&Arc<Topic>]
     RestoreReport::new(lacks, differences)
 }
 
-/// Lists the declarations that will differ from the backup after the restore. A restore does not change what `store`
-/// already declares.
+/// Lists the declarations that will differ from the backup after the restore. Such differences arise because a restore
+/// does not change what `store` already declares.
 pub(super) fn of_declarations(restore: &Restore, saved: &CatalogState, store: &CatalogState) -> Vec<String> {
     let mut found = Vec::new();
     for &(from, to) in &restore.topics {

@@ -1,7 +1,7 @@
-//! Downloads and verifies the backup runs of a restore, ahead of their use.
+//! Downloads and verifies the backup runs of a restore before the restore needs them.
 //!
-//! Parallel requests hide the bucket's latency, but on a slow link they would all time out together. So the limit on
-//! the requested bytes grows while responses are quick, and shrinks when they are slow.
+//! Parallel requests hide the bucket's latency, but on a slow link they would all time out together. So the number of
+//! bytes in flight is limited. The limit grows while responses are quick, and shrinks when they are slow.
 
 use super::order::Span;
 use crate::error::{BackupError, Result};
@@ -30,7 +30,7 @@ const PIECE_BYTES: u64 = 512 << 10;
 
 /// A backup run that was downloaded: either its verified batches, or the error that describes its damage.
 pub(super) struct DownloadedRun {
-    /// Identifies the partition of this backup run, by the same index as in [`Span::runs`].
+    /// The index that identifies the run's partition. It is copied from the run's entry in [`Span::runs`].
     pub partition: usize,
     pub run: Run,
     pub batches: Result<Vec<StampedBatch>>,
@@ -63,8 +63,8 @@ impl Download {
         }
     }
 
-    /// The backup runs in the next planned byte range; `None` after the last one. Waits for as long as the bucket is
-    /// unavailable.
+    /// Waits for the next planned download, which is a byte range of an object, and returns the backup runs in it.
+    /// Returns `None` after the last download. Keeps waiting while the bucket is unavailable.
     pub async fn next(&mut self) -> Result<Option<Vec<DownloadedRun>>> {
         self.fill_window();
         let Some(oldest) = self.running.pop_front() else {

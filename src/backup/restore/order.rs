@@ -1,4 +1,4 @@
-//! Plans the download requests of a restore, so that the backup runs in one object are read together.
+//! Plans the download requests of a restore, so that all backup runs that share an object are read together.
 //!
 //! Each partition must get its runs in offset order. Reading the objects from oldest to newest would not achieve that,
 //! because merging runs puts old offsets into a new object. So the objects are sorted topologically: an object should
@@ -17,7 +17,7 @@ const MAX_GAP_BYTES: u64 = 1 << 20;
 pub(super) struct Span {
     pub object: ObjectId,
     pub bytes: Range<u64>,
-    /// The runs, each with the index of its partition in the argument of [`plan`].
+    /// The backup runs in this byte range, each with the index of its partition in the argument of [`plan`].
     pub runs: Vec<(usize, Run)>,
 }
 
@@ -30,7 +30,7 @@ impl Span {
 /// The backup runs in one object that are not yet assigned to a download request.
 #[derive(Default)]
 struct Unplanned {
-    /// The partitions for which the next backup run to restore, in offset order, is in this object.
+    /// The partitions whose next backup run is in this object. A partition's runs are restored in offset order.
     ready: Vec<usize>,
     /// The number of backup runs in this object that must wait, because the download of an earlier run of the same
     /// partition is not planned yet.
@@ -38,9 +38,9 @@ struct Unplanned {
 }
 
 impl Unplanned {
-    /// The sort key for choosing the object to download next, lowest first. Objects whose backup runs can all be
-    /// restored now come first, because they need not be read a second time. Ties go to the object with more runs that
-    /// are next in their partitions.
+    /// The sort key for choosing the object to download next, lowest first. An object comes first if none of its backup
+    /// runs must wait for an earlier run, because it then needs no second download. Ties go to the object with more
+    /// runs that can be restored now.
     fn rank(&self) -> (bool, Reverse<usize>) {
         (self.blocked > 0, Reverse(self.ready.len()))
     }

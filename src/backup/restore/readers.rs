@@ -272,8 +272,8 @@ impl<'r> Mapping<'r> {
         }
     }
 
-    /// Returns the key of the scope in which the restored reader belongs, or `None` if the reader is not restored. If
-    /// the reader is a consumer group, also restores the group's settings.
+    /// Returns the key of the scope into which the reader is restored, or `None` if it is not restored. If the reader
+    /// is a consumer group, also restores the group's settings.
     fn add_reader(&mut self, saved_scope: ScopeKey, name: &str, reader: &ConsumerOffsets) -> Option<ScopeKey> {
         let topic = reader.committed_offsets.keys().find_map(|id| self.topic(id.topic))?;
         let group_scope = match group_of_reader(name) {
@@ -283,7 +283,7 @@ impl<'r> Mapping<'r> {
         Some(group_scope.key())
     }
 
-    /// Restores the settings of a group, and returns its group scope.
+    /// Restores the settings of a group. Returns the group scope that the group has after the restore.
     fn add_group(&mut self, group: &str, saved_group_scope: Scope, topic: Option<TopicPair<'_>>) -> Option<Scope> {
         let group_scope = self.group_scope(group, saved_group_scope, topic)?;
         let saved = self.point.declarations.group_settings(saved_group_scope, group);
@@ -291,9 +291,8 @@ impl<'r> Mapping<'r> {
         if saved == present {
             return Some(group_scope);
         }
-        // Whether the group scope has existed in this store ever since the restore point. If so, no drop of the scope
-        // has erased the group's settings. They then differ from the backup only because a user has changed them on
-        // purpose.
+        // Whether the group scope has existed in this store ever since the restore point. If so, the group's settings
+        // were not lost by a drop of the scope, so any difference from the backup is a user's deliberate change.
         let has_lived_on = group_scope == saved_group_scope && self.catalog.store() == self.point.declarations.store();
         if !present.is_empty() || (has_lived_on && !self.is_whole_store) {
             self.note(format!(

@@ -30,7 +30,8 @@ const COMMAND_BYTES: usize = 1 << 20;
 const MAX_PENDING_BYTES: usize = 16 << 20;
 const MAX_PENDING_COMMANDS: usize = 256;
 
-/// Copies all records of a restore. Transient errors are retried until the restore ends and drops the future.
+/// Copies all records of a restore. Transient errors are retried without limit: the caller drops this future when the
+/// restore ends.
 pub(super) async fn restore(backup: &Arc<Backup>, restore: &Restore, point: &RestorePoint) -> Result<()> {
     let mut copier = Copier {
         backup,
@@ -97,8 +98,8 @@ impl Target<'_> {
         &runs[runs.partition_point(|run| self.end.is_none_or(|end| run.to <= end))..]
     }
 
-    /// The batches that extend the partition from its current end to the end of `run`. Fillers replace the records that
-    /// the backup lacks.
+    /// Turns `batches`, the content of the backup run `run`, into the batches to append to the partition. Drops the
+    /// batches that the partition already has, and puts fillers in front for any offsets that the backup lacks.
     fn continuation(&self, run: Run, mut batches: Vec<StampedBatch>) -> Vec<StampedBatch> {
         let from = self.saved.start.max(self.end.unwrap_or(0));
         batches.retain(|batch| batch.last_offset.0 >= from);
@@ -150,8 +151,9 @@ impl Copier<'_> {
                 space::check_disks(self.backup, self.missing_bytes()).await?;
                 checked = Instant::now();
             }
-            // Record damaged offsets in the catalog before storing fillers for them. In the other order, a failover in
-            // between would hide the damage: the new leader skips what is already stored, and so would never report it.
+            // Report the damaged offsets to the catalog before storing fillers for them. In the other order, a failover
+            // in between would hide the damage: the new leader skips offsets that are already stored, so it would never
+            // report them.
             let lacks = self.lacks(&runs)?;
             if !lacks.is_empty() {
                 let report = RestoreReport::new(lacks, Vec::new());
@@ -203,8 +205,8 @@ impl Copier<'_> {
         self.targets.iter().map(|target| (target.id, bytes(target))).collect()
     }
 
-    /// Returns the offsets of the damaged backup runs in `runs`. If there are any, fails instead, unless the restore
-    /// was started with `SKIP DAMAGED`.
+    /// Returns the offsets that are missing because backup runs in `runs` are damaged. A damaged run is an error unless
+    /// the restore was started with `SKIP DAMAGED`.
     fn lacks(&self, runs: &[DownloadedRun]) -> Result<Vec<LackingOffsets>> {
         let mut lacks = Vec::new();
         for DownloadedRun {

@@ -25,8 +25,8 @@ const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 const LEADER_WAIT: Duration = Duration::from_secs(10);
 /// Maximum number of partitions in one query for their sizes.
 const MAX_QUERIES: usize = 1000;
-/// The disk space check for a migration from Kafka multiplies the size of a write by this factor, because the migrator
-/// sends several writes at once.
+/// How many writes the migrator is assumed to send at once. The check for free disk space multiplies the size of one
+/// write by this number.
 const PARALLEL_WRITES: u64 = 8;
 
 impl Backup {
@@ -175,8 +175,9 @@ fn size_queries(catalog: &CatalogState, scope: Scope) -> Vec<PartitionQuery> {
     queries
 }
 
-/// The total size of `partitions` in bytes, as their leaders report it. The broker's cached size of `scope` may predate
-/// a topic drop or another restore. It is therefore used only if a partition has no leader for [`LEADER_WAIT`].
+/// The total size of `partitions` in bytes, as their leaders report it. If a partition has no leader for
+/// [`LEADER_WAIT`], falls back to the broker's cached size of `scope`, if that is larger. The cached size is only a
+/// fallback, because it may predate a topic drop or another restore.
 async fn stored_bytes(backup: &Backup, scope: Scope, mut partitions: Vec<PartitionQuery>) -> u64 {
     let deadline = Instant::now() + LEADER_WAIT;
     let mut bytes = 0;

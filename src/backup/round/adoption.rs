@@ -15,9 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::PartitionId;
 use storage::planted::{self, Bug};
 
-/// A topic that was restored but is not backed up yet can reuse the saved data of its source: the restore point that it
-/// was restored from. Returns the partitions of such topics, as their sources have them. A topic whose source has
-/// expired or is damaged is left out, and is uploaded like a new topic.
+/// Finds saved data that the backup can reuse for topics that were restored, but are not backed up yet. Returns the
+/// partitions of each such topic as they are saved in its source, the restore point that it was restored from. A topic
+/// whose source has expired or is damaged is left out, and is uploaded like a new topic.
 ///
 /// If this backup round could not read the committed offsets of some group scope, also adds that scope's offsets from
 /// the source to `committed_offsets`.

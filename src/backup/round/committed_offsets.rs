@@ -40,9 +40,9 @@ impl RoundOffsets {
     ) -> Result<(Self, Arc<CatalogState>)> {
         let last_done = |catalog: &CatalogState| {
             let done = catalog.restores().filter(|restore| restore.state == RestoreState::Done);
-            // Return two values that change whenever a restore or a migration finishes. For restores from the bucket,
-            // the id of the last finished one is enough. For migrations from Kafka, use the list of migrated topics,
-            // because migrations finish in any order, and may serve some topics before they finish.
+            // Return two values, of which at least one changes whenever a restore or a migration finishes. The first is
+            // the id of the last finished restore from the bucket. The second lists the migrated topics. One id is not
+            // enough for migrations: they finish in any order, and some of their topics may go live earlier.
             let migrated = catalog.topics().filter(|topic| topic.migrated_from.is_some());
             let last = done.filter(|restore| restore.spec.cluster.is_none()).last();
             (
@@ -113,8 +113,8 @@ impl RoundOffsets {
         Ok(())
     }
 
-    /// For group scopes whose readers could not be read in this backup round, falls back to `restored`: the committed
-    /// offsets that a topic got when it was restored.
+    /// Adds the offsets in `restored` for the group scopes whose readers could not be read in this backup round.
+    /// `restored` holds the committed offsets that topics got when they were restored.
     pub fn adopt(&mut self, point: &RestorePoint, restored: Vec<((ScopeKey, String), ConsumerOffsets)>) {
         for (key, restored) in restored {
             if self.failed_group_scopes.contains(&key.0.0) {
@@ -196,16 +196,16 @@ impl RoundOffsets {
     }
 }
 
-/// Whether a restored or migrated topic came with committed offsets that the restore point still lacks. Normally,
-/// committed offsets are saved only once their namespace's records are backed up. These offsets are saved at once
-/// instead, because the first upload of a migrated topic may take hours.
+/// Whether a restored or migrated topic came with committed offsets that the restore point still lacks. The backup
+/// saves such offsets at once. It does not wait for the namespace's records to be backed up, as it normally does,
+/// because the first upload of a migrated topic may take hours.
 fn brings_offsets(topic: &Topic, point: &RestorePoint) -> bool {
     if !point.has_topic(topic) {
         return topic.restored_from.is_some() || topic.migrated_from.is_some();
     }
-    // The topic is already in the restore point, but its offsets may be missing if a coordinator did not respond. That
-    // affects only topics migrated from Kafka, so keep trying for them. For a restored topic, the backup has copied the
-    // offsets from the restore point that it came from.
+    // The topic is already in the restore point, but its committed offsets may be missing because a coordinator did not
+    // respond. Keep trying to read them if the topic was migrated from Kafka. A restored topic needs no retry: the
+    // backup has copied its committed offsets from the restore point that the topic was restored from.
     topic.migrated_from.is_some() && point.may_lack_all_offsets(topic.id)
 }
 

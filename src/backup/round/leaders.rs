@@ -76,8 +76,8 @@ pub(crate) async fn upload_on_leaders<T, C: Call<Response = Uploaded>>(
     all
 }
 
-/// Sends one request to each leader, and returns each response with the partitions of its request. The items keep their
-/// order within a request.
+/// Groups `items` by the leader of their partition, and sends each leader one request with its items, in their original
+/// order. Returns each response together with the partitions that its request covered.
 async fn ask_leaders<T, C: Call>(
     backup: &Backup,
     items: Vec<(PartitionAddress, T)>,

@@ -29,8 +29,8 @@ impl HeldLog {
     }
 }
 
-/// The holds that this member took when the latest backup round read the log start offsets of the member's partitions.
-/// They keep deleted records readable until that round's upload.
+/// This member's holds for the latest backup round. They are taken when the round reads the partitions' log start
+/// offsets, and keep deleted records readable until the round's upload.
 #[derive(Default)]
 pub(crate) struct Holds {
     logs: Mutex<BTreeMap<PartitionId, HeldLog>>,

@@ -20,7 +20,7 @@ const WRITES: WriteLimits = WriteLimits {
     parallel: 1,
     attempts: 3,
 };
-/// A member starts no further re-upload of backup runs once it has worked on a request for this long. It responds
+/// Once a member has worked on a request for this long, it starts no further re-upload of backup runs. It responds
 /// instead, so that the finished re-uploads get into a manifest.
 const REQUEST_TIME: Duration = Duration::from_secs(60);
 /// When a compacted log must be uploaded again in full, a log up to this size is uploaded within the backup round. A
@@ -160,9 +160,9 @@ pub(super) async fn copy_whole(packer: &mut Packer<'_>, source: &Source, start: 
             .filter(|chunk| chunk.offsets.start <= update.replaces_to);
         let chunk = chunk.ok_or(TaskError::Deleted)?;
         if chunk.gaps.is_some() {
-            // Compaction has removed records from this chunk because newer records have the same keys. The restore
-            // point must include those newer records, or the keys would be missing. They may be anywhere in the log, so
-            // upload up to the log's current end.
+            // Compaction has removed records from the part of the log just read, because newer records have the same
+            // keys. The restore point must include those newer records, or the keys would be missing. They may be
+            // anywhere in the log, so upload up to the log's current end.
             end = end.max(log.log_end().0);
         }
         update.replaces_to = chunk.offsets.end;

@@ -33,8 +33,8 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Prepares to read the task's partition from a range that this member leads. `earlier` is the hold on its log that
-    /// was taken at the beginning of the backup round, if any.
+    /// Prepares to read the task's partition from a range that this member leads. `earlier` is the hold, if any, that
+    /// has kept the partition's deleted records readable since the backup round began.
     pub fn new(task: UploadTask, led_range: &Result<LedRange>, earlier: Option<HeldLog>) -> Result<Self> {
         let led_range = led_range.as_ref().map_err(Clone::clone)?;
         let held_log = led_range.log(task.partition.id()).map(|log| match earlier {
@@ -59,9 +59,9 @@ impl Source {
         self.held_log.as_ref().map(|held_log| &held_log.log)
     }
 
-    /// Checks that the log continues what the backup has saved. Fails with `Diverged` if the log ends before the saved
-    /// end offset, or has a different batch there. If that batch was deleted, compacted or damaged, it can't be
-    /// compared, and the check passes.
+    /// Checks that the partition's log continues what the backup has saved. Fails with `Diverged` if the log ends
+    /// before the saved end offset, or if the last saved batch differs from the log's batch at the same offset. If the
+    /// log's batch was deleted, compacted or damaged, the two can't be compared, and the check passes.
     pub async fn check_continues(&self) -> TaskResult<()> {
         let end = self.task.saved_end;
         if self.offsets.end < end {
@@ -80,8 +80,8 @@ impl Source {
         Ok(())
     }
 
-    /// Creates the manifest entry that replaces this partition's saved data in the offsets `replaces`. The caller adds
-    /// the uploaded runs.
+    /// Creates a manifest entry for this partition. The entry replaces whatever the backup has saved for the offsets in
+    /// `replaces`. The caller adds the uploaded backup runs to it.
     pub fn update(&self, replaces: Range<i64>) -> PartitionUpdate {
         PartitionUpdate {
             topic: self.task.partition.topic,
@@ -104,7 +104,8 @@ impl Source {
         blocking(move || Ok(Chunk::of(&read_intact(&held_log, offsets, max_bytes)?))).await
     }
 
-    /// Like [`Self::read`], but reads up to the end of `offsets`. Fails if that takes more than `max_bytes`.
+    /// Like [`Self::read`], but never stops early because of the size: reads all of `offsets`, or fails if more than
+    /// `max_bytes` have been read before their end.
     pub async fn read_all(&self, mut offsets: Range<i64>, max_bytes: u64) -> Result<Option<Chunk>> {
         let Some(held_log) = self.held_log.clone() else {
             return Ok(None);

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use storage::ids::{PartitionId, RangeId, TopicId};
 use storage::machine::Payload;
 
-/// When the committed offsets in a topic are listed, no further readers are added once the list exceeds this many
-/// bytes. No response could hold more.
+/// The size limit, in bytes, of a list of a topic's committed offsets. Once the list exceeds it, further readers are
+/// left out, because no response could hold them.
 const MAX_LISTED_BYTES: usize = 32 << 20;
 
 /// Reads and changes the committed offsets of readers and consumer groups.

@@ -23,8 +23,8 @@ pub(crate) struct GrantedReadLeases {
 }
 
 impl GrantedReadLeases {
-    /// The members with a read lease. `None` just after an election or a split, while leases from the previous leader
-    /// or from the parent range may still be valid.
+    /// The members that hold a read lease. Returns `None` just after an election or a split, when the holders are
+    /// unknown: leases that the previous leader or the parent range granted may still be valid.
     fn holders(&mut self, term: u64) -> Option<BTreeSet<NodeId>> {
         self.granted.retain(|_, at| at.elapsed() < READ_LEASE);
         self.led.take_if(|(led, _)| *led != term);
@@ -34,8 +34,8 @@ impl GrantedReadLeases {
 }
 
 impl FollowerReads {
-    /// Responds to another member that asks for the commit indexes of ranges that this node leads. If the query is a
-    /// watch, keeps sending the index as it advances.
+    /// Responds to another member that asks for the commit indexes of ranges that this node leads. If the query's
+    /// purpose is `Watch`, it is about one range, and this keeps sending that range's commit index as it advances.
     pub(crate) async fn respond(&self, query: &CommitQuery, response: &ResponseSender) {
         if query.purpose() != Purpose::Watch {
             let commits = self.commits(query).await;

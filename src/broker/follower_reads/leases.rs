@@ -29,7 +29,7 @@ pub(crate) const READ_LEASE: Duration = Duration::from_millis(500);
 /// the lease expires.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(125);
 
-/// A follower's lease on one range.
+/// A follower's read lease for one range.
 #[derive(Default)]
 pub(super) struct ReadLease {
     /// The start of the read lease: when the follower sent the last request that was granted. It is kept by both the
@@ -38,9 +38,9 @@ pub(super) struct ReadLease {
     requested: Option<Instant>,
 }
 
-/// The deletions of records that this follower was notified of: for each partition, the new log start and when the
-/// notice arrived. An entry is needed until all read leases older than it have expired. Outdated entries are removed
-/// when the next notice arrives.
+/// The notices that this follower has received about deleted records. For each partition, it holds the new log start
+/// and when the notice arrived. A notice is needed until all read leases that began before it have expired. Outdated
+/// notices are removed when the next one arrives.
 pub(super) type Deletions = BTreeMap<PartitionId, (Offset, Instant)>;
 
 impl FollowerReads {
@@ -127,8 +127,8 @@ impl FollowerReads {
         }
     }
 
-    /// The members that may still hold a read lease from before the Raft log entry at `index`. `None` if they are
-    /// unknown, for example because the range's current leader does not respond.
+    /// The members that may still hold a read lease that was granted before the Raft log entry at `index`. `None` if
+    /// they are unknown, for example because the range's current leader does not respond.
     async fn lease_holders(&self, range: RangeId, index: LogIndex) -> Option<Vec<NodeId>> {
         let leader = match self.ranges.leader(range).await.ok()? {
             LeaderLocation::Here => self.ranges.node,
@@ -141,7 +141,8 @@ impl FollowerReads {
         commit.lease_holders.iter().map(|node| node.parse().ok()).collect()
     }
 
-    /// Sends a deletion notice to a lease holder. Returns whether the holder has confirmed it.
+    /// Tells `holder`, a member with a read lease, that records of a partition were deleted. Returns whether it has
+    /// confirmed the notice.
     async fn notify(&self, holder: NodeId, notice: DeletionNotice) -> bool {
         if holder == self.ranges.node {
             self.note_deletion(notice);

@@ -1,6 +1,6 @@
 //! Lets the leader stream its commit index to a follower while readers there wait for new records.
 //!
-//! Raft's own messages also carry the commit index, but that is not enough. They are delayed in a busy range, and a
+//! Raft's own messages also carry the commit index, but that is not enough: they are delayed in a busy range, and a
 //! replica that gets no messages would not notice that it lags.
 
 use super::FollowerReads;
@@ -89,8 +89,8 @@ impl FollowerReads {
     }
 }
 
-/// Resolves once no reader waits for new records at this replica. The next reader then opens a new stream of commit
-/// indexes from the leader.
+/// Resolves once no reader waits for new records at this replica. A reader that comes later must open a new stream of
+/// commit indexes from the leader.
 async fn until_unused(replica: &LocalRange, watchers: &Arc<Watchers>) {
     loop {
         sleep(LINGER).await;

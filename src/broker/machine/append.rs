@@ -147,9 +147,11 @@ impl PartitionMachine {
 
     /// Evicts idempotent producers until at most `most` remain in the range.
     ///
-    /// Each step picks the namespace with the most producers, and in it the database with the most. A tenant that
-    /// creates very many producers thus loses only its own. In that database, each of the partitions with the most
-    /// producers loses the least recently active half of them. Evicting so many at once keeps evictions rare.
+    /// Each step picks the namespace with the most producers, and then that namespace's database with the most
+    /// producers. This way, a tenant that creates very many producers does not evict those of other tenants.
+    ///
+    /// In that database, the step picks the partitions with the most producers. Each loses the half of its producers
+    /// that was least recently active. Evicting so many at once keeps evictions rare.
     fn bound_producers(&mut self, most: usize) {
         while self.producers > most {
             let partitions = self.partitions.iter_mut();
@@ -172,9 +174,9 @@ impl PartitionMachine {
     }
 }
 
-/// Finds the namespace or database that has the most producers, and keeps only its entries in `tables`. `id_of` chooses
-/// which of the two to group by: it returns the namespace id or the database id. The result does not depend on the
-/// order of the tables.
+/// Finds the owner whose `tables` have the most producers in total, and removes the tables of all other owners from the
+/// list. An owner is a namespace or a database, depending on which id `id_of` returns. The result does not depend on
+/// the order of the tables.
 fn keep_largest_owner(tables: &mut Vec<(PartitionId, &mut ProducerTable)>, id_of: fn(TopicOwner) -> u32) {
     let mut counts = BTreeMap::<_, usize>::new();
     for (_, table) in tables.iter() {
@@ -250,7 +252,8 @@ impl IncomingBatch {
         }
     }
 
-    /// Fills in the fields of the header that the broker assigns. `heads` provides the memory.
+    /// Fills in the header fields that the broker assigns. The memory for the new header is taken from the buffer
+    /// `heads`.
     pub(super) fn stamp(
         mut self,
         base_offset: Offset,

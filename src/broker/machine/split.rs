@@ -33,7 +33,8 @@ pub(super) struct Splits {
     /// The state of the range's newest split, in the form that checkpoints store. The row's list of moved partitions is
     /// left empty here: in memory, that list is kept in `RangeView::moved`.
     row: SplitRow,
-    /// Whether `row` or the list of moved partitions has changed since the last checkpoint.
+    /// Whether the field `row` or the list of partitions that splits have moved away has changed since the last
+    /// checkpoint.
     pub(super) is_changed: bool,
     /// The Raft log index of the range's last split, as the catalog showed it when this replica was started.
     known_index: LogIndex,
@@ -49,7 +50,7 @@ struct Child {
     windows: Vec<(QueuePartition, Window)>,
 }
 
-/// The child ranges that were split off, and whose initial state the checkpoint in progress writes.
+/// The new child ranges of a split, while the parent's checkpoint is writing their initial state.
 pub(super) struct NewChildren {
     ids: Vec<RangeId>,
     last_child: RangeId,
@@ -62,9 +63,9 @@ impl NewChildren {
     /// logs that this checkpoint no longer lists must already have been dropped.
     pub(super) fn announce(self) {
         if self.view.saved_child.load(Acquire) < self.last_child.0 {
-            // Add the children to `stored_ranges` before storing `saved_child`, which lets the new ranges start. A
-            // child may itself have been split already. Its own child must then wait for it, but waits only if it finds
-            // it in `stored_ranges`.
+            // Raising `saved_child` lets the new ranges start, so add the children to `stored_ranges` first. A child
+            // may already have been split itself. The grandchild must then wait for the child, and does so only if it
+            // finds the child in `stored_ranges`.
             self.stored_ranges.add(&self.ids);
             self.view.saved_child.store(self.last_child.0, Release);
             self.stored_ranges.notify();
@@ -83,8 +84,8 @@ impl Splits {
 }
 
 impl PartitionMachine {
-    /// Sets the [split index](storage::machine::Machine::split_index), the Raft log index of the range's last split, to
-    /// the catalog's value. This replica may not have applied that entry yet.
+    /// Sets the [split index](storage::machine::Machine::split_index), the Raft log index of the range's last split.
+    /// `index` comes from the catalog, which may know of a split that this replica has not applied yet.
     pub(crate) fn expect_split(&mut self, index: LogIndex) {
         self.splits.known_index = index;
     }
@@ -96,7 +97,7 @@ impl PartitionMachine {
         voters: BTreeSet<NodeId>,
         mut ids: Vec<PartitionId>,
     ) {
-        // Ignore a duplicate. Every leader repeats the command until the catalog has the result.
+        // Ignore a duplicate: the range's leader keeps proposing the split until the catalog has recorded its result.
         if child <= self.splits.last_child() {
             return;
         }
@@ -219,8 +220,8 @@ impl PartitionMachine {
         }
     }
 
-    /// Call this after restoring a snapshot, which may include a split that this replica has missed. Returns the
-    /// initial state of that split's child range, and adds the child to `children`.
+    /// If a restored snapshot includes a split that this replica has missed, returns the initial state of that split's
+    /// child range, and adds the child to `children`. Call this after restoring a snapshot.
     ///
     /// `passed` is the newest child that this replica knew before the snapshot. Returns `None` if the snapshot has no
     /// newer child, or if `ReleaseChild` has already discarded the child's state.

@@ -8,7 +8,7 @@ use prost::Message;
 use storage::machine::EntryPosition;
 
 impl PartitionMachine {
-    /// Applies a window's command, and returns the encoded response.
+    /// Applies a command to a queue's window, and returns the encoded response.
     pub(super) fn change_window(&mut self, at: EntryPosition, command: &WindowCommand) -> Bytes {
         let id = command.target.partition();
         let result = if self.view.dropped.lock().contains(&id.topic) || self.view.is_closed(id.topic) {

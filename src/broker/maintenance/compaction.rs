@@ -291,7 +291,7 @@ pub(crate) fn expired_end(logs: &Logs, ranges: &Ranges, id: PartitionId) -> Offs
     }
 }
 
-/// Whether this member has a Raft log from which it may still replay the first records of a partition.
+/// Whether this member may still replay the partition's first records from one of its Raft logs.
 fn may_replay(ranges: &Ranges, id: PartitionId) -> bool {
     let catalog = ranges.catalog.view();
     let topic = catalog.topic_by_id(id.topic);

@@ -51,9 +51,9 @@ enum Attempt {
     /// No checkpoint covers the segment yet, so it can't be replaced. A checkpoint was requested, and the repair is
     /// retried later.
     NeedsCheckpoint,
-    /// The segment was not replaced, because the source replica is compacted further than this one. The source may have
-    /// removed tombstones for keys that this replica's older segments still have. So those segments must be replaced
-    /// too.
+    /// The segment was not replaced, because the replica that supplies the batches is compacted further than this one.
+    /// That replica may have removed tombstones for keys that this replica's older segments still have. So those
+    /// segments must be replaced too.
     Overtaken,
 }
 
@@ -102,8 +102,9 @@ impl Repairer {
         Ok(())
     }
 
-    /// Replaces all segments up to the damaged one, which contains `offset`, by the batches of other replicas. It works
-    /// from oldest to newest. If it is interrupted, the damaged segment is still there, and triggers the repair again.
+    /// Replaces the damaged segment, which contains `offset`, and all older segments with batches from other replicas.
+    /// Works from oldest to newest. After an interruption, the damaged segment is therefore still there, and triggers
+    /// the repair again.
     async fn replace_up_to(
         &self,
         log: &Arc<PartitionLog>,
@@ -164,8 +165,8 @@ impl Repairer {
     }
 
     /// Fetches the requested batches from the first member that has them. A copy that lacks the batches' append times
-    /// is used only if no member has a copy with them. As a last resort, asks members that failed to start to salvage
-    /// the batches from their damaged data directories.
+    /// is used only if no member has a copy with them. The last resort is a member that can't start: it is asked to
+    /// salvage the batches from its damaged data directory.
     async fn fetch(&self, replica: &LocalRange, query: ChunkQuery) -> io::Result<Bytes> {
         let mut refusals = Vec::new();
         let mut absent = Vec::new();

@@ -42,7 +42,7 @@ impl Retention {
         }
     }
 
-    /// One retention run at time `now_ms`.
+    /// Applies retention once, with `now_ms` as the current time.
     pub async fn apply(&self, now_ms: i64) {
         let catalog = self.catalog.view();
         // Only whole segments are deleted. So every member closes its active segment early enough that records are not

@@ -15,9 +15,9 @@ use tokio::time::{Instant, sleep};
 /// as much CPU time as verifying that amount.
 const MIN_STEP_BYTES: usize = 256 << 10;
 
-/// Each read of the scrubber counts towards its rate limit as at least this many bytes times the number of partitions
-/// on the member. That minimum is capped at [`SLOWEST_STEP_BYTES`]. It slows the scrubber on a member with many small
-/// partitions, where scanning would otherwise cost much CPU time.
+/// Slows the scrubber on a member with many small partitions, where scanning would otherwise cost much CPU time. Each
+/// read has a minimum charge against the rate limit: this many bytes for each partition on the member, up to
+/// [`SLOWEST_STEP_BYTES`] in total.
 const STEP_BYTES_PER_PARTITION: usize = 256;
 const SLOWEST_STEP_BYTES: usize = 4 << 20;
 
@@ -73,7 +73,8 @@ pub struct ScrubProgress {
 }
 
 impl ScrubProgress {
-    /// The bytes verified so far, and the approximate total of the round.
+    /// The bytes that the scrubber has verified in its current pass over the logs, and the approximate total for that
+    /// pass.
     pub fn bytes(&self) -> (u64, u64) {
         let total = self.total.load(Relaxed);
         (self.done.load(Relaxed).min(total), total)
@@ -144,7 +145,8 @@ struct Round {
 
 impl Round {
     /// Verifies records until the rate limit requires a pause. Returns the bytes verified, and the bytes to charge
-    /// against the rate. Blocks on the disk.
+    /// against the rate limit. The charge can be higher, because each step counts as at least `self.min_step_bytes`.
+    /// Blocks on the disk.
     fn next_steps(&mut self) -> (usize, usize) {
         let mut bytes = 0;
         let mut cost = 0;

@@ -16,12 +16,13 @@ use tokio::time::{sleep, sleep_until};
 
 /// The time between two measurements of the partitions' sizes.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum number of partitions in one query.
+/// Maximum number of partitions whose sizes are queried at once.
 const MAX_QUERIES: usize = 1000;
-/// The pause after a query for `MAX_QUERIES` partitions, so that measuring many partitions takes little CPU time.
+/// The pause after each query for the sizes of `MAX_QUERIES` partitions. It keeps the CPU load low when there are many
+/// partitions to measure.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Under a storage quota, segments are closed early so that their space can be freed sooner. Segments smaller than this
-/// many bytes are exempt.
+/// Under a storage quota, segments are closed early so that their space can be freed sooner. A segment is closed early
+/// only if it has at least this many bytes.
 const MIN_SEGMENT_BYTES: u64 = 256 << 10;
 
 /// The last measurement of the databases and namespaces that have a storage quota.

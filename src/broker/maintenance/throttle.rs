@@ -20,12 +20,11 @@ pub(crate) struct Throttle {
 }
 
 impl Throttle {
-    /// Like [`Self::steady`], but the returned function also interrupts the work when new damage is found in any log,
-    /// so that the repair need not wait.
+    /// Like [`Self::steady`], but the returned function interrupts the rewrite of a segment in two more cases:
     ///
-    /// It also interrupts the work for as long as `partition` is damaged and another replica can repair it. A segment's
-    /// index holds the append times of its batches. Rewriting a damaged segment could produce a valid index without
-    /// these times. The damage would then be hidden, and no repair would restore them.
+    /// - New damage is found in any log. The repair then need not wait for the rewrite.
+    /// - `partition` is damaged, and another replica can repair it. Rewriting a damaged segment could produce a valid
+    ///   index that lacks the batches' append times. That would hide the damage, and no repair would restore the times.
     pub fn yielding(
         &self,
         replica: &LocalRange,

@@ -12,8 +12,9 @@ use std::ops::Range;
 /// use up the attempts of all records delivered with it (KAFKA-17541).
 const SUSPECT_RECORDS: i64 = 16;
 
-/// Records that wait for a delayed redelivery do not count towards the queue's limit on unfinished records, up to this
-/// many. The cap bounds the size of the queue's state in a partition, which is scanned and checkpointed.
+/// Up to this many records that wait for a delayed redelivery are exempt from the queue's limit on unfinished records.
+/// The exemption is limited because the queue's state in a partition is scanned and checkpointed, and so must not grow
+/// without bound.
 const MAX_SET_ASIDE: i64 = 100_000;
 
 /// The records that an acquire command will give to a worker, while the command is proposed but not yet applied. Other
@@ -22,7 +23,7 @@ const MAX_SET_ASIDE: i64 = 100_000;
 pub(super) struct Reserved {
     /// The offset after the last record that the acquire command takes for redelivery; 0 if it takes none.
     pub available_end: i64,
-    /// The offset after the last record that the acquire command takes for its first delivery; 0 if it takes none.
+    /// The offset after the last never-delivered record that the acquire command takes; 0 if it takes none.
     pub new_end: i64,
     pub new_records: i64,
 }
@@ -32,7 +33,7 @@ pub(super) struct Candidates {
     pub available: Vec<Span>,
     /// The first offset that the queue has neither delivered nor reserved for a pending acquire command.
     pub next: i64,
-    /// How many new records fit into the window.
+    /// How many records that were never delivered can be delivered now.
     pub capacity: i64,
     /// Whether new records are waiting, but can't be delivered only because the queue's tenant has reached its memory
     /// limit.
@@ -51,9 +52,9 @@ impl Candidates {
             let limit = led.max_unfinished - unapplied.map(|one| one.new_records).sum::<i64>();
             let capacity = (limit - in_flight(window, led.max_unfinished, stored.start)).min(stored.end - next);
             let affordable = (table.remaining_capacity(window, led.command.max_bytes) / RECORD_BYTES) as i64;
-            // Limit how many records are redelivered, so that workers never hold more than the queue's limit on
-            // unfinished records. The records that wait for redelivery can exceed that limit, after redelivery delays
-            // have ended or the limit was lowered. A Kafka share group is exempt, because it acquires whole batches.
+            // Workers must not hold more records than the queue's limit on unfinished records. More than that may wait
+            // for redelivery, for example after the limit was lowered, so redeliveries are capped too. A Kafka share
+            // group has no such cap, because it acquires whole batches.
             let free = if led.is_share_group {
                 i64::MAX
             } else {
@@ -80,8 +81,8 @@ impl Candidates {
     /// `None`.
     pub fn isolate_suspects(&mut self, command: &WindowCommand, has_records: bool) -> Option<i64> {
         let max_deliveries = command.max_deliveries?;
-        // As in Kafka, a record of a share group needs at least two failed deliveries to be a suspect. Only the workers
-        // of share groups have sessions.
+        // As in Kafka, a record of a share group needs at least two failed deliveries to be a suspect. A worker with a
+        // session belongs to a share group, because no other workers have sessions.
         let least = if command.worker.session.is_some() { 2 } else { 1 };
         let is_suspect = |span: &Span| span.deliveries >= max_deliveries.div_ceil(2).max(least);
         let first = self.available.iter().position(is_suspect)?;
@@ -119,8 +120,8 @@ fn count(window: &Window, state: RecordState, offsets: Range<i64>) -> i64 {
     window.spans.in_state(state, offsets).map(|span| span.records()).sum()
 }
 
-/// The number of records in `state` before `window.next`. Only the spans after `next` are scanned, and usually there
-/// are none.
+/// The number of records that are in `state` and lie before the offset `window.next`. This is cheap: it scans only the
+/// spans after that offset, and usually there are none.
 fn count_before_next(window: &Window, state: RecordState) -> i64 {
     window.spans.count(state) - count(window, state, window.next..i64::MAX)
 }

@@ -46,8 +46,8 @@ fn limits_for(records: &Records) -> AcquireLimits {
 }
 
 impl Queues {
-    /// Sends a request to the leader on another member, and adds the batches from this member's replica to the
-    /// response.
+    /// Sends `request` to `node`, the leader of its partitions. If the request acquires or reads records, completes the
+    /// response with batches from this member's own replica.
     pub(super) async fn ask_leader(
         &self,
         node: NodeId,

@@ -138,7 +138,8 @@ impl QueueLeader {
             let response = async {
                 let led = self.find(*target, None)?;
                 if led.has_expired() {
-                    // Wake the task that expires locks, because its timer does not notice a clock that was set back.
+                    // A lock has expired but is not released yet. Wake the task that releases such locks, because its
+                    // timer does not notice when the clock is set back.
                     self.changes.send_replace(());
                 }
                 let range = &led.replica.range;

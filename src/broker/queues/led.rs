@@ -1,4 +1,4 @@
-//! One window, as the leader of its partition sees it.
+//! A queue's window in one partition, as the leader of that partition sees it.
 
 use super::generated::{Change, ChangeRequest, Changed, QueuePartitionResponse, ReadRequest};
 use super::messages::LeaderRequest;
@@ -141,8 +141,8 @@ impl LedWindow {
         start.0..end.0
     }
 
-    /// Submits a change to the window, and returns a future for its result. The order of changes is fixed as soon as
-    /// that future is returned.
+    /// Submits a change to the window, and returns a future for its result. Once this call has returned, changes that
+    /// are submitted later are applied after this one.
     pub async fn submit(
         &self,
         change: Option<WindowChange>,
@@ -165,8 +165,8 @@ impl LedWindow {
         }
         let is_new = self.with_window(|window, _| window.known(&self.command.worker).is_none());
         if self.has_no_effect(change.as_ref()) {
-            // Before skipping a change that seems to have no effect, confirm the leadership. Under a newer leader, the
-            // window may have other workers, and the change may matter.
+            // The change seems to have no effect, but confirm the leadership before skipping it. If another member has
+            // become leader, this member's window may be outdated, and the change may have an effect after all.
             self.replica.range.read_barrier().await?;
             if self.has_no_effect(change.as_ref()) {
                 return self.check_leadership().map(|()| Changed::default());

@@ -1,5 +1,5 @@
-//! Pairs each request to a partition's leader with its response. `proto/tessaridb/queues/v1/requests.proto` defines
-//! them.
+//! For each kind of request that a queue sends to a partition's leader, defines the matching response. The messages
+//! come from `proto/tessaridb/queues/v1/requests.proto`.
 
 use super::generated::queue_partition_response::Outcome;
 use super::generated::queue_request::Operation;
@@ -13,7 +13,7 @@ use super::{
 use record::{BatchDecodeError, BatchHeader, BatchLimits, RecordReader, RecordView};
 use std::ops::{ControlFlow, Range};
 
-/// A request about some partitions of one leader.
+/// A request about queues, for partitions that all have the same leader.
 pub(super) trait LeaderRequest {
     /// The result that the request gets for each partition.
     type Response;

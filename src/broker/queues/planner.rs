@@ -26,8 +26,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// Bounds the work of counting ready records for waiting workers: at most this many spans (consecutive records in the
-/// same state) of available records are counted. A later count finds the rest.
+/// When the ready records are counted for waiting workers, the count stops after this many spans of available records.
+/// A later count finds the rest. A span is a sequence of consecutive records in the same state.
 const COUNTED_SPANS: i64 = 100;
 
 /// Chooses which records each worker acquires, for all queue partitions that this node leads.
@@ -38,7 +38,8 @@ pub(super) struct Planner {
     wakeups: Arc<Wakeups>,
 }
 
-/// The workers' requests to acquire records from one queue partition that are waiting or in flight.
+/// The pending requests by workers to acquire records from one queue partition. A request is pending while it waits or
+/// is in flight.
 struct ReservationQueue {
     permit: Arc<Semaphore>,
     reserved: Vec<Reserved>,
@@ -86,7 +87,7 @@ impl Planner {
             .permit
             .insert(self.queues.lock().entry(target).or_default().permit.clone())
             .clone();
-        // The semaphore is never closed.
+        // The result needs no check: acquiring fails only if the semaphore is closed, which never happens.
         let _planning_permit = permit.acquire_owned().await;
         if has_ended_locks(led) {
             led.change(Some(WindowChange::Acquire(Acquisition::default()))).await?;
@@ -105,8 +106,8 @@ impl Planner {
         if runs.is_empty() {
             return Ok(ok(acquired).boxed());
         }
-        // `is_listed` marks a Redis consumer, which needs an entry id for each record. Fail if the timestamp that the
-        // id begins with was lost.
+        // A Redis consumer (`is_listed`) needs an entry id for each record. An id begins with a timestamp, so fail if
+        // that timestamp was lost.
         if worker.is_listed && acquired.records.batches.iter().any(|batch| batch.id_ms.is_none()) {
             return Err(QueueError::Unreadable);
         }
@@ -129,8 +130,8 @@ impl Planner {
         }))
     }
 
-    /// Finds the records that a worker could get now, skipping those reserved for other workers. `records` limits how
-    /// many records are collected for redelivery.
+    /// Finds the records that a worker could get now, skipping those reserved for other workers. `records` limits only
+    /// the number of records that would be delivered again.
     fn candidates(&self, led: &LedWindow, records: i64) -> Candidates {
         // Read the reserved offsets before reading the window. An acquisition that is applied between the two reads is
         // then seen in both places. In the opposite order, it would be seen in neither.
@@ -144,8 +145,8 @@ impl Planner {
     }
 }
 
-/// Whether some locks or delays have ended, but the window has not yet made their records available again. The locks
-/// of an earlier session of this worker count as ended.
+/// Whether the window has records whose lock or redelivery delay has ended, but that are not yet available again. A
+/// lock counts as ended if it belongs to an earlier session of the requesting worker.
 fn has_ended_locks(led: &LedWindow) -> bool {
     led.has_expired() || led.with_window(|window, _| window.has_other_session(&led.command.worker))
 }
@@ -226,7 +227,7 @@ impl Drop for Reservation<'_> {
             queues.remove(&self.target);
         }
         drop(queues);
-        // Wake the waiting workers. They may have skipped records because these were reserved until now.
+        // Wake the waiting workers, because they may have skipped the records that were reserved until now.
         if self.reserved.is_some() {
             self.planner.wakeups.wake(&[self.target.partition()]);
         }

@@ -86,7 +86,7 @@ impl Selection {
         }
     }
 
-    /// Adds the records from offset `start` on to the selection, but skips those whose Redis id is at most `id`.
+    /// Selects the records from offset `start` on whose Redis id is greater than `id`.
     pub fn take_after(&mut self, start: i64, id: EntryId) {
         // Read the log end before searching for `id`, and select only up to that end. Records appended after the search
         // may also have ids below `id`, and must not be selected.
@@ -194,9 +194,9 @@ impl Selection {
                 }
             }
         }
-        // If no record is selected yet, the batches taken so far had no wanted record: discard them, and do not count
-        // their bytes. Otherwise such a batch could use up the byte limit of every request, and no request would reach
-        // the records after it.
+        // If no record is selected yet, the batches taken so far had no wanted record, so discard them and give back
+        // their bytes. If they counted, they could use up the byte limit of every request, and the records after them
+        // would never be delivered.
         if self.records.is_empty() {
             self.limits.bytes += self.records.bytes() as i64;
             self.records.batches.clear();

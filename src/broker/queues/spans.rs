@@ -7,7 +7,7 @@ use partition_log::Offset;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// The range that covers every offset.
+/// All possible offsets.
 pub(super) const ALL: Range<i64> = 0..i64::MAX;
 
 /// Approximate memory of a `Span` (consecutive records in the same state), in bytes. Acknowledgements can split a span
@@ -76,7 +76,7 @@ pub(super) struct Spans {
     worker_bytes: u64,
     /// The number of records in each state, indexed by `RecordState`.
     by_state: [i64; 5],
-    /// For each time at which a lock or a redelivery delay ends, the number of records affected.
+    /// Maps a time to the number of records whose lock or redelivery delay ends at that time.
     by_due_time: BTreeMap<i64, i64>,
     /// The number of records that workers hold with a lock that never times out.
     endless_locks: i64,
@@ -126,7 +126,8 @@ impl Spans {
         self.by_state[state as usize]
     }
 
-    /// The number of rejected or exhausted records whose dead letters have yet to be written.
+    /// The number of records that were rejected or have used up their deliveries, and whose dead letters are not
+    /// written yet.
     pub fn dead(&self) -> i64 {
         self.count(RecordState::Rejected) + self.count(RecordState::Exhausted)
     }

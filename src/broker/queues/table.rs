@@ -16,7 +16,8 @@ pub(crate) struct WindowTable {
     charges: Charges,
     /// The windows that have changed since the last [`Self::take_changed`].
     changed: BTreeSet<QueuePartition>,
-    /// The last term in which this node has led the range, and when it noticed that.
+    /// The last term in which this node has led the range, and the time at which it noticed that it was that term's
+    /// leader.
     leadership: Option<(u64, Instant)>,
 }
 
@@ -102,7 +103,8 @@ impl WindowTable {
         std::mem::take(&mut self.changed)
     }
 
-    /// An upper bound on the bytes that changing this window adds to the next checkpoint, which writes whole windows.
+    /// An upper bound on the bytes that the next checkpoint must write again if this window changes. A checkpoint
+    /// writes each changed window in full. Returns 0 if the window has already changed since the last checkpoint.
     pub fn rewritten_bytes(&self, target: QueuePartition) -> u64 {
         let unchanged = self.get(target).filter(|_| !self.changed.contains(&target));
         unchanged.map_or(0, |window| window.encode().len() as u64)

@@ -124,8 +124,9 @@ impl Queues {
         }
     }
 
-    /// Waits for records at the leaders of the queue's partitions, and returns how many are ready at the first leader
-    /// that responds. After an error, returns at least `ALL_RECORDS`, so that every worker wakes and sees the error.
+    /// Waits for records at the leaders of the queue's partitions. Returns the number of records that are ready at the
+    /// first leader that responds. After an error, returns at least `ALL_RECORDS`, a count so large that every worker
+    /// wakes and sees the error.
     async fn wait_at_leaders(&self, wait_queue: &WaitQueue) -> i64 {
         let request = WaitRequest {
             wait_ms: MAX_WAIT.as_millis() as u64,
@@ -182,9 +183,9 @@ impl WaitQueue {
         }
     }
 
-    /// The keys of the waiting Redis consumers, to report to the partition leaders. Empty if the last report was less
-    /// than `REPORT_PAUSE` ago. Without these reports, a waiting consumer would look idle while other consumers get the
-    /// records.
+    /// Returns the keys that identify the waiting Redis consumers, for a report to the partition leaders. Returns none
+    /// if the last report was less than `REPORT_PAUSE` ago. Without these reports, a waiting consumer would look idle
+    /// while other consumers get the records.
     fn workers_to_report(&self) -> Vec<u64> {
         let mut state = self.state.lock();
         if state.reported.is_some_and(|at| at.elapsed() < REPORT_PAUSE) {

@@ -8,7 +8,8 @@
 //!                  Available <-- Delayed
 //! ```
 //!
-//! Offsets from `next` on are new. An earlier record is finished unless a span contains it.
+//! The drawing shows the states of a record. Records from the window's offset `next` on are new. Below `next`, the
+//! window keeps the unfinished records as spans of offsets, and all other records are finished.
 
 use super::generated::{Acquisition, Changed, WindowRow};
 use super::spans::{ALL, RECORD_BYTES, Spans, worker_bytes};
@@ -27,7 +28,7 @@ use storage::planted::{self, Bug};
 const WINDOW_BYTES: u64 = 1500;
 
 /// If a command's timestamp is more than this far behind the latest one that the window has seen, the window assumes
-/// that the clock was set back. Normal delays in submitting a command cause at most half this difference.
+/// that the clock was set back. Normal delays in submitting a command are at most half of this limit.
 const SET_BACK_MS: i64 = 20_000;
 
 /// The progress of a queue in one partition.
@@ -41,7 +42,8 @@ pub(crate) struct Window {
     /// The Raft term in which Kafka share consumers acquired the records that they hold. Their locks end when the term
     /// changes. `None` if no share consumer holds records.
     session_term: Option<u64>,
-    /// The latest command time seen since the clock was last set back.
+    /// The highest timestamp of the commands applied so far. If a command shows that the clock was set back, this goes
+    /// back to that command's timestamp.
     latest_ms: i64,
     account: Account,
 }
@@ -92,9 +94,9 @@ impl Window {
             Some(WindowChange::Claim(_) | WindowChange::AddWorker(())) => 0,
             _ => return 0,
         };
-        // Only a new Redis consumer (`is_listed`) is charged, because the window remembers it even without records.
-        // Other workers are forgotten along with their records, and must be able to finish records even if the tenant
-        // has no memory left.
+        // Charge for a new worker only if it is a Redis consumer (`is_listed`), because the window remembers those even
+        // when they hold no records. Other workers are forgotten along with their records, and must be able to finish
+        // records even if the tenant has no memory left.
         let adds_worker = command.worker.is_listed && self.known(&command.worker).is_none();
         records * RECORD_BYTES + if adds_worker { worker_bytes(&command.worker) } else { 0 }
     }
@@ -212,9 +214,9 @@ impl Window {
         }
         for span in self.select(ALL, |span| span.due_ms.is_some_and(|due| due <= command.now_ms)) {
             if span.has_delivery_left {
-                // The lock has expired, but the worker may have crashed on another record that was delivered together
-                // with this one. So make this record available again. If it has reached the delivery limit, it is
-                // delivered one last time, alone.
+                // The lock has expired, but this record may not be at fault: the worker may have crashed on another
+                // record of the same delivery. So make this record available again. If it has reached the delivery
+                // limit, it is delivered one last time, alone.
                 self.spans.put(span.with_state(RecordState::Available));
             } else {
                 self.release(span, 0, command);
@@ -225,8 +227,8 @@ impl Window {
         }
     }
 
-    /// Locks the records that the leader has chosen in `acquisition` for the command's worker, and returns them. Skips
-    /// records that are no longer available.
+    /// Locks records for the worker of `command`, and returns them. `acquisition` lists the records, as chosen by the
+    /// leader. Those that are no longer available are skipped.
     fn acquire(&mut self, acquisition: &Acquisition, command: &WindowCommand) -> Vec<Span> {
         if self.has_other_session(&command.worker) {
             self.release_all(command);
@@ -261,8 +263,8 @@ impl Window {
                     // it. An unknown value is 0, so the maximum is the known one.
                     span.id_ms = span.id_ms.max(run.id_ms);
                     span.deliveries = span.deliveries.saturating_add(1);
-                    // Decide now whether a lock timeout leads to another delivery, because the delivery limit may be
-                    // lowered while the record is held.
+                    // Decide now whether the record will be delivered again if its lock times out. The decision is
+                    // stored, so that lowering the delivery limit while the record is held does not change it.
                     span.has_delivery_left = command.worker.session.is_none() && !is_at_limit(&span, command);
                     acquired.push(self.hold(span, command.now_ms, command));
                 }

@@ -64,8 +64,8 @@ impl BatchRun {
 }
 
 impl LocalReader {
-    /// Runs `queries` on this node's replicas. A partition is read if this node leads it, or follows it and its range
-    /// is in `replicas`. May block on the disk.
+    /// Runs `queries` on this node's replicas. Reads the partitions that this node leads, and also the partitions that
+    /// it follows in the ranges listed in `replicas`. May block on the disk.
     pub(crate) fn read_batch_runs(
         &self,
         queries: Vec<Result<BatchQuery, AccessError>>,

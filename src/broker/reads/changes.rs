@@ -94,7 +94,8 @@ impl ChangeTracker {
         &self.local.wakeups.trackers
     }
 
-    /// Tracks a partition. It counts as changed at once if its log start and end differ from `known`.
+    /// Starts to track a partition. `known` is the log start and log end that the caller last saw. If either has moved
+    /// since, the partition counts as changed at once.
     pub fn track(&self, id: PartitionId, known: Range<Offset>) {
         {
             let mut trackers = self.trackers().lock();

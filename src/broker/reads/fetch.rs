@@ -40,7 +40,7 @@ pub struct FetchFrom {
     pub max_bytes: usize,
     /// The leader epoch that the client knows; -1: unknown (KIP-320).
     pub leader_epoch: i32,
-    /// The epoch of the record before `offset`; -1: unknown (KIP-595).
+    /// The leader epoch of the record before `offset`, or -1 if it is unknown (KIP-595).
     pub last_fetched_epoch: i32,
 }
 
@@ -50,17 +50,18 @@ pub struct Fetched {
     /// The partition's offsets. The high watermark is never below `slice.next`, and exceeds it only if a size limit
     /// ended the read.
     pub offsets: PartitionOffsets,
-    /// Set if the client's log diverges from this one (KIP-595): the largest leader epoch that both have, and its end
-    /// offset. No records are read in that case.
+    /// Set if the client's log diverges from this one (KIP-595). Holds the largest leader epoch that both logs have,
+    /// and that epoch's end offset. If it is set, no records were read.
     pub diverging: Option<(i32, Offset)>,
     /// Whole stored batches.
     pub slice: Slice,
 }
 
 impl Fetched {
-    /// The bytes that count towards the fetch's `min_bytes`. `max_bytes` is the fetch's limit for this partition. If
-    /// the partition has more records than were read, the result is at least `max_bytes`, as in Kafka. Otherwise the
-    /// fetch could wait for bytes that whole batches can never fill.
+    /// The bytes that count towards the fetch's `min_bytes`. `max_bytes` is the fetch's limit for this partition.
+    ///
+    /// If the partition has more records than were read, the result is at least `max_bytes`, as in Kafka. A read
+    /// returns only whole batches, so it may stop short of the limit, and waiting would not bring more bytes.
     pub fn available(&self, max_bytes: usize) -> usize {
         if self.slice.next < self.offsets.high_watermark {
             self.slice.bytes.max(max_bytes)
@@ -102,11 +103,11 @@ impl ReadPass {
     }
 
     /// Reads one partition by calling `fetch`, within the remaining byte limit. Returns `None` if the data must first
-    /// be loaded from the disk. All partitions are then read again.
+    /// be loaded from the disk. After loading it, the caller reads all partitions again.
     ///
     /// # Errors
-    /// The errors of `fetch`. Also [`AccessError::NotLeader`] if the client is ahead of the log and the leadership is
-    /// not confirmed.
+    /// The errors of `fetch`. Also [`AccessError::NotLeader`] if the client is ahead of the log and this node has not
+    /// confirmed that it still leads the partition.
     pub fn read(
         &mut self,
         partition: PartitionId,
@@ -146,7 +147,8 @@ impl ReadPass {
     }
 }
 
-/// Whether a result says that the client has read more than the log has.
+/// Whether the result of a fetch shows that the client is ahead of the log: its offset is beyond the log end, or it has
+/// read records that diverge from the log.
 fn is_client_ahead(result: &Result<Option<Fetched>, AccessError>) -> bool {
     match result {
         Ok(Some(fetched)) => fetched.diverging.is_some(),
@@ -158,9 +160,9 @@ fn is_client_ahead(result: &Result<Option<Fetched>, AccessError>) -> bool {
 }
 
 impl LocalReader {
-    /// Checks the client's epochs and reads from a partition that this node leads. Both `limit` and `from` limit the
-    /// read. Returns `None` if `disk` is [`DiskAccess::Avoid`] and the data is cold; [`Self::read_pass`] then loads the
-    /// data.
+    /// Checks the leader epochs that the client sent, and reads from a partition that this node leads. The read stays
+    /// within both `limit` and `from.max_bytes`. Returns `None` if the data must come from the disk, but `disk` is
+    /// [`DiskAccess::Avoid`]. [`Self::read_pass`] then loads the data.
     pub fn fetch(
         &self,
         topic: &Topic,
@@ -203,9 +205,9 @@ impl LocalReader {
         }
     }
 
-    /// Reads several partitions within one limit. `pass` reads each partition with [`ReadPass::read`]. `pass` runs
-    /// again if data had to be loaded from the disk, or a leadership had to be confirmed. Returns the result of the
-    /// last run.
+    /// Reads several partitions, which together return no more than `limit` allows. The callback `pass` must read each
+    /// partition with [`ReadPass::read`]. It is called again if data first had to be loaded from the disk, or if this
+    /// node first had to confirm that it is the leader. Returns the result of the last call.
     pub async fn read_pass<T>(&self, limit: ReadLimit, mut pass: impl FnMut(&mut ReadPass) -> T) -> T {
         let mut confirmed = None;
         for _ in 0..MAX_WARM_PASSES {
@@ -246,8 +248,9 @@ impl LocalReader {
     }
 }
 
-/// Checks the client's leader epoch (KIP-320). If the client's last fetched epoch ended before its fetch offset,
-/// returns a result with the diverging epoch and its end (KIP-595).
+/// Checks the client's current leader epoch (KIP-320). Also detects that the client has read records that this log does
+/// not have (KIP-595): the epoch that it last fetched is missing here, or ends before its fetch offset. In that case,
+/// returns a result with the diverging epoch and its end offset.
 pub(crate) fn check_epochs(partition: &ServedPartition, from: &FetchFrom) -> Result<Option<Fetched>, AccessError> {
     if from.leader_epoch < 0 && from.last_fetched_epoch < 0 {
         return Ok(None);

@@ -54,7 +54,8 @@ impl ServedPartition {
     }
 }
 
-/// Reads the partitions of this node's replicas. A partition index that does not exist counts as not led by this node.
+/// Reads the partitions of this node's replicas. It treats a partition that does not exist like one that this node does
+/// not lead.
 pub struct LocalReader {
     pub(crate) ranges: Arc<Ranges>,
     pub(crate) logs: Arc<Logs>,

@@ -28,8 +28,8 @@ pub enum OffsetQuery {
     MaxTimestamp,
     /// The largest epoch not above the given epoch, and the first offset after that epoch (KIP-320).
     EpochEnd(i32),
-    /// The record at this offset or, if that record is not stored, the nearest record. The result's timestamp is the
-    /// append time. Nothing is found if the index has lost the append time.
+    /// Finds the record at this offset or, if that record is not stored, the nearest record. The result's timestamp is
+    /// the record's append time. Finds nothing if that time was lost from the segment's index.
     AppendTime(Offset),
     /// The first record appended at this time or later, in milliseconds since the epoch.
     Since(i64),
@@ -38,8 +38,8 @@ pub enum OffsetQuery {
     /// Like `FromId`, but without a read barrier, so the log end may be too low.
     UnconfirmedFromId(EntryId),
     /// Finds the Redis id of the record just before this offset. The result's timestamp is the time part of that id.
-    /// The id of the last record ever appended to the partition is always found. For other records, nothing is found if
-    /// the record was deleted or its append time was lost.
+    /// Finds nothing if the record was deleted or its append time was lost. The exception is the last record ever
+    /// appended to the partition, whose id is always found.
     IdBefore(Offset),
 }
 
@@ -165,8 +165,8 @@ impl LocalReader {
     }
 }
 
-/// Finds the record with the largest timestamp. Within the batch that has this timestamp, a record that is not deleted
-/// is preferred.
+/// Finds the record with the largest timestamp. If several records of one batch have that timestamp, prefers a record
+/// at or after the log start.
 fn find_max_timestamp(log: &PartitionLog) -> Result<Option<OffsetMatch>, ReadError> {
     let Some(offset) = log.batch_with_max_timestamp()? else {
         return Ok(None);

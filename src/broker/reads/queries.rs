@@ -89,11 +89,12 @@ impl Queries {
         (is_served && offset < offsets.log_end).then_some(OffsetQueryResult { offsets, found })
     }
 
-    /// Runs reads on this node's replicas, and sends the remaining reads to their leaders, with one request per leader.
-    /// Returns the results in order.
+    /// Runs each query on this node's replica if possible, and otherwise sends it to the partition's leader. Each
+    /// leader gets one request. The results are in the order of `queries`.
     ///
-    /// The reads that one member serves share a budget: the sum of their `max_bytes`. Once oversized batches have used
-    /// it up, that member's remaining reads return no batches, even if batches exist.
+    /// The queries that one member serves share a budget: the sum of their `max_bytes`. A batch that exceeds its
+    /// query's limit takes budget from later queries. Once the budget is used up, the remaining queries return no
+    /// batches, even if batches exist.
     pub async fn read_batch_runs(&self, queries: Vec<BatchQuery>) -> Vec<Result<BatchRun, AccessError>> {
         let results = self.read_current(&queries).await;
         self.local.count_runs(queries.iter().map(BatchQuery::id), &results);
@@ -144,7 +145,7 @@ impl Queries {
         results.unwrap_or_else(|error| all_failed(queries.len(), &error))
     }
 
-    /// [`Self::read_batch_runs`] for the batches of one partition from `offset` on.
+    /// Reads the batches of one partition from `offset` on. This is [`Self::read_batch_runs`] with a single query.
     pub async fn read_batches(
         &self,
         topic: &Arc<Topic>,

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 /// A subscription to more partitions than this is "wide": it is stored once, instead of once per partition.
 const MAX_NARROW_PARTITIONS: usize = 16;
 
-/// The waiting subscriptions of a node.
+/// The readers on this node that wait for partitions to change. Each is registered as a subscription to its partitions.
 #[derive(Default)]
 pub(crate) struct Wakeups {
     /// Number of entries in `waiting`. Read without the lock.

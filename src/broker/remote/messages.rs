@@ -150,7 +150,8 @@ impl From<ReadFailure> for AccessError {
 
 /// A result of a read in one partition, as sent to another member.
 pub(super) trait PartitionResult: Sized {
-    /// Returns the partition's offsets, and a response in which the offset fields are not yet set.
+    /// Converts the result to a response whose offset fields are not yet set. The partition's offsets are returned
+    /// separately.
     fn encode(&self) -> (&PartitionOffsets, PartitionResponse);
     fn decode(offsets: PartitionOffsets, response: PartitionResponse) -> Self;
 }

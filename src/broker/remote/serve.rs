@@ -48,7 +48,7 @@ pub(crate) struct MemberServer {
 }
 
 impl MemberServer {
-    /// Starts serving requests, until the returned `Arc` is dropped.
+    /// Starts serving the requests of other members. Serving ends when the returned `Arc` is dropped.
     pub fn open(self, forward: &Forward) -> Arc<Self> {
         let server = Arc::new(self);
         let weak = Arc::downgrade(&server);
@@ -347,7 +347,8 @@ async fn send_records(partition: u32, pieces: Vec<Piece>, sender: &ResponseSende
     Ok(())
 }
 
-/// Removes and returns up to `MAX_PART_BYTES` from the front of a piece.
+/// Removes and returns the first bytes of `piece`, at most `MAX_PART_BYTES`. If `piece` refers to a file, reads them
+/// from that file.
 fn next_part(piece: &mut Piece) -> io::Result<Bytes> {
     match piece {
         Piece::Memory(bytes) | Piece::Buffered(bytes) => Ok(bytes.split_to(MAX_PART_BYTES.min(bytes.len()))),

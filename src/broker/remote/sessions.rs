@@ -18,8 +18,8 @@ use std::time::Duration;
 use storage::ids::PartitionId;
 use tokio::time::Instant;
 
-/// The maximum number of partitions in all fetch sessions of a leader together, which take about 32 MiB of memory.
-/// Beyond this limit, the least recently used sessions are evicted.
+/// The maximum number of partitions in all fetch sessions of a leader together. That many partitions take about 32 MiB
+/// of memory. Beyond this limit, the least recently used sessions are evicted.
 const MAX_TOTAL_SIZE: usize = 160_000;
 /// The fixed memory cost of a fetch session, expressed as the number of partitions that would take as much memory. It
 /// counts towards `MAX_TOTAL_SIZE`.
@@ -162,7 +162,8 @@ impl LeaderSessions {
             None => return Err(HandlerError("the fetch session has ended".into())),
         };
         let size = session.apply(local, update);
-        // Ended sessions are freed outside of the lock.
+        // `insert` returns the sessions that it has removed. Keep them in `_ended`, so that they are freed after the
+        // lock is released.
         let _ended = self.0.lock().insert(id, session.clone(), size);
         Ok(session)
     }

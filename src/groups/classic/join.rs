@@ -53,7 +53,8 @@ impl ClassicGroup {
         known && (member.is_some() || self.pending.len() < max || self.pending.contains_key(id))
     }
 
-    /// How many bytes a join adds to the group. A member may always rejoin with as much metadata as before.
+    /// How many bytes a join adds to the group's size. A member that rejoins with no more metadata than before adds 0
+    /// bytes, so the size limit never refuses it.
     fn bytes_to_add(&self, join: &JoinRequest) -> usize {
         let replaced = join.instance.as_ref().and_then(|instance| self.instances.get(instance));
         let replaced = self.members.get(replaced.unwrap_or(&join.member_id));
@@ -80,7 +81,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether the protocol type matches, and all members support at least one of the protocols.
+    /// Whether `protocol_type` is the group's, and `protocols` contains a protocol that every member supports. An empty
+    /// group only requires that neither argument is empty.
     fn agrees_with(&self, protocol_type: &str, protocols: &[AssignmentProtocol]) -> bool {
         if self.members.is_empty() {
             return !protocol_type.is_empty() && !protocols.is_empty();
@@ -195,8 +197,8 @@ impl ClassicGroup {
 }
 
 /// Whether `join` subscribes to the same topics as `member`, the static member that it replaces. The rest of the
-/// metadata may differ, because sticky assignors include the owned partitions in it. Metadata that can't be decoded
-/// counts as equal.
+/// metadata is not compared, because sticky assignors include the owned partitions in it. Returns true if either
+/// subscription can't be decoded.
 fn same_topics(member: &ClassicMember, join: &JoinRequest, protocol: Option<&str>) -> bool {
     let Some(protocol) = protocol.filter(|_| &*join.protocol_type == consumer_protocol::CONSUMER) else {
         return true;

@@ -53,8 +53,8 @@ impl ClassicGroup {
     pub(crate) fn take_write(&mut self) -> Option<GroupWrite> {
         if std::mem::take(&mut self.is_unsaved) {
             self.unsaved_removals = Some(Vec::new());
-            // While a rebalance completes, do not let the counted size fall below the size at the last write. This
-            // reserves memory for the new generation's assignments, which the next write stores.
+            // In `CompletingRebalance`, keep counting at least the group's size at its last write. This reserves memory
+            // for the new generation's assignments, which have not arrived yet.
             let kept = if self.state == GroupState::CompletingRebalance {
                 self.stored_bytes
             } else {

@@ -98,8 +98,8 @@ impl ConsumerGroup {
         })
     }
 
-    /// Whether at least one of `protocols` is supported by every classic member. They need a common protocol in case
-    /// the group is converted back to a classic group.
+    /// Whether at least one of `protocols` is supported by every classic member. The classic members need a common
+    /// protocol in case the group is converted back to a classic group.
     fn shares_a_protocol(&self, protocols: &[AssignmentProtocol]) -> bool {
         protocols.iter().any(|protocol| {
             let mut classic = self.members.values().filter(|member| member.is_classic());

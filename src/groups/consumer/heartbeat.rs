@@ -97,7 +97,8 @@ impl SlowResponses {
     /// After a slow response, the coordinator hands out a longer heartbeat interval for this many milliseconds.
     const BACKOFF_MS: Millis = 30_000;
 
-    /// The heartbeat interval to send in a response that is ready at `now`, for a heartbeat that arrived at `arrived`.
+    /// The heartbeat interval to put in a response. The heartbeat came at `arrived`, and the response is ready at
+    /// `now`. Returns `usual`, but may return a longer interval if this or a recent response was slow.
     pub(crate) fn interval(&mut self, usual: u32, timing: Timing, arrived: Millis, now: Millis) -> u32 {
         if now - arrived >= Self::THRESHOLD_MS {
             self.last = Some(now);

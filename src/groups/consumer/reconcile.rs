@@ -92,8 +92,8 @@ impl ConsumerGroup {
         Err(GroupError::GroupFull)
     }
 
-    /// The members whose target assignment changes, each with its new one. `None` if a subscription is not resolved to
-    /// topics yet.
+    /// Returns the new target assignment of each member whose target changes. `None` if a subscription is not resolved
+    /// to topics yet.
     fn changed_targets(&self) -> Option<Vec<(Arc<str>, BTreeSet<PartitionId>)>> {
         let topics = self.subscriptions.all_topics()?;
         let mut members: Vec<_> = self.members.values().collect();

@@ -144,7 +144,8 @@ impl Subscriptions {
         self.entries.keys().map(|id| Some((*id, self.topics(*id)?))).collect()
     }
 
-    /// The number of partitions of all resolved topics.
+    /// The total number of partitions in the topics that the subscriptions have been resolved to. Each topic counts
+    /// once.
     pub(super) fn partitions(&self) -> usize {
         let topics = self
             .entries
@@ -207,7 +208,8 @@ impl Subscriptions {
         self.job.take()
     }
 
-    /// Stores the resolved topics, unless they need more than `capacity` additional bytes.
+    /// Stores the topics that a job has found for the subscriptions. Stores none of them if they need more than
+    /// `capacity` additional bytes of memory.
     pub(super) fn finish(&mut self, ResolvedTopics { version, topics }: ResolvedTopics, capacity: usize) {
         self.is_job_running = false;
         let growth = |(subscription, topics): &(Arc<Subscription>, Topics)| {

@@ -16,8 +16,8 @@ use std::collections::HashMap;
 use storage::ids::SYSTEM_RANGE;
 
 impl Coordinator {
-    /// Loads a group that has members, unless it is already in memory. Returns the term in which this node coordinates
-    /// the group.
+    /// Loads a group into memory, unless it is already there or has no members. Returns the term in which this node
+    /// coordinates the group.
     pub(crate) fn load(&self, groups: &mut LiveGroups, key: &GroupKey) -> Result<CoordinatorTerm, GroupError> {
         if groups.closed {
             return Err(GroupError::NotCoordinator);

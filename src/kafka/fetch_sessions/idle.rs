@@ -93,9 +93,10 @@ impl IdlePartitions {
         })
     }
 
-    /// Marks a partition that the client has read to its end as idle, so that fetches skip it. Returns false, and does
-    /// not mark it, if the session has idle partitions of this topic under another name, or from another version of the
-    /// topic's declaration.
+    /// Marks a partition as idle, so that fetches skip it. The client must have read it to its end.
+    ///
+    /// Returns false and marks nothing if the session's other idle partitions of this topic use a different topic name,
+    /// or a different version of the topic's declaration.
     pub fn insert(
         &mut self,
         local: &Arc<LocalReader>,
@@ -223,9 +224,9 @@ impl IdlePartitions {
         changed
     }
 
-    /// The remote leader `node` watches this session's idle partitions, and reports when they change. This takes the
-    /// additions to and removals from that watch list that `node` has not been told about yet. The caller sends them
-    /// with its next fetch to `node`.
+    /// Takes the changes to the set of idle partitions that the remote leader `node` has not been told about yet. The
+    /// caller sends them with its next fetch to `node`. That leader needs the set, because it watches the idle
+    /// partitions for this session.
     pub fn take_remote_changes(&mut self, node: NodeId) -> Option<RemoteSession> {
         self.remote.get_mut(&node).map(RemoteSession::take_changes)
     }

@@ -17,7 +17,7 @@ const TOPIC_BYTES: usize = 256;
 /// The length of the longest possible full name of a topic. A fetch with a longer name gets no fetch session.
 const MAX_NAME_BYTES: usize = 2 * MAX_NAME + MAX_TOPIC_NAME + 2;
 
-/// A topic as named by the client: by name before version 13, then by id.
+/// A topic as the client identifies it: by name before Fetch version 13, and by id from that version on.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct TopicKey {
     pub name: StrBytes,
@@ -44,7 +44,7 @@ impl TopicKey {
     }
 }
 
-/// A requested partition, and the values last sent to the client.
+/// A partition that a fetch requests, with the high watermark and log start that were last sent to the client for it.
 #[derive(Clone, Debug)]
 pub(crate) struct RequestedPartition {
     /// Index into [`RequestedPartitions::topics`].

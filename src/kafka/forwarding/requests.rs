@@ -1,4 +1,5 @@
-//! The group requests: which groups each names, and how it is split among their coordinators.
+//! Describes the group requests for forwarding: which groups a request names, and how to split the request among the
+//! coordinators of those groups.
 
 use crate::call::KafkaPeer;
 use auth::Action;
@@ -9,11 +10,12 @@ use std::time::Duration;
 
 /// Timeout for the response of another member.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Timeout for requests that wait for other group members. It is in effect unlimited: the wait ends when the client
-/// leaves or the coordinator fails.
+/// Timeout for requests that wait for other group members. It is so long that it never expires in practice. A wait is
+/// cut short only if the client leaves or the coordinator fails.
 const REBALANCE_TIMEOUT: Duration = Duration::from_millis(u32::MAX as u64);
 
-/// Partial responses, each with the indexes of its groups in the request.
+/// The responses to the parts of a request that was split by group. Each comes with the indexes that its groups have in
+/// the original request.
 type Parts<T> = Vec<(Vec<usize>, T)>;
 
 /// A group request that can be forwarded.
@@ -39,7 +41,8 @@ pub(crate) trait GroupRequest: Decodable + Encodable + Send + Sized {
     }
 }
 
-/// Merges the per-group lists of partial responses into the order of the request's groups.
+/// Merges the responses to the parts of a multi-group request. `list` extracts a response's results, one for each
+/// group. Returns all results in the order of the groups in the original request.
 fn in_order<A, T>(parts: Parts<A>, list: fn(A) -> Vec<T>) -> Vec<T> {
     let all = parts.into_iter().flat_map(|(at, part)| at.into_iter().zip(list(part)));
     all.sorted_by_key(|(at, _)| *at).map(|(_, group)| group).collect()

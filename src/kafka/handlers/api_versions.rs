@@ -43,7 +43,8 @@ pub(crate) async fn api_versions(call: &KafkaCall, request: ApiVersionsRequest) 
         .with_finalized_features(vec![finalized])
 }
 
-/// The response to an unknown version, encoded as version 0. It lists the supported versions.
+/// The response to an ApiVersions request whose version is not supported. It is encoded as version 0, and lists the
+/// supported versions of ApiVersions.
 pub(crate) fn unsupported() -> ApiVersionsResponse {
     ApiVersionsResponse::default()
         .with_error_code(ResponseError::UnsupportedVersion.code())

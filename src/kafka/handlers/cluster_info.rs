@@ -153,8 +153,8 @@ pub(crate) async fn list_partition_reassignments(
         .with_topics(topics))
 }
 
-/// The requested topics that exist, with their names and partitions. If `requested` is `None`, all topics for which
-/// this client has a name.
+/// The requested topics that exist, with their names and partitions. If `requested` is `None`, returns all topics that
+/// this client can address by name.
 fn selected<'s>(
     access: &Access<'s>,
     requested: Option<impl Iterator<Item = (TopicName, Vec<i32>)>>,

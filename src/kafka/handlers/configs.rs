@@ -189,7 +189,8 @@ fn advertised_listeners(call: &KafkaCall, state: &CatalogState, broker: &str) ->
     addresses.join(",")
 }
 
-/// Checks that `name` is this broker, one of `others`, or empty for all brokers.
+/// Checks that `name` is the id of this broker or of one in `others`. An empty name, which means all brokers, is
+/// accepted too.
 fn check_broker(call: &KafkaCall, state: &CatalogState, name: &str, others: &[Endpoint]) -> Result<(), AdminError> {
     let own = state.member(call.shared.node).map(|m| m.broker.0);
     let is_accepted = |id| Some(id) == own || others.iter().any(|other| other.broker == id);
@@ -265,8 +266,8 @@ pub(crate) async fn alter_configs(call: &KafkaCall, request: AlterConfigsRequest
     AlterConfigsResponse::default().with_responses(responses.collect())
 }
 
-/// Alters each resource, and returns its type and name with its error code and message. A resource that the request
-/// names more than once is refused each time, because one change could undo another.
+/// Alters the configuration of each resource. Returns the type, name, error code and error message for each. If the
+/// request names a resource more than once, all its entries are refused, because one change could undo another.
 async fn alter_all(
     call: &KafkaCall,
     resources: Vec<AlterConfigsResource>,

@@ -38,7 +38,8 @@ const SCARCE_MEMORY_LIMIT: usize = 64 << 10;
 struct FetchLimits {
     min_bytes: usize,
     max_bytes: usize,
-    /// Return the first batch whatever its size, so that the client always makes progress.
+    /// Whether the first batch is returned even if it exceeds the size limits, so that the client always makes
+    /// progress.
     first_whole: bool,
     deadline: Instant,
 }
@@ -48,13 +49,14 @@ struct FetchLimits {
 struct FetchPass {
     responses: Vec<FetchPartitionResponse>,
     bytes: usize,
-    /// The bytes that count towards the fetch's `min_bytes`. If a partition has more records than were read, it counts
-    /// with at least its whole byte limit in this fetch (see `Fetched::available`).
+    /// The bytes that count towards the fetch's `min_bytes`. A partition that was not read to its end counts as at
+    /// least its byte limit in the request, even if fewer bytes were read (see `Fetched::available`).
     available: usize,
     /// Whether a partition has an error, a redirect to another replica, or a diverging epoch. The response is then sent
     /// without waiting for more records.
     needs_reaction: bool,
-    /// Another member must serve a partition, or confirm that this member's replica is current.
+    /// Whether a partition's leader must be asked, either to serve the partition or to confirm that this member's
+    /// replica is current.
     needs_leader: bool,
     /// The ranges whose follower replica on this member failed to serve a partition.
     failed_replicas: BTreeSet<RangeId>,
@@ -125,8 +127,8 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
         }
     };
     // Clients without a fetch session rotate the order of their partitions with each fetch, so that no partition
-    // starves. But a quota leaves some fetches empty, and these may always be the fetches in which the same partitions
-    // come first. So if such a client has a quota, this member rotates the partitions itself.
+    // starves. A quota can defeat that: it leaves some fetches empty, and a partition's turn to come first may always
+    // fall on an empty fetch. So if such a client has a quota, this member rotates the partitions itself.
     let must_rotate = session.is_none() && allowed_bytes != Some(usize::MAX);
     let first_index = call.peer.next_fetch_index.load(Relaxed).min(wants.partitions.len());
     if must_rotate {

@@ -62,7 +62,7 @@ pub(super) fn code<T>(result: &Result<T, GroupError>) -> i16 {
     result.as_ref().map_or_else(|refusal| error(*refusal).code(), |_| 0)
 }
 
-/// Finds the group that the caller means by a name, and checks the permission to `action`.
+/// Finds the group that the caller means by `name`, and checks that the caller may perform `action` on it.
 pub(crate) fn address(
     call: &KafkaCall,
     access: &Access<'_>,

@@ -34,8 +34,8 @@ const NOTHING: FoundOffset = (-1, -1, NO_EPOCH);
 /// The result for each partition of a request, in the order of the request.
 type Results<P> = Vec<(TopicName, Vec<(P, Result<OffsetQueryResult, ResponseError>)>)>;
 
-/// Queries the partitions of a request. `query` returns the index of a partition, the leader epoch that the client
-/// knows, and what to look for.
+/// Looks up an offset for each partition of a request. The closure `query` converts a partition's entry in the request
+/// into the partition index, the leader epoch that the client knows, and the offset to look for.
 async fn query_partitions<P>(
     call: &KafkaCall,
     topics: Vec<(TopicName, Vec<P>)>,

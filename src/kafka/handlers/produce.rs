@@ -61,7 +61,8 @@ struct ReceivedBatch {
     limit: usize,
 }
 
-/// Validates and submits the batches. On return, their order is fixed.
+/// Validates the request's batches, and submits them for appending. When this function returns, batches of later
+/// requests can no longer overtake them. The returned future yields the response.
 pub(crate) async fn submit(
     call: KafkaCall,
     request: ProduceRequest,
@@ -101,8 +102,8 @@ pub(crate) async fn submit(
     Ok(completion.boxed())
 }
 
-/// How long it may take, after a timeout, until remote leaders are certain to refuse the forwarded batches (the fence).
-/// The response must wait that long. Zero if this member leads the partitions of all `batches`.
+/// The longest time from a timeout until remote leaders are certain to refuse the forwarded batches. A response that
+/// reports the timeout must wait that long. Zero if this member leads the partitions of all `batches`.
 fn fence_time(call: &KafkaCall, batches: &[ReceivedBatch]) -> Duration {
     let ranges = &call.broker().ranges;
     let mut targets = batches.iter().map(|batch| &batch.target);
@@ -116,8 +117,9 @@ fn fence_time(call: &KafkaCall, batches: &[ReceivedBatch]) -> Duration {
 /// How long to wait for the result of a produce: `timeout_ms` minus `fence`, but at least half of `timeout_ms` and at
 /// least `MIN_WAIT`.
 ///
-/// After `timeout_ms` without a response, Java's producer retries at another member. By then the leader must be certain
-/// to refuse the batch that this member forwarded. Ensuring that takes up to `fence`.
+/// After `timeout_ms` without a response, Java's producer retries at another member. By then, the leader must no longer
+/// accept the batch that this member forwarded. Revoking that batch takes up to `fence`, so this member gives up that
+/// much earlier.
 fn result_wait(timeout_ms: i32, fence: Duration) -> Duration {
     let timeout = Duration::from_millis(timeout_ms.max(0) as u64);
     (timeout - fence.min(timeout / 2)).max(MIN_WAIT)

@@ -27,7 +27,7 @@ const KEYS: [(QuotaKind, &str); 2] = [
     (QuotaKind::Read, "consumer_byte_rate"),
 ];
 
-/// Approximate memory of an entity in a response.
+/// The approximate memory that one quota entity takes in a DescribeClientQuotas response.
 const ENTITY_BYTES: usize = 1024;
 /// The match type of a quota filter that selects entities with the given name.
 const EXACT: i8 = 0;
@@ -36,7 +36,8 @@ const DEFAULT: i8 = 1;
 /// The match type of a quota filter that selects entities with any name.
 const ANY: i8 = 2;
 
-/// The client id and the user of a quota entity, if it has them, each with Kafka's entity type.
+/// Lists those parts that a quota entity has: its client id and its user. Each comes with Kafka's name for that entity
+/// type.
 fn parts(entity: &QuotaEntity) -> impl Iterator<Item = (&'static str, &QuotaName)> {
     let parts = [(CLIENT, &entity.client), (USER, &entity.user)].into_iter();
     parts.filter_map(|(kind, name)| Some((kind, name.as_ref()?)))
@@ -84,8 +85,8 @@ fn check_filter(request: &DescribeClientQuotasRequest) -> Result<(), AdminError>
     Ok(())
 }
 
-/// Whether a quota entity matches the request's filter. With `strict`, the entity must have no parts beyond those of
-/// the filter.
+/// Whether a quota entity matches the request's filter. If `request.strict` is set, the entity may have a user or a
+/// client id only if the filter has a condition for it.
 fn matches(request: &DescribeClientQuotasRequest, entity: &QuotaEntity) -> bool {
     let has = |component: &ComponentData| {
         let part = parts(entity).find(|(kind, _)| *kind == component.entity_type.as_str());

@@ -58,8 +58,8 @@ pub(crate) async fn authenticate(
     }
 }
 
-/// Checks a token without a request header (after a handshake of version 0). On success, the response is an empty
-/// frame. After an error, the connection closes without a response.
+/// Checks a SASL token that the client sent without a request header, as it does after SaslHandshake version 0. On
+/// success, the response is an empty frame. After an error, the connection closes without a response.
 pub(crate) async fn token(call: &KafkaCall, token: Bytes) -> Result<KafkaResponse, RequestError> {
     check(call, token)
         .await?
@@ -69,10 +69,10 @@ pub(crate) async fn token(call: &KafkaCall, token: Bytes) -> Result<KafkaRespons
 }
 
 /// Checks the name and password in a SASL PLAIN token. Returns the lifetime of the authentication in milliseconds, or
-/// the message of the refusal. The message may describe a transient problem, such as an overload.
+/// the reason for the refusal. The reason may be a transient problem, such as an overload.
 ///
-/// If this member's catalog may be too old to have the password, returns `RequestError`, which closes the connection. A
-/// refusal would be wrong then, because clients do not retry after one.
+/// If the password does not match but this member's catalog may be outdated, returns `RequestError`, which closes the
+/// connection. Clients retry after a closed connection, but not after a refusal.
 async fn check(call: &KafkaCall, token: Bytes) -> Result<Result<i64, String>, RequestError> {
     let authentication = &call.peer.authentication;
     // A failed authentication gets a delayed response, to slow down password guessing. The delay is skipped if the

@@ -86,9 +86,9 @@ fn group_id(id: Option<&GroupId>) -> Result<&str, ResponseError> {
         .ok_or(ResponseError::InvalidRequest)
 }
 
-/// The value to report as both the leader id and the leader epoch of a partition. It is -1 (unknown) if `error` is
-/// NOT_LEADER_OR_FOLLOWER, and otherwise 0. Clients read these fields only after that error. The real leader is never
-/// named, because any member forwards share requests to it.
+/// The value to report as both the leader id and the leader epoch of a partition: -1 (unknown) if `error` is
+/// NOT_LEADER_OR_FOLLOWER. After any other error, clients ignore these fields, and the value is 0. Clients need not
+/// know the real leader, because every member forwards share requests to it.
 fn no_leader(error: i16) -> i32 {
     if error == ResponseError::NotLeaderOrFollower.code() {
         -1

@@ -13,9 +13,9 @@ pub struct Filling<'t> {
     /// Overrides `text` for a single string field. The pair is the field's index and its value (`None` for null). The
     /// index counts only string fields outside of lists.
     pub exception: Option<(usize, Option<&'t str>)>,
-    /// The value of each boolean and each one-byte code.
+    /// The value of every boolean field and every one-byte number field.
     pub code: u8,
-    /// The value of each number field of two to eight bytes that is not in a list. Such fields in lists are 0.
+    /// The value for each integer field of two to eight bytes. Integer fields inside lists get 0 instead.
     pub number: i64,
     /// `largest_frames` fills one list of each request with copies of an entry. This is the maximum number of copies.
     /// The list gets fewer if the request would exceed the decoding limits in `guard.rs`.
@@ -52,18 +52,19 @@ pub fn largest_frames(api: &'static Api, version: i16, filling: Filling<'_>) -> 
     })
 }
 
-/// Maximum size in bytes of the one list that a generated request fills with copies of an entry.
+/// A generated request makes one of its lists large by repeating an entry. This is that list's maximum size in bytes.
 const MAX_LIST_BYTES: usize = 24 << 20;
 
 struct BodyWriter<'t> {
     api: &'static Api,
     version: i16,
     filling: Filling<'t>,
-    /// The index of the list to fill with repeated entries. `None`: all lists are null.
+    /// Which list gets repeated entries, counting the body's lists from 0 in the order in which they begin. The other
+    /// lists get one entry each. With `None`, all lists are null.
     full: Option<usize>,
     /// The number of lists written so far.
     lists: usize,
-    /// The number of strings outside of lists written so far.
+    /// How many strings have been written so far, not counting those inside lists.
     texts: usize,
     /// The number of lists around the current field.
     depth: usize,

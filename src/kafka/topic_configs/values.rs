@@ -18,7 +18,7 @@ pub(crate) enum Values {
     Long(i64),
     /// A decimal number from 0 to 1.
     Ratio,
-    /// A list of `compact` and `delete`.
+    /// A list in which each item is `compact` or `delete`.
     Policies,
     /// `*`, or a list of `partition:broker`.
     Replicas,

@@ -70,8 +70,8 @@ pub(crate) async fn open_files(
     Storage::open(files, dir, node, settings, None).await
 }
 
-/// Applies the system range's whole local log, and returns the resulting catalog. Also replays the deletions of records
-/// since the ranges' last checkpoints.
+/// Applies the system range's whole local log, and returns the resulting catalog. Also replays the record deletions
+/// that each data range has logged since its last checkpoint.
 pub(crate) fn stored_catalog(Storage { host, meta, logs }: &Storage) -> anyhow::Result<CatalogState> {
     let mut catalog = CatalogMachine::open(meta.clone())?;
     host.apply_all(SYSTEM_RANGE, &mut catalog)?;

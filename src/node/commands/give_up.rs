@@ -85,8 +85,8 @@ fn describe_saved(saved: &SavedOffsets, topic: &str) -> impl Iterator<Item = Str
     })
 }
 
-/// Rewrites the segments that have damage within the offsets `named`, leaving out the damaged batches. Returns the
-/// offsets that were removed.
+/// Rewrites the segments that have damage within `named`, the offsets that the operator has given up. The new segments
+/// leave out the damaged batches. Returns the offsets that were removed.
 fn rewrite(
     log: &Arc<PartitionLog>,
     named: Range<Offset>,

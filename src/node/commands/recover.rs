@@ -48,8 +48,8 @@ pub fn recover(what: &UnsafeRecover) -> anyhow::Result<String> {
     runtime()?.block_on(async {
         if what.accept_files {
             // The anchor files record how far the write-ahead log and the checkpoint were written. `--accept-files`
-            // resets them before the recovery's checks can run, but a failed check must change nothing. So do a dry run
-            // on a copy-on-write overlay first.
+            // resets these files, and only then can the recovery run its checks. A failed check must leave the data
+            // directory unchanged, so do a dry run on a copy-on-write overlay first.
             recover_in(
                 Arc::new(Overlay::new(data_dir.files.clone())),
                 what,

@@ -59,7 +59,7 @@ pub struct Limits {
           value_parser = clap::value_parser!(u32).range(4_194_304..))]
     pub max_inflight_bytes: u32,
 
-    /// Memory for requests of one Kafka connection, in bytes. A single larger request is always accepted.
+    /// Memory for requests of one Kafka connection, in bytes. A request larger than this is still accepted on its own.
     #[arg(long, value_name = "BYTES", env = "TESSARIDB_MAX_INFLIGHT_BYTES_PER_CONNECTION",
           default_value_t = KafkaConfig::default().pipeline_bytes as u32, hide_short_help = true,
           value_parser = clap::value_parser!(u32).range(65_536..=1_073_741_824))]

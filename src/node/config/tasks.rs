@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-/// Subcommands. To open a data directory with the name of a subcommand, write ./ before it.
+/// Subcommands. If a data directory is named like a subcommand, write ./ before its name.
 #[derive(Clone, Debug, Subcommand)]
 pub enum Task {
     Certs(Certs),
@@ -66,12 +66,13 @@ pub struct GiveUp {
     #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..i64::MAX))]
     pub to: i64,
 
-    /// The node's backup bucket. If given, the command reports which of the records to give up are in the backup.
+    /// The node's backup bucket. With it, the command reports which records between --from and --to are in the backup.
     #[arg(long, value_name = "URL", env = "TESSARIDB_BUCKET", hide_env_values = true)]
     pub bucket: Option<String>,
 }
 
-/// Recover a store from a stopped node, after a majority of its members (the quorum) was lost permanently.
+/// Recover a store from the data of one surviving, stopped node, after a majority of its members (the quorum) was lost
+/// permanently.
 ///
 /// UNSAFE: data that only the lost members had is gone, even if it was acknowledged. Without a flag nothing is changed:
 /// the command prints what this node holds of each range, to compare it with other surviving nodes.
@@ -86,7 +87,7 @@ pub struct UnsafeRecover {
     pub lost: Vec<String>,
 
     /// Accept the write-ahead log and the checkpoint as they are, even if the log is truncated or an .anchor file is
-    /// lost. Use only on the last replica: the writes in the log's missing end are given up.
+    /// lost. Writes that were cut off the log are lost, so use this only on the last remaining replica.
     #[arg(long)]
     pub accept_files: bool,
 
@@ -94,8 +95,8 @@ pub struct UnsafeRecover {
     #[arg(long, alias = "give-up-only-copies")]
     pub give_up_only_replicas: bool,
 
-    /// Join the store that unsafe-recover has already recovered on another member. The value is the id of its new
-    /// incarnation.
+    /// Join the store that unsafe-recover has already recovered on another member. ID is the recovered store's new
+    /// incarnation id.
     #[arg(long, value_name = "ID")]
     pub incarnation: Option<uuid::Uuid>,
 }

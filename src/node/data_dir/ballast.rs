@@ -29,8 +29,8 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// until the future is dropped.
 pub async fn keep(dir: PathBuf, wal: Arc<Wal>, logs: Arc<Logs>) {
     let mut ballast = None;
-    // The count of record deletions when the disk last had ample free space. The ballast file is released only after
-    // further deletions, because a checkpoint can't free any space without them.
+    // The value of `logs.deletions()` when the disk last had ample free space. The ballast file is released only if
+    // more records were deleted since then. Otherwise a checkpoint would free no space.
     let mut served = 0;
     loop {
         let free = wal.space().unallocated;

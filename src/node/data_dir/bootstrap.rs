@@ -24,12 +24,13 @@ use tokio::time::sleep;
 /// create a store.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a new node without `--cluster-members` waits before it creates a store, in case the members of an existing
-/// store call it. This is enough for one of their attempts: they retry a broken connection within 300 ms, and abandon
-/// an attempt after 2 s.
+/// store try to connect to it. The time is enough for one connection attempt: members reconnect within 300 ms, and
+/// abandon an attempt after 2 s.
 const CLAIM_WAIT: Duration = Duration::from_millis(2500);
 
 /// Decides whether a node with an empty data directory creates a store or joins an existing one. Returns once the
-/// directory may be opened: it is then still empty, or prepared for the store to join.
+/// directory may be opened. By then, the directory is either still empty (to create a store), or prepared for joining
+/// the existing store.
 pub(crate) async fn settle(
     data_dir: &DataDir,
     node_id: Option<NodeId>,
@@ -93,7 +94,8 @@ async fn contact(peers: &Peers, members: &[String], reason: &NotReadyReason) {
     }
 }
 
-/// Why a node with an empty data directory may not create a store, given the responses from the members' addresses.
+/// Returns the reason why this node, whose data directory is empty, must not create a store, or `None` if it may.
+/// `responses` has each member address that was contacted, with its response.
 fn obstacle(responses: &[(&str, Result<Greeting, PeerError>)]) -> Option<String> {
     let mut silent = Vec::new();
     for (at, response) in responses {

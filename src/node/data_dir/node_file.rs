@@ -78,7 +78,8 @@ impl NodeFile {
         with_checksum(format!("{MAGIC} v{} {id} {configured}", self.version))
     }
 
-    /// Returns `None` if the content is damaged. Fails if this build can't read the directory.
+    /// Parses the content of the node file. Returns `None` if it is damaged. Fails if the data directory `dir` has a
+    /// format that this build does not support.
     fn parse(dir: &Path, content: &[u8]) -> anyhow::Result<Option<Self>> {
         let line = String::from_utf8_lossy(content);
         let mut words = line.split(' ');

@@ -103,9 +103,8 @@ fn check_directories(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Fails if the checkpoint is too old for the write-ahead log, so that the entries directly after the checkpoint are
-/// gone. Recovery would truncate the partition logs to the checkpoint, and then be unable to restore their records by
-/// replay.
+/// Fails if the write-ahead log no longer has the entries that directly follow the checkpoint. Recovery would otherwise
+/// truncate the partition logs to the checkpoint, and then be unable to replay the removed records.
 fn check_is_current(host: &RangeHost, meta: &Arc<MetaStore>, dir: &Path) -> anyhow::Result<()> {
     for range in host.ranges_in_log() {
         let marker = match range {
@@ -120,7 +119,7 @@ fn check_is_current(host: &RangeHost, meta: &Arc<MetaStore>, dir: &Path) -> anyh
     Ok(())
 }
 
-/// Marks an error of opening a data directory whose files are damaged, missing or outdated.
+/// Marks an error that occurs while opening a data directory, if its cause is a damaged, missing or outdated file.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("this node's data directory is damaged")]
 pub struct Damaged;

@@ -73,8 +73,8 @@ pub(crate) async fn rejoin(
     Ok(())
 }
 
-/// The store id and the node id in a damaged data directory. Each id is stored twice: in a small file and in the
-/// checkpoint. `None` if nothing shows that the store has other members.
+/// Reads the store id and the node id from a damaged data directory. Each id is stored twice: in a small file and in
+/// the checkpoint. Returns `None` if nothing in the directory shows that the store has other members.
 fn former_ids(DataDir { files, dir, .. }: &DataDir) -> anyhow::Result<Option<FormerIds>> {
     let view = Arc::new(Overlay::new(files.clone()));
     let meta = MetaStore::open(view, &dir.join(META)).ok().map(Arc::new);

@@ -25,14 +25,14 @@ use storage::version::check_supported;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// Pause before the members are asked again.
+/// The pause between two attempts to query the other members during the start.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The result of the `Hello` call to each address.
 type Greetings = Vec<(String, Result<Greeting, PeerError>)>;
 
-/// Checks that the data directory may still take part in its store. Also passes the store's id and the members'
-/// addresses from the local catalog to `peering`.
+/// Checks that a node with this data directory may still be a member of its store. Also reads the store's id and the
+/// members' addresses from the local catalog, and passes them to `peering`.
 pub(crate) async fn run(
     storage: &Storage,
     node: NodeId,
@@ -129,8 +129,8 @@ fn check_greetings(peering: &Peering, greetings: Greetings, log_end: u64) -> any
     Ok(())
 }
 
-/// Fails if a member of this store has a store version that this build does not support. Such a build must not run its
-/// ranges, because it would ignore new fields in the requests of other members.
+/// Fails if a member of this store has a store version that this build does not support. This node must then not run
+/// its ranges, because it would ignore new fields in the requests of other members.
 fn check_store_version(store: Option<Uuid>, greetings: &Greetings) -> Result<(), NewerVersion> {
     for (at, response) in greetings {
         if let Ok(greeting) = response

@@ -1,4 +1,4 @@
-//! Registers the metrics of the node's modules, other than the protocol servers, with their current values.
+//! Collects the current values of the node's metrics. The metrics of the protocol servers are not included.
 
 use crate::Node;
 use crate::monitoring::cluster_metrics;
@@ -80,7 +80,7 @@ impl Node {
             topic_metrics::read(&broker.catalog().view(), &logs, by_partition).register(to);
             let mut metrics = lag.latest();
             // Count the groups in a fresh metric family. The family that `latest` returns is shared between scrapes, so
-            // the counts would add up.
+            // each scrape would add to the counts of the previous one.
             metrics.groups = Default::default();
             for (group_type, state) in groups.states() {
                 let labels = vec![("type", group_type.name().into()), ("state", state.name().into())];

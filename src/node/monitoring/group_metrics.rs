@@ -24,9 +24,10 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// Interval between two measurements.
+/// Interval between two measurements of consumer lag.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(15);
-/// Measuring pauses if the metrics were not read for this long. Prometheus reads them at least every two minutes.
+/// Consumer lag is no longer measured once nobody has read the metrics for this long. Prometheus reads them at least
+/// every two minutes.
 const READ_TIMEOUT: Duration = Duration::from_secs(180);
 /// Maximum number of committed offsets that one measurement of consumer lag covers.
 const MAX_OFFSETS: usize = 50_000;
@@ -39,8 +40,8 @@ pub struct LagMonitor {
     _task: JoinSet<()>,
 }
 
-/// A group's committed offsets in all partitions of the topics in which it has committed. `None` means that the
-/// partition has no commit, so all its records count as lag.
+/// A group's committed offsets in all partitions of the topics in which it has committed. An offset of `None` means
+/// that the group has no commit in that partition, so all the partition's records count as lag.
 struct CommittedOffsets {
     group: Arc<str>,
     offsets: Vec<(PartitionId, Option<Offset>)>,
@@ -64,8 +65,8 @@ impl LagMonitor {
         }
     }
 
-    /// Returns the last measurement of the groups' lag. Measuring pauses while the metrics are not read, so the first
-    /// call after a pause returns empty metrics.
+    /// Returns the last measurement of the groups' lag. The monitor stops measuring if nobody calls this for a while.
+    /// The next call then returns empty metrics, and restarts the measuring.
     pub fn latest(&self) -> GroupMetrics {
         let latest = self.latest.lock().clone();
         self.read.send_replace(Some(Instant::now()));

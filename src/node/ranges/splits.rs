@@ -24,7 +24,7 @@ use storage::ids::RangeId;
 use storage::meta::MetaError;
 use tokio::time::{sleep, timeout};
 
-/// The time limit of one attempt to split a range. After it, the steps are repeated.
+/// The time limit of one attempt to split a range. An attempt that takes longer is started again.
 const SPLIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause before retrying a failed attempt to split a range or to raise its Raft term.
 const RETRY_DELAY: Duration = Duration::from_millis(100);

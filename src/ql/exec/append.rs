@@ -23,8 +23,8 @@ use storage::ids::PartitionId;
 /// A message with more bytes of text than this is encoded on a blocking thread, so that it does not delay other tasks.
 const MAX_INLINE_BYTES: usize = 256 << 10;
 
-/// A statement may build batches of this many bytes even if the topic's size limit is lower, because a batch also needs
-/// space for its header. The topic's limit then applies only to each message.
+/// The lowest size limit, in bytes, for a batch that a statement builds. It applies even if the topic's limit is lower,
+/// because a batch also needs space for its header. Each message must still fit the topic's limit.
 const MIN_BATCH_LIMIT: usize = 64 << 10;
 /// The highest size limit, in bytes, for a batch that a statement builds, even if the topic allows more. Consumers
 /// based on librdkafka get stuck at a batch of 100 MB.
@@ -143,8 +143,8 @@ impl MessageWriter {
         }
     }
 
-    /// Appends batches, and retries those that were refused for lack of a leader. Retries can't reorder a partition's
-    /// batches, because either all of them are refused or none.
+    /// Appends batches, and retries those that were refused for lack of a leader. Retries can't reorder batches: within
+    /// one partition, an attempt refuses either all batches or none.
     async fn append_with_retry(&self, batches: &[AppendBatch]) -> Vec<Result<Appended, AppendError>> {
         let mut retry = LeaderRetry::new(&self.broker);
         let mut results = self.broker.appender.append(batches.to_vec()).await.await;

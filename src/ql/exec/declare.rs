@@ -1,4 +1,5 @@
-//! Converts declarations to catalog commands, single or grouped by BEGIN and COMMIT. Checks the caller's permissions.
+//! Converts declarations to catalog commands, and checks the caller's permissions for them. A declaration may stand
+//! alone, or be grouped with others by BEGIN and COMMIT.
 
 use super::super::ast::{Administration, AlterUserClause, Credential, Declaration, SecretText};
 use super::super::error::ErrorKind;
@@ -26,7 +27,7 @@ pub(super) struct DeclarationGroup {
     /// The user who ran BEGIN, on whose behalf the declarations are proposed.
     pub(super) by: Requester,
     pub(super) commands: Vec<CatalogCommand>,
-    /// The catalog with these declarations applied. Later declarations are validated against it.
+    /// A copy of the catalog with `commands` applied. Later declarations are validated against it.
     pub(super) pending: CatalogState,
     /// The catalog at BEGIN.
     before: Arc<CatalogState>,

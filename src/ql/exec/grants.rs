@@ -21,8 +21,8 @@ impl StatementPermissions<'_> {
             .collect())
     }
 
-    /// Resolves the resource that a GRANT or a REVOKE names. A topic's database must exist. The exception is a topic
-    /// name on which the user already has a grant, so that the grant can be revoked after the database is gone.
+    /// Resolves the resource that a GRANT or a REVOKE names. For a topic, the database must exist, unless the user
+    /// already has a grant on that topic name. This exception allows revoking a grant after its database was dropped.
     pub(super) fn resource(&self, statement: &ast::Grant) -> Result<Resource, ErrorKind> {
         let full_name = |topic: &TopicName| {
             let is_granted = |user: &User| user.grants.iter().any(|grant| grant.resource.name == topic.plain());

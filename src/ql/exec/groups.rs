@@ -417,7 +417,7 @@ fn is_visible(group: &GroupSummary, permissions: &StatementPermissions<'_>) -> b
 /// hidden from the caller, as in the Kafka protocol.
 ///
 /// A subscribed name may be invalid on this node, but valid on a node with other flags for topic names. This node can't
-/// tell which topic such a name means, so it requires permission to see everything in the group scope.
+/// tell which topic such a name means. In that case, the caller needs permission to see everything in the group scope.
 fn may_see(group: &GroupSummary, permissions: &StatementPermissions<'_>) -> bool {
     let group_scope = AccessTarget::of_scope(permissions.state, group_scope_of(group)).unwrap_or(AccessTarget::Store);
     let names = member_names(group, permissions);
@@ -436,7 +436,7 @@ pub(super) fn member_names<'s>(group: &GroupSummary, permissions: &StatementPerm
     permissions.names.for_scope(permissions.state, group_scope_of(group))
 }
 
-/// Approximate memory of a member's description, plus the value that [`member`] builds from it.
+/// The approximate memory, in bytes, that `member` and the `Value` built from it take together.
 fn member_bytes(member: &DescribedMember) -> usize {
     let assigned = consumer_protocol::assigned(&member.assignment).unwrap_or_default();
     let partitions: usize = assigned.iter().map(|(_, partitions)| partitions.len()).sum();

@@ -32,7 +32,7 @@ const LOW_DISK_FACTOR: u64 = 10;
 const EXPIRY_WARNING_TIME: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 /// A group is reported as far behind if its oldest unread message is older than this.
 const MAX_BACKLOG_AGE: Duration = Duration::from_secs(60 * 60);
-/// Maximum number of groups in the response.
+/// The maximum number of groups in each kind of warning: stopped connectors, and groups that are far behind.
 const MAX_GROUPS: usize = 10;
 /// Maximum time to collect the state of groups or queues.
 const GROUPS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -278,8 +278,8 @@ fn flag_problems(members: &[ObservedMember]) -> Vec<Problem> {
     flags.iter().filter(|(_, own)| *own != usual).map(problem).collect()
 }
 
-/// Reports two problems: a member whose state of a range differs from that of the other replicas, and a member that
-/// responds at an address other than the one in the catalog.
+/// Reports each member whose replica of a range differs from the other replicas, and each member that responds at an
+/// address other than the one in the catalog.
 fn observed_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
     let diverged = members.diverged.iter().map(|(node, range)| {
         let name = state.member_name(*node);

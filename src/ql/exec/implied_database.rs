@@ -18,9 +18,9 @@ pub(super) struct ImpliedDatabase {
 }
 
 impl ImpliedDatabase {
-    /// Returns a stand-in for the default database, so that `statement` can run before that database is declared.
-    /// `None` if plain names are off, if the database exists, or if the statement is an INFO FOR that must show the
-    /// real catalog.
+    /// Returns a copy of the catalog with the default database added, so that `statement` can run before that database
+    /// is declared. `None` if plain names are off, if the database exists, or if the statement is an INFO FOR that must
+    /// show the real catalog.
     pub(super) fn of(statement: &Statement, actual: &CatalogState, names: &TopicNames) -> Option<Self> {
         let (namespace, database) = names.plain_database()?;
         let commands = actual.commands_to_define(namespace, database);

@@ -43,7 +43,7 @@ where
     }
 }
 
-/// The retries of one statement.
+/// Lets one statement wait for a leader and try again, until a deadline.
 pub(super) struct LeaderRetry {
     routes: watch::Receiver<u64>,
     until: Instant,

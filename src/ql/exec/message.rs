@@ -7,7 +7,8 @@ use super::OBJECT_BYTES;
 use cluster::catalog::Topic;
 use record::{BatchHeader, RecordView};
 
-/// Memory overhead of a message, and of each of its headers, in a response: maps, names, numbers.
+/// The bytes of memory that a message in a response takes beyond its content, for maps, field names and numbers. Each
+/// of the message's headers counts this much again.
 const OVERHEAD_BYTES: usize = 256;
 
 /// Estimates the bytes that a record will take in the response, without copying the record.

@@ -113,8 +113,8 @@ impl<'v> StatementPermissions<'v> {
         self.access.may_group(action, group_scope, group, self.names)
     }
 
-    /// Checks that the caller may change a group's committed offsets in a topic that the caller reads. `name` is the
-    /// group's name in the error.
+    /// Checks that the caller may change the committed offsets of `group`. The permission to read the topic must be
+    /// checked separately. An error calls the group `name`.
     pub(super) fn may_move(&self, group_scope: Scope, group: &str, name: &str) -> Result<(), ErrorKind> {
         if !self.may_group(Action::Move, group_scope, group) {
             return Err(ErrorKind::MovesGroup(name.to_owned()));
@@ -236,7 +236,7 @@ impl<'v> StatementPermissions<'v> {
         }
     }
 
-    /// Checks that the caller may administer any users at all.
+    /// Checks that the caller may administer users in at least one part of the store.
     pub(super) fn administers_users(&self, what: &str) -> Result<(), ErrorKind> {
         if !self.access.may_within(Action::Administer, Scope::Store) {
             return Err(self.refusal_in_scope(Action::Administer, what));

@@ -13,7 +13,7 @@ use cluster::catalog::Topic;
 use record::{BatchBuilder, BatchLimits, NewRecord, RecordReader};
 use storage::clock::own_ms;
 
-/// Encodes a TessariQL value as a record's key, value or header value. `None` stands for null.
+/// Encodes a TessariQL value as a record's key, value or header value. Returns `None` for `NULL` and `NONE`.
 fn bytes(value: &Value) -> Option<Vec<u8>> {
     match value {
         Value::None | Value::Null => None,

@@ -19,7 +19,7 @@ use broker::queues::{Acknowledgement, Acknowledgements, QueuePartition, Reset};
 use cluster::catalog::{CatalogCommand, CatalogState, DeadLetterTopic, Queue, QueueKind, QueueRules, Topic};
 use consumer_groups::group_of_reader;
 
-/// What a statement does, once the caller's permissions are checked.
+/// The change that a statement about a message group will make. The caller's permissions are already checked.
 pub(super) enum QueuePlan {
     Declare(Box<CatalogCommand>),
     Reset(Vec<QueuePartition>, Reset),
@@ -173,7 +173,8 @@ async fn define(
 /// skip the older unprocessed messages, so DEFINE GROUP must replace it.
 fn is_recreated_by_worker(state: &CatalogState, topic: &Topic, group: &str) -> bool {
     let mut queues = state.message_queues(topic.id, group).peekable();
-    // DEFINE GROUP and ALTER GROUP always set a rule, so only a group from XGROUP CREATE has the default rules.
+    // DEFINE GROUP and ALTER GROUP always set at least one of the `QueueRules`, so only a group from XGROUP CREATE has
+    // the default rules.
     state.was_message_group(topic.id, group)
         && queues.peek().is_some()
         && queues.all(|queue| state.queue_rules(queue) == QueueRules::default())

@@ -28,7 +28,8 @@ use storage::clock::own_ms;
 use storage::ids::PartitionId;
 
 pub(super) const DEFAULT_LIMIT: u64 = 100;
-/// How often a read is retried when another client with the same reader name changes the committed offsets meanwhile.
+/// The maximum number of attempts at a read. A read is retried if another client with the same reader name has changed
+/// the committed offsets during it.
 const MAX_MOVE_RETRIES: usize = 16;
 
 /// The result of a READ, and how many more bytes the script's response may take after it.
@@ -62,7 +63,7 @@ impl Read {
     }
 }
 
-/// Runs READ statements. It returns the messages that exist now, and does not wait for new ones.
+/// Runs READ statements. A read returns the messages that exist now, and does not wait for new ones.
 pub(super) struct MessageReader {
     broker: Arc<Broker>,
     groups: GroupDirectory,
@@ -137,8 +138,9 @@ impl MessageReader {
         )))
     }
 
-    /// Reads from `start`, or else from the reader's committed offsets, and advances these offsets. Returns `None` if
-    /// another client with the same reader name changed them meanwhile.
+    /// Reads from `start`, or from the reader's committed offsets if `start` is `None`. Then commits the offsets after
+    /// the messages that were read. Returns `None` if another client with the same reader name has changed the
+    /// committed offsets meanwhile.
     async fn advance(
         &self,
         work: &TopicRead<'_>,

@@ -62,7 +62,7 @@ fn visible_name(
         .then(|| reader_name(&listed_name(group_scope, id, permissions)))
 }
 
-/// Reserves memory for committed offsets that have been fetched.
+/// Reserves response memory for `rows`, the committed offsets that a statement has read.
 fn reserve<'p>(
     permissions: &StatementPermissions<'_>,
     rows: impl Iterator<Item = (&'p String, &'p CommittedOffset)>,

@@ -59,7 +59,7 @@ pub(super) struct Scan {
     /// Maximum number of messages.
     pub(super) limit: usize,
     pub(super) budget: ResultBudget,
-    /// Holds the memory of the batches that were read, and of the messages found.
+    /// The memory reservation that pays for the batches that were read and for the messages that were found.
     pub(super) memory: Arc<ResponseReservation>,
     /// The partitions to read.
     pub(super) partitions: Vec<PartitionScan>,
@@ -89,7 +89,8 @@ pub(super) struct PartitionScan {
     /// The scan's cursor. A forward scan examines offset `at` next. A backward scan (newest first) examines `at - 1`
     /// next.
     at: Offset,
-    /// The lowest offset to read: `start`, limited to the offsets that are stored.
+    /// The lowest offset to read: the offset at which the caller wants to begin, clamped to the offsets that are
+    /// stored.
     floor: Offset,
     /// The lowest offset of a message that was found, but dropped because the response was full.
     dropped: Option<Offset>,
@@ -147,7 +148,8 @@ impl Scan {
         (messages, ResultBudget { left, ..self.budget })
     }
 
-    /// The offset at which a later READ should continue in this partition, after it has received this scan's messages.
+    /// The offset in this partition at which a later READ should continue, once the client has received this scan's
+    /// messages.
     pub(super) fn next(&self, part: &PartitionScan) -> Offset {
         if self.newest {
             part.end
@@ -255,8 +257,8 @@ impl Scan {
         Ok(())
     }
 
-    /// Adds the messages of a batch whose offsets lie in `wanted`. Returns `false` if no further message of the
-    /// partition can belong in the response.
+    /// Adds those messages of `batch` to the scan's result whose offsets lie in `wanted`. Returns `false` if no further
+    /// message of the partition can belong in the response.
     fn take_batch(
         &mut self,
         index: usize,
@@ -297,9 +299,9 @@ impl Scan {
                 if self.newest {
                     continue;
                 }
-                // This record sorts after all records that fit in the response. Move the cursor exactly to it, past any
-                // gap in the offsets. The scan then sees from the cursor alone (`may_rank`) that it need not read this
-                // partition again.
+                // This record does not fit in the response, and sorts after all records that do. Move the partition's
+                // cursor to the record's offset, skipping any gap before it. From that offset, `may_rank` can tell that
+                // the scan need not read this partition again.
                 self.partitions[index].at = record.offset;
                 return Ok(false);
             }
@@ -372,7 +374,8 @@ impl Scanner {
         }
     }
 
-    /// Reads partitions in rounds until the scan has its messages, and returns the finished scan.
+    /// Reads the partitions, in several rounds if needed, until `scan` has found the requested messages or reached a
+    /// limit. Returns the scan with its results.
     pub(super) async fn scan(&self, mut scan: Scan) -> Result<Scan, ErrorKind> {
         let partition_memory = scan.partitions.len() * PARTITION_BYTES;
         scan.memory.reserve(partition_memory).await?;
@@ -399,7 +402,7 @@ impl Scanner {
             }
             let reserved = scan.memory.bytes();
             scan.memory.reserve(ROUND_BYTES.min(wanted.len() * part_bytes)).await?;
-            // The semaphore is never closed.
+            // `ok()` hides no error: acquiring fails only if the semaphore is closed, which never happens.
             let _permit = match scan.filter {
                 Some(_) => self.searches.acquire().await.ok(),
                 None => None,

@@ -1,4 +1,4 @@
-//! Finds where a read, or a consumer group after its reset, begins.
+//! Finds the offsets at which a read begins, or to which a consumer group is reset.
 
 use super::super::ast::{PointInTime, ReadStart};
 use super::super::error::ErrorKind;

@@ -187,8 +187,8 @@ pub(super) async fn info_topic(
 /// how many readers were removed, and the bytes of memory for the remaining ones.
 fn limit_readers(readers: &mut Readers, partitions: usize) -> (usize, usize) {
     const MAX_BYTES: usize = 96 << 20;
-    // Each byte of a reader's name counts as this many bytes of memory. Names are also printed in the response, and the
-    // limit on its text is far lower than the limit on memory. The weight keeps long names within both limits.
+    // The readers' names must fit two limits: one on memory, and a far lower one on the response's text. Only memory is
+    // counted here, so each byte of a name counts as this many bytes, which keeps long names within both limits.
     const NAME_WEIGHT: usize = 16;
     let all = readers.len();
     let mut bytes = 0;
@@ -203,7 +203,7 @@ fn limit_readers(readers: &mut Readers, partitions: usize) -> (usize, usize) {
     (all - readers.len(), bytes)
 }
 
-/// Queries for the offsets and sizes of a topic's partitions.
+/// Builds one query for each partition of `topic`, which asks for the partition's offsets and size.
 fn queries(topic: &Arc<Topic>) -> impl Iterator<Item = PartitionQuery> {
     (0..topic.partitions.len() as u32).map(|index| PartitionQuery::new(topic, index, OffsetQuery::Offsets))
 }

@@ -62,7 +62,8 @@ impl ScriptRun<'_> {
             if partitions_permit.is_none() && read.wait.is_some() {
                 partitions_permit = Some(engine.waits.try_take(account, indexes.len()).ok_or_else(too_many)?);
             }
-            // If the group is dropped during the wait, the READ must not continue as a plain reader of the same name.
+            // Once the READ has used a message group, it keeps doing so. If that group is dropped during the wait, the
+            // READ must not continue as a named reader with the group's name.
             is_of_group |= queues::is_of_group(&read, topic, &view);
             if is_of_group {
                 let group = QueueRead::new(broker, &read, topic, &permissions)?;

@@ -19,7 +19,7 @@ pub(super) struct ScriptSize {
 }
 
 impl ScriptSize {
-    /// The size of a single value without any copied bytes.
+    /// The size of one value that has no strings, bytes or field names to copy.
     pub(super) const ONE: Self = Self { values: 1, copied: 0 };
 
     /// How much one copy of `value` adds to a script's size: its number of values, and the bytes of its strings and

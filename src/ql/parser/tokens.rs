@@ -38,7 +38,7 @@ impl<'s> Parser<'s> {
         let meant = nearest(text, self.tried.iter().copied()).filter(|keyword| is_word(text) && *keyword != expected);
         let found = match text {
             "" => "the end".to_owned(),
-            // Don't show a string: it may be a misplaced password.
+            // Don't repeat a string literal in the error: it may be a misplaced password.
             text if text.starts_with(['\'', '"']) => "a string".to_owned(),
             text if text.starts_with('`') => shorten(text, 40).to_owned(),
             text => format!("`{}`", shorten(text, 40)),
@@ -201,8 +201,8 @@ impl<'s> Parser<'s> {
         self.once(slot, keywords, value)
     }
 
-    /// Parses the value of a clause into `slot`, and fails if the clause is repeated. Always returns true on success,
-    /// so that callers can chain clauses with `||`.
+    /// Parses the value of a clause into `slot`, and fails if the clause is repeated. The `Ok` value is always true, so
+    /// that callers can chain clauses with `||`.
     pub(super) fn once<T>(
         &mut self,
         slot: &mut Option<T>,

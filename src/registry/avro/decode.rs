@@ -159,7 +159,7 @@ impl<'a> Reader<'a> {
         Ok(object.into())
     }
 
-    /// Number of items in the next block of an array or map. None after the last.
+    /// Reads the number of items in the next block of an array or map. Returns `None` after the last block.
     fn block(&mut self) -> Result<Option<u64>, Fault> {
         let count = self.long()?;
         if count < 0 {

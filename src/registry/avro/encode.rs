@@ -1,5 +1,5 @@
-//! Encodes typed JSON as Avro's binary data. A value that its type cannot hold exactly is refused; only floating point
-//! is rounded.
+//! Encodes JSON values in Avro's binary format. A value is refused if its Avro type cannot hold it exactly. The
+//! exception is floating-point numbers, which are rounded.
 
 use super::Fault;
 use super::schema::{AvroSchema, Field, SchemaNode, SchemaNodeId};

@@ -107,8 +107,8 @@ fn primitive(name: &str) -> Option<SchemaNode> {
 #[derive(Default)]
 struct Parser {
     nodes: Vec<SchemaNode>,
-    /// The type name of each node: the full name of a named type, or else the name of the Avro type, ignoring any
-    /// logical type.
+    /// The type name of each entry of `nodes`. For a named type, it is the full name. Otherwise it is the name of the
+    /// Avro type, ignoring any logical type.
     type_names: Vec<String>,
     /// Named types by their full names.
     names: HashMap<String, SchemaNodeId>,

@@ -5,7 +5,8 @@ use jsonschema::error::ValidationErrorKind::{AnyOf, OneOfNotValid};
 use jsonschema::{ValidationError, Validator};
 use serde_json::Value;
 
-/// Returns `value` without the object fields that are `null` where the schema does not allow `null`.
+/// Removes from `value` the object fields that are `null` although the schema forbids `null` there. If the value is
+/// valid without any of its `null` fields, removes them all.
 pub(super) fn without_unset(validator: &Validator, mut value: Value) -> Value {
     // First try removing all null fields. That makes most records valid, and is much cheaper than listing the
     // validation errors.
@@ -14,8 +15,8 @@ pub(super) fn without_unset(validator: &Validator, mut value: Value) -> Value {
     if without_any == value || validator.is_valid(&without_any) {
         return without_any;
     }
-    // The value is invalid without any nulls, perhaps because the schema requires a field and allows `null` in it.
-    // Remove only the nulls that the schema refuses.
+    // Removing all nulls left the value invalid, perhaps because the schema requires a field and allows `null` in it.
+    // So remove only the nulls that the schema refuses.
     let errors = validator.iter_errors(&value);
     let pointers: Vec<String> = errors.filter_map(|error| refused_nulls(&error)).flatten().collect();
     for (parent, name) in pointers.iter().filter_map(|pointer| pointer.rsplit_once('/')) {

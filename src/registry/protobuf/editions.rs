@@ -78,8 +78,9 @@ struct Features {
 }
 
 impl Features {
-    /// Overrides `self` with the edition features that `options` set in `.proto` text. It only searches the text for
-    /// value names such as `DELIMITED`, because no two features share a value name.
+    /// Returns `self`, overridden by the Protobuf edition features that `options` set. The options are unparsed
+    /// `.proto` text. A search for value names such as `DELIMITED` is enough, because no two features share a value
+    /// name.
     fn with(self, options: Option<&Vec<UninterpretedOption>>) -> Self {
         let values: String = options
             .into_iter()

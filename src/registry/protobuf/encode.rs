@@ -30,8 +30,8 @@ fn make_canonical(descriptor: &MessageDescriptor, value: &mut Value) -> Result<(
         return Ok(());
     };
     for field in descriptor.fields() {
-        // The input may name a field as the `.proto` file declares it, unless that name is the JSON name of another
-        // field.
+        // The input may use a field's name from the `.proto` file instead of its JSON name. This does not apply if
+        // another field has that name as its JSON name.
         let declared = declared_name(field.name());
         if descriptor.get_field_by_json_name(declared).is_none()
             && !members.contains_key(field.json_name())

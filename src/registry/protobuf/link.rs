@@ -163,8 +163,8 @@ impl Linker<'_> {
         message
     }
 
-    /// Builds the pool's descriptor of a field, leaving its name and JSON name unset. The field's type name is resolved
-    /// in the scope of `user`, the message or extension that declares the field.
+    /// Converts the field `declared` to the form that the descriptor pool needs, leaving its name and JSON name unset.
+    /// The field's type name is resolved in the scope of `user`, the message or extension that declares the field.
     fn field<T>(&mut self, declared: &FieldDescriptorProto, user: &Symbol<T>) -> FieldDescriptorProto {
         let packed = declared.options.as_ref().and_then(|options| options.packed);
         let mut field = FieldDescriptorProto {
@@ -236,8 +236,8 @@ fn enumeration(name: &str, declared: &EnumDescriptorProto) -> EnumDescriptorProt
     linked
 }
 
-/// Whether `fields` are exactly a valid map key and a value. `prost-reflect` panics on any other map entry, so such a
-/// map is decoded as a list of messages.
+/// Whether `fields` form a valid Protobuf map entry: one key of an allowed type, one value, and nothing else.
+/// `prost-reflect` panics on an invalid entry, so a map with such entries is decoded as a list of messages.
 fn are_key_and_value(fields: &[FieldDescriptorProto]) -> bool {
     let single = |number| {
         fields

@@ -1,7 +1,7 @@
 //! Parses the text of a `.proto` file into a descriptor with only the parts that decoding needs.
 //!
-//! Registries accept many files that `protoc` refuses. This parser therefore skips services, ranges, default values and
-//! all options that affect neither the encoding nor the JSON. It does not validate names or labels.
+//! Registries accept many files that `protoc` refuses. This parser therefore skips services, ranges of field numbers,
+//! default values and all options that affect neither the encoding nor the JSON. It does not validate names or labels.
 
 use super::tokens::{find_outside_options, integer, string, tokens};
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
@@ -154,7 +154,7 @@ fn enumeration(name: &str, body: &[Statement<'_>]) -> Result<EnumDescriptorProto
     Ok(declared)
 }
 
-/// The three parts of `declaration = number [options]`.
+/// Splits tokens of the form `declaration = number [options]` into the declaration, the number and the options.
 fn assignment(head: Tokens<'_>) -> Option<(Tokens<'_>, i32, Tokens<'_>)> {
     let equals = head.iter().position(|token| *token == "=")?;
     let mut parts = head[equals + 1..].splitn(2, |token| *token == "[");

@@ -105,8 +105,9 @@ impl<'a> Symbols<'a> {
         self.by_name.get(full_name)?.last().copied()
     }
 
-    /// Resolves the type name `name`, as it is written in the message or extension `user`. Prefers types from the same
-    /// file or its imports, and among those the innermost scope. Falls back to the types of any other file.
+    /// Resolves a type name. `user` is the message or extension in which `name` appears. Prefers types from the file of
+    /// `user` or from its imports, and among those the type in the innermost scope. Falls back to the types of any
+    /// other file.
     pub fn resolve<T>(&self, name: &str, user: &Symbol<T>) -> Option<SymbolId> {
         let (scope, name) = match name.strip_prefix('.') {
             Some(absolute) => ("", absolute),

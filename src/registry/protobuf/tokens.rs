@@ -54,7 +54,8 @@ pub(super) fn integer(tokens: &[&str]) -> Option<i32> {
     i32::from_str_radix(&text.replacen("0x", "0", 1), radix).ok()
 }
 
-/// The text of adjacent quoted tokens, with C's escapes resolved.
+/// Joins the contents of quoted string tokens, and resolves their C-style escapes. `None` if a token is malformed, or
+/// the result is not UTF-8.
 pub(super) fn string(tokens: &[&str]) -> Option<String> {
     let mut bytes = Vec::new();
     for token in tokens {

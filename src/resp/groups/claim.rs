@@ -16,7 +16,7 @@ use broker::queues::{Claim, FoundRecords, Inspection, MAX_RECORDS, Span, Worker}
 use itertools::Itertools;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// As in Redis, XAUTOCLAIM scans this many pending entries for each entry that it may claim.
+/// As in Redis, XAUTOCLAIM scans at most its COUNT argument times this many pending entries.
 const ATTEMPTS: usize = 10;
 
 /// Encoded entries by id. `None`: the stream has no entry with this id.

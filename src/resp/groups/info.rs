@@ -57,8 +57,8 @@ pub(crate) async fn xinfo_groups(call: &RespCall<'_>, command: &Command) -> Resu
             Some(id) => id,
             None => stream.id_before(call, Offset(summary.next)).await?.0,
         };
-        // A group with acknowledgement deadlines redelivers entries, which Redis's estimate of the lag ignores. For
-        // such a group, report the number of entries that wait for delivery.
+        // Redis's estimate of the lag does not count entries that must be delivered again. A group with acknowledgement
+        // deadlines has such entries, so report the number of entries that wait for delivery instead.
         let lag = match call.shared.view().queue_rules(queue).lock_ms {
             Some(_) => Some(summary.waiting),
             None => estimate_lag(&summary, last_id, offsets, [oldest_id, newest_id]),

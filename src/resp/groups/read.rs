@@ -20,8 +20,8 @@ struct GroupRead<'r> {
     protocol: RespVersion,
     /// The size of the reply so far.
     bytes: usize,
-    /// Whether the reply contains entries whose delivery has failed repeatedly, and which may crash the consumer. If
-    /// so, no further new entries are added to the reply, because such a crash would fail their delivery too.
+    /// Whether the reply contains entries whose delivery has failed repeatedly. Such entries may crash the consumer,
+    /// which would fail the delivery of the whole reply. So no further new entries are added to it.
     is_isolated: bool,
 }
 

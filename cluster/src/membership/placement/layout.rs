@@ -27,8 +27,8 @@ struct Site<'s> {
     row: &'s Member,
     is_live: bool,
     is_absent: bool,
-    /// The bytes that the member can take in addition to its assigned replicas. `None` if the member takes no new
-    /// replicas.
+    /// How many more bytes the member can store, beyond the replicas that are already assigned to it. `None` if the
+    /// member takes no new replicas.
     capacity: Option<u64>,
 }
 
@@ -45,7 +45,7 @@ pub(super) struct Placed<'s> {
     pub may_reassign: bool,
 }
 
-/// A kind of load that a split can help to balance.
+/// A kind of load that splitting a range can help to balance among the members.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Measure {
     Bytes,
@@ -388,9 +388,9 @@ impl<'s> Layout<'s> {
         }
     }
 
-    /// The ranges whose splits are most likely to improve the balance. These are the `count` largest ranges of the
-    /// busiest members, and `count` ranges that have a replica on the least busy members. Only ranges with more than
-    /// `percent` percent of the average member's load qualify.
+    /// The ranges whose splits are most likely to improve the balance: the `count` largest ranges of the busiest
+    /// members, and `count` ranges that have a replica on the least busy members. A range qualifies only if its load
+    /// exceeds `percent`% of the average member's load.
     pub fn split_candidates(
         &self,
         measure: Measure,

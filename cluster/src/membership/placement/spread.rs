@@ -1,9 +1,11 @@
-//! Spreads weights over members by a local search. It balances both replicas and leaderships.
+//! Balances replicas or leaderships over the members, by a local search.
 //!
-//! A range has a weight in each of several dimensions, and adds that weight to the load of each of its members. A
-//! member should carry an even share of each dimension, within a tolerance. The dimensions are in order of priority.
+//! Load has several dimensions, such as bytes and partitions, in order of priority. A range has a weight in each
+//! dimension, and adds that weight to the load of each of its members. A member should carry an even share of each
+//! dimension, within a tolerance.
 
-/// A store is balanced while each member's load is within this percentage of an even share of the total load.
+/// A store is balanced while each member's load differs from an even share of the total load by at most this
+/// percentage.
 const TOLERANCE_PERCENT: u64 = 20;
 /// Once a store is unbalanced, rebalancing tries to bring each member within this percentage of its even share. It is
 /// tighter than `TOLERANCE_PERCENT`, so that a small change in load does not trigger rebalancing again.
@@ -20,10 +22,10 @@ pub(super) type Cost<const D: usize> = [u128; D];
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Share {
     Any,
-    /// The minimum and the maximum load.
+    /// The load should lie between this minimum and this maximum.
     Between(u64, u64),
-    /// Each member should have the load `total / members`, within a tolerance in percent. A difference of up to `slack`
-    /// is accepted even if it exceeds that tolerance.
+    /// Each member should have the load `total / members`. Its load may differ from that by a percentage (the
+    /// tolerance) or by `slack`, whichever is more.
     Even {
         total: u64,
         members: u64,
@@ -64,7 +66,7 @@ pub(super) type Targets<'t, const D: usize> = &'t dyn Fn(&Spread<D>, usize, usiz
 /// An assignment of weighted ranges to members, and the resulting loads.
 #[derive(Clone)]
 pub(super) struct Spread<const D: usize> {
-    /// The members of each range, indexed by range.
+    /// For each range, the indexes of the members to which it is assigned.
     pub members: Vec<Vec<usize>>,
     pub weights: Vec<[u64; D]>,
     /// The load of each member in each dimension (such as bytes or partitions): the sum of the weights of its ranges.
@@ -212,8 +214,9 @@ struct ChainSearch<'t, const D: usize> {
 }
 
 impl<const D: usize> ChainSearch<'_, D> {
-    /// Searches for `length` more moves, each starting at the member where the previous one (`last`) ended. Keeps them
-    /// if the whole sequence reduces the imbalance. Otherwise changes nothing, and returns false.
+    /// Searches for `length` more moves of a chain, in which each move starts at the member where the previous one
+    /// ended. `last` is the chain's latest move. Keeps the moves if the whole chain reduces the imbalance. Otherwise
+    /// changes nothing, and returns false.
     fn extend(&mut self, spread: &mut Spread<D>, last: Option<Shift>, cost: Cost<D>, length: usize) -> bool {
         if length == 0 {
             return cost < self.to_beat;

@@ -11,15 +11,15 @@ use openraft::raft::AppendEntriesRequest;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// The longest delay of a request that only announces a commit. Such a request is held back until this long after the
-/// previous one, so that a later request can replace it. In a quiet range that time has already passed, so there is no
-/// delay.
+/// The longest delay of an `AppendEntries` request that only announces a commit. Such a request is held back until
+/// `MAX_DELAY` after the previous such request was made, so that a later request can replace it. In a quiet range,
+/// these requests are further apart anyway, and are not delayed.
 const MAX_DELAY: Duration = Duration::from_millis(10);
 
 type Request = AppendEntriesRequest<Types>;
 
-/// Passes on the requests of one replication session. A request without entries only announces a commit, so it is
-/// dropped if another request soon follows it.
+/// Passes on the requests of one replication session. A request without entries only announces a commit. It may be held
+/// back for up to `MAX_DELAY`, and is dropped if another request arrives meanwhile.
 pub(super) fn delay_commits(requests: impl Stream<Item = Request> + Unpin) -> impl Stream<Item = Request> {
     stream::unfold((requests.fuse(), None), |(mut requests, mut last_commit)| async move {
         let mut request = requests.next().await?;

@@ -24,7 +24,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The first and the longest pause after all members have failed to deliver a chunk of a snapshot's records.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 
-/// Fetches the records that a range's snapshot leaves out from other members, in chunks.
+/// Fetches a range's records from other members, a chunk at a time. A snapshot needs this, because it contains no
+/// records.
 #[derive(Clone)]
 pub(in crate::raft) struct Fetcher {
     range: RangeId,
@@ -49,7 +50,7 @@ pub(in crate::raft) struct Fetcher {
 }
 
 impl Fetcher {
-    /// Must be called within a tokio runtime. Fetches end when the range stops.
+    /// Creates a fetcher, whose fetches end when the range stops. Must be called within a tokio runtime.
     pub fn new(
         range: RangeId,
         peers: Option<Peers>,
@@ -78,8 +79,8 @@ impl Fetcher {
     /// it on a thread that may block.
     ///
     /// The rate limit for reassignments applies only to a learner's first snapshot (`is_first`). Later snapshots only
-    /// add the records that were written during the first transfer. If they were limited too, a replica of a busy range
-    /// would never catch up.
+    /// add the records that were written during the first transfer. If the limit applied to those snapshots too, a
+    /// replica of a busy range would never catch up.
     pub fn of(&self, snapshot: &SnapshotMeta, saved_vote: Option<wal::Vote>, is_first: bool) -> Box<dyn BulkFetcher> {
         let mut fetcher = self.clone();
         let me = self.peers.as_ref().map(Peers::node);
@@ -135,8 +136,8 @@ impl Fetcher {
         done.ok_or_else(|| io::Error::new(io::ErrorKind::Interrupted, "the range is stopping"))
     }
 
-    /// Switches to the next member after a failed request. Each time all members have failed, pauses for longer than
-    /// the time before, up to a limit.
+    /// Switches to the next member after a failed request. Pauses each time all members have failed. The pause grows
+    /// each time, up to a limit.
     fn next_member(&mut self) -> io::Result<()> {
         self.members.rotate_left(1.min(self.members.len()));
         self.failures += 1;

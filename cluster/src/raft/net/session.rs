@@ -35,8 +35,8 @@ struct Session<S> {
     /// The index up to which the leader must purge its log, even if a follower still needs the entries. The session
     /// ends if its follower lacks any of them, and the follower then gets a snapshot.
     floor: watch::Receiver<u64>,
-    /// Index up to which the follower holds the log. Before its first response: the index that the first request
-    /// assumes.
+    /// The index up to which the follower has the log. Until the follower has responded, this is the index that the
+    /// first request assumes it to have.
     match_index: u64,
     /// The requests that openraft wants to send to the follower. `None` once that stream has ended.
     input: Option<S>,

@@ -4,7 +4,8 @@ use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The time constant, in seconds, of the exponential decay that weights fetched bytes in the recent rate.
+/// In the recent fetch rate, the weight of fetched bytes decays exponentially with their age. This is the time constant
+/// of that decay, in seconds.
 const RECENT_SECONDS: f64 = 3.0;
 /// A throttled fetch checks the limits again after at most this time, because the settings may have changed.
 const LONGEST_WAIT: Duration = Duration::from_millis(250);

@@ -44,8 +44,8 @@ pub(super) struct ListSum {
 }
 
 impl ListSum {
-    /// Adds the next row of a segment's list to this sum. Returns the row's checksum, which also covers the segment's
-    /// sequence number and the row's number.
+    /// Adds a row to this sum. The row is the next one in the list of extents of the write-ahead log segment `seq`.
+    /// Returns the row's checksum, which covers `seq`, the row's number and `fields`.
     fn add(&mut self, seq: u64, fields: &[u8]) -> u32 {
         let checksum = crc([&seq.to_le_bytes()[..], &self.rows.to_le_bytes(), fields]);
         self.rows += 1;
@@ -92,7 +92,8 @@ pub(super) fn append(
 /// list.
 ///
 /// # Errors
-/// `Damaged` if the list does not begin with the rows that `expected` summarises. Further rows may follow them.
+/// `Damaged` if the list's first rows do not match the row count and checksum in `expected`. Additional rows after them
+/// are not an error.
 pub(super) fn read(fs: &dyn FileSystem, path: &Path, seq: u64, expected: ListSum) -> Result<Vec<Claim>, ExtentError> {
     let bytes = match fs::read(fs, path, MAX_LEN) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Vec::new(),

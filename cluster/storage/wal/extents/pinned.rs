@@ -1,6 +1,6 @@
-//! Finds the extents that keep unwanted WAL files from being deleted. A file is unwanted if it is mostly holes, or if
-//! the node has too many files and it is among the oldest. The partitions of these extents can then copy the batches
-//! into their own segments, which lets the files go.
+//! Finds the extents that keep unwanted WAL files from being deleted. A file is unwanted if only a small part of it is
+//! still needed, or if it is among the oldest on a node with too many files. Once the partitions have copied these
+//! extents into their own segments, the files can be deleted.
 
 use super::Extents;
 use crate::ids::PartitionId;
@@ -10,12 +10,14 @@ use std::collections::BTreeMap;
 /// batches out. With segments of 16 MiB, this many files hold 512 GiB.
 const MAX_FILES: usize = 32_768;
 
-/// One call of `Extents::pinned` examines at most this many WAL files that are mostly holes, and at most this many of
-/// the oldest files beyond `MAX_FILES`. This limits its disk reads, because it reads each file's list of extents.
+/// Limits the disk reads of one call of `Extents::pinned`, which reads the extent list of each WAL file that it
+/// examines. The limit applies separately to two kinds of file: those that are mostly holes, and the oldest ones if
+/// there are more than `MAX_FILES`.
 const LISTS_PER_CALL: usize = 256;
 
-/// Summarises the extents that one partition has in unwanted WAL files. A file is unwanted if it is mostly holes, or if
-/// the node has too many files. The partition can free the files by copying its extents into its own segments.
+/// Summarises the extents that one partition has in WAL files that should be deleted. A file should be deleted if most
+/// of it is no longer needed, or if the node has too many files. Once the partition has copied its extents into
+/// its own segments, it no longer needs these files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pinned {
     /// The partition's highest offset in those write-ahead log files that should be deleted.
@@ -27,9 +29,9 @@ pub struct Pinned {
 }
 
 impl Extents {
-    /// Returns the partitions whose extents keep unwanted files from being deleted. A file is unwanted if it is mostly
-    /// holes, or if it is among the oldest and the node has more than `MAX_FILES`. Each call examines only some of
-    /// these files, and the next call continues with others.
+    /// Returns the partitions whose extents keep unwanted WAL files from being deleted. A file is unwanted if it is
+    /// mostly holes. If the node has more than `MAX_FILES` files, the oldest are unwanted too. Each call examines only
+    /// some of the unwanted files, and the next call continues with others.
     ///
     /// `first_needed` returns the offset below which a partition needs no extents. This function blocks.
     pub fn pinned(&self, first_needed: &dyn Fn(PartitionId) -> i64) -> BTreeMap<PartitionId, Pinned> {
@@ -45,7 +47,7 @@ impl Extents {
         };
         let mut pinned: BTreeMap<PartitionId, Pinned> = BTreeMap::new();
         for (seq, len) in files {
-            // A damaged list is skipped here, because the scrubber reports it.
+            // Skip a file whose extent list is damaged. The scrubber reports that damage.
             let mut claims = self.claims(seq).unwrap_or_default();
             claims.retain(|claim| claim.last_offset >= first_needed(claim.partition));
             let needed: u64 = claims.iter().map(|claim| u64::from(claim.len)).sum();

@@ -56,8 +56,9 @@ impl Extents {
         self.damaged_among(closed).into_keys().collect()
     }
 
-    /// Replaces the list of a segment that [`Self::lists_to_rebuild`] has returned. **Every extent that `claims` leave
-    /// out is freed.** Call [`Self::sync`] next; neither call may overlap with another sync.
+    /// Replaces the extent list of the write-ahead log segment `seq`, which [`Self::lists_to_rebuild`] must have
+    /// returned. **Every extent that is not in `claims` is freed.** Call [`Self::sync`] next. Neither call may overlap
+    /// with another sync.
     pub fn rebuild_list(&self, seq: u64, claims: Vec<Claim>) {
         let state = &mut *self.state.lock();
         let Some(file) = state.files.get_mut(&seq) else { return };

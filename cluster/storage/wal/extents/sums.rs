@@ -1,6 +1,6 @@
-//! Stores the row count and checksum ([`ListSum`]) of each segment's extent list. While the segment is in the WAL
-//! directory, its list may grow, and the sum is in the file `sums`. Once the segment has moved to the extents
-//! directory, the sum is part of its file name. docs/internals/formats.md shows the layout.
+//! Stores the row count and checksum ([`ListSum`]) of the extent list of each WAL segment. While the segment is in the
+//! WAL directory, its list may grow, and the `ListSum` is in the file `sums`. Once the segment has moved to the extents
+//! directory, the `ListSum` is part of the segment's file name. docs/internals/formats.md shows the layout.
 
 use super::ExtentError;
 use super::list::ListSum;
@@ -18,8 +18,8 @@ const ROW_LEN: usize = 16;
 /// The size limit of the file `sums`, in bytes. A longer file counts as damaged.
 const MAX_LEN: u64 = 64 << 20;
 
-/// The row count and checksum of each segment's extent list, by sequence number. `None` means that the list is damaged,
-/// so the whole segment is kept.
+/// The row count and checksum of the extent list of each write-ahead log segment, by the segment's sequence number.
+/// `None` means that the list is damaged, so the whole segment is kept.
 pub(super) type Sums = BTreeMap<u64, Option<ListSum>>;
 
 /// Decodes the stored row count and checksum of an extent list. Returns `None` for a count of zero, which marks the

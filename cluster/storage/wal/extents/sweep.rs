@@ -19,8 +19,7 @@ use std::time::{Duration, Instant};
 /// The minimum pause between two rounds of freeing unneeded extents.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Holes are punched into a WAL file once it wastes more than one byte of disk space for every this many bytes that are
-/// still needed.
+/// Holes are punched into a WAL file once its wasted disk space exceeds its needed bytes divided by this number.
 const WASTE_DIVISOR: u64 = 16;
 
 /// A WAL file counts as sparse if its length is more than this many times the size of its pages that are still needed.
@@ -30,9 +29,11 @@ const SPARSE_RATIO: u64 = 4;
 struct Sweeper<'a> {
     extents: &'a Extents,
     first_needed: &'a dyn Fn(PartitionId) -> i64,
-    /// For each partition, the sequence numbers of the first and the last WAL file in which it still needs extents.
+    /// For each partition, the sequence numbers of the first and the last write-ahead log segment with extents that the
+    /// partition still needs.
     spans: BTreeMap<PartitionId, RangeInclusive<u64>>,
-    /// The files that the next round must check for space to free, even if no partition has given up extents in them.
+    /// The extent files that the next sweep must check for space to free, even if no partition has given up extents in
+    /// them.
     unswept: BTreeSet<u64>,
     can_punch: bool,
 }
@@ -72,8 +73,8 @@ impl ExtentState {
         files.filter(|(_, file)| file.wal_name.is_none()).map(|(seq, _)| *seq)
     }
 
-    /// The segments that can be moved to the extents directory, with their file names: Raft has released them, and all
-    /// their extents are durably listed.
+    /// The WAL segments that can be moved to the extents directory, with their file names. A segment can be moved once
+    /// Raft no longer needs it, and its list of extents is complete and durable.
     fn movable(&self) -> Vec<(u64, String)> {
         let listed = self.released.iter().filter(|(seq, _)| !self.unlisted.contains_key(seq));
         listed.map(|(seq, name)| (*seq, name.clone())).collect()
@@ -96,9 +97,9 @@ impl Sweeper<'_> {
         (!state.stopped).then(|| std::mem::take(&mut state.trimmed))
     }
 
-    /// Frees unneeded space in two sets of files: those queued in `self.unswept`, and those of the `trimmed`
-    /// partitions, which no longer need some of their extents. A partition's files are visited oldest first, up to the
-    /// first one that it still needs.
+    /// Frees unneeded space in two sets of files: those queued in `self.unswept`, and those with extents of the
+    /// `trimmed` partitions. A trimmed partition is one that no longer needs some of its extents. Its files are visited
+    /// oldest first, up to the first file that it still needs.
     fn round(&mut self, trimmed: BTreeSet<PartitionId>) -> io::Result<()> {
         let mut due: BTreeMap<_, _> = trimmed.iter().filter_map(|id| self.spans.remove_entry(id)).collect();
         self.move_released()?;
@@ -222,8 +223,8 @@ impl Sweeper<'_> {
         Ok(())
     }
 
-    /// Punches holes in the file `seq` to free the pages between the `needed` extents. `was_served` says whether
-    /// clients may have read from these pages.
+    /// Punches holes in the WAL file with the sequence number `seq`, to free the pages between the `needed` extents.
+    /// `was_served` says whether clients may have read from these pages.
     fn punch(&mut self, seq: u64, needed: &[Claim], was_served: bool) -> Result<(), ExtentError> {
         let path = self.extents.moved_path(seq);
         let file = self.extents.fs.open(&path).map_err(|e| ExtentError::of(&path, e))?;

@@ -9,15 +9,15 @@ use std::time::{Duration, Instant};
 
 /// The minimum time between the starts of two WAL writes, while small writes are delayed to gather more appends.
 const INTERVAL: Duration = Duration::from_micros(1500);
-/// The writer delays small writes to gather more jobs. After this many useless delays, it stops delaying for a while. A
-/// delay is useless if no job arrives in its second half. Each useful delay cancels two useless ones.
+/// The writer delays small writes to gather more jobs. A delay is useless if no job arrives in its second half. Once
+/// this many delays were useless, the writer stops delaying for a while. Each useful delay lowers that count by two.
 const MAX_USELESS_WAITS: u32 = 8;
 const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Gather {
-    /// The writer delays small writes to gather more jobs. It stops doing so when this credit reaches 0. A useless
-    /// delay costs 1, and a useful delay earns 2.
+    /// The writer delays small writes to gather more jobs, as long as this credit is above 0. A delay earns 2 if a job
+    /// arrives in its second half, and otherwise costs 1.
     credit: u32,
     paused_until: Option<Instant>,
     last_begun: Option<Instant>,

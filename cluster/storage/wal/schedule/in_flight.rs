@@ -12,8 +12,8 @@ use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// After waiting this long, a large command is proposed without a permit. Otherwise a hung disk could keep it waiting
-/// indefinitely.
+/// The longest time that a large command waits for a `WritePermit`. It is then proposed without one, so that a hung
+/// disk can't keep it waiting indefinitely.
 const MAX_WAIT: Duration = Duration::from_millis(500);
 
 /// Identifies a permit: its expiry time, so that permits sort by expiry, and a unique number that breaks ties.

@@ -7,8 +7,8 @@ use crate::wal::Body;
 use crate::wal::queue::{Job, LogOperation};
 use smallvec::SmallVec;
 
-/// Removes and returns the small appends that may overtake the large ones, to be written first. An append is large if
-/// it has at least `large` bytes. Returns nothing if no large append is queued.
+/// Removes from `jobs` the small appends that may be written ahead of the large appends, and returns them. An append is
+/// large if it has at least `large` bytes. Returns an empty list if no large append is queued.
 pub(super) fn take_small_appends(jobs: &mut Vec<Job>, large: usize) -> Vec<Job> {
     let is_large = |job: &Job| record_bytes(job).is_some_and(|bytes| bytes >= large);
     if !jobs.iter().any(is_large) {
@@ -25,7 +25,8 @@ pub(super) fn take_small_appends(jobs: &mut Vec<Job>, large: usize) -> Vec<Job> 
     small.collect()
 }
 
-/// The size in bytes of a job that appends only commands with records. `None` for any other job.
+/// The size in bytes of the entries that `job` appends. `None` unless the job is an append, and each of its entries is
+/// a command with records.
 fn record_bytes(job: &Job) -> Option<usize> {
     let LogOperation::Append(entries) = &job.operation else {
         return None;

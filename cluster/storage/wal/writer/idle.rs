@@ -11,8 +11,8 @@ use std::io;
 /// that much data were busy recently, so their next checkpoints will purge these entries anyway.
 const MAX_COPY_BYTES: u64 = 1 << 20;
 /// Once the write-ahead log has more than `OVERLONG * live_segments` segments, the entries of idle Raft groups are
-/// copied out of the oldest segment, however large they are. Such groups may lack a quorum, and so be unable to purge
-/// their entries.
+/// copied out of the oldest segment even if they exceed `MAX_COPY_BYTES`. Such groups may lack a quorum, and so be
+/// unable to purge their entries.
 const OVERLONG: usize = 4;
 
 impl Writer {
@@ -48,8 +48,8 @@ impl Writer {
                 let entries = records.map(|record| StoredEntry::new(record, &self.shared.segments));
                 entries.collect::<Result<_, _>>()?
             };
-            // Skip this group if its entries can't be read. The failed read marks the segment as damaged, and groups
-            // purge their entries in a damaged segment, so no copy is needed.
+            // Skip this Raft group if its entries can't be read. They need no copy: the failed read marks the
+            // write-ahead log segment as damaged, which makes every Raft group purge its entries in that segment.
             let Ok(bodies) = read_bodies(&self.shared.segments, id, &entries) else {
                 continue;
             };

@@ -99,8 +99,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Adds the header of a new segment, and the state of every group, so that recovery needs no older segment for
-    /// these states.
+    /// Writes the header of a new segment, and the state of every Raft group. Recovery then needs no older segment to
+    /// find these states.
     pub(super) fn put_beginning(&mut self) -> io::Result<()> {
         if self.tail.synced == 0 {
             let WalTail { seq, chain, salt, .. } = self.tail;
@@ -150,9 +150,9 @@ impl Writer {
         self.put(&ZEROS[..(to - self.end()) as usize])
     }
 
-    /// Adds a payload part that is large enough to become an extent. It is written straight from `bytes`, except for
-    /// its last, incomplete page, which is copied into the write buffer. A part below [`MIN_UNCOPIED`] is usually
-    /// copied whole.
+    /// Writes a part of a payload that is large enough to become an extent. The part goes straight from `bytes` to the
+    /// segment file, except for its last, incomplete page, which is copied into the write buffer. A part smaller than
+    /// [`MIN_UNCOPIED`] is usually copied into the buffer whole.
     fn put_large(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         self.large_bytes += bytes.len() as u64;
         let unit = if bytes.len() < MIN_UNCOPIED { LARGE_STEP } else { PAGE };

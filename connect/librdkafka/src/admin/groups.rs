@@ -56,7 +56,7 @@ impl<'c> Admin<'c> {
     pub fn describe_group(self, id: &str) -> Pending<'c, Vec<GroupDescription>> {
         let id = c_string(id);
         let kind = RD_KAFKA_ADMIN_OP_DESCRIBECONSUMERGROUPS;
-        // SAFETY: the request copies the id.
+        // SAFETY: librdkafka copies the group id into the request.
         unsafe {
             self.send(kind, decode_descriptions, |client, options, queue| {
                 check_option(rd_kafka_AdminOptions_set_include_authorized_operations(options, 1));
@@ -99,7 +99,7 @@ unsafe fn decode_list(event: *const rd_kafka_event_t) -> GroupList {
 
 unsafe fn decode_descriptions(event: *const rd_kafka_event_t) -> Vec<GroupDescription> {
     let mut groups = Vec::new();
-    // SAFETY: all that is read belongs to the event.
+    // SAFETY: every pointer that this block reads belongs to `event`.
     unsafe {
         for &group in list(rd_kafka_DescribeConsumerGroups_result_groups, event) {
             let mut members = Vec::new();

@@ -59,7 +59,7 @@ impl PartitionOffset {
     /// # Safety
     /// The pointers in `entry` are valid.
     pub(super) unsafe fn read(entry: &rd_kafka_topic_partition_t) -> Self {
-        // SAFETY: as the caller promises.
+        // SAFETY: the caller guarantees that the pointers in `entry` are valid.
         unsafe {
             let metadata = nullable_slice(entry.metadata.cast::<u8>(), entry.metadata_size);
             Self {
@@ -163,7 +163,7 @@ unsafe fn decode_topics(event: *const rd_kafka_event_t) -> BTreeMap<String, Topi
 }
 
 unsafe fn decode_offsets(event: *const rd_kafka_event_t) -> Vec<PartitionOffset> {
-    // SAFETY: all that is read belongs to the event.
+    // SAFETY: every pointer that this block reads belongs to `event`, and is valid as long as the event is.
     unsafe {
         let infos = list(rd_kafka_ListOffsets_result_infos, event).iter();
         let offsets = infos.map(|&info| PartitionOffset::read(&*rd_kafka_ListOffsetsResultInfo_topic_partition(info)));

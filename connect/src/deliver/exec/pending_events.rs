@@ -1,4 +1,5 @@
-//! Tracks the events in flight at one process of a command, and decides which event is to blame if the process fails.
+//! Tracks the events that a handler process has received and not yet responded to. If the process fails, decides which
+//! event is to blame.
 
 use crate::deliver::Verdict;
 use std::collections::VecDeque;
@@ -13,7 +14,8 @@ pub(super) struct Interrupted;
 /// Sends the outcome of an event to its waiting delivery.
 pub(super) type Reply = oneshot::Sender<Result<Verdict, Interrupted>>;
 
-/// The events that a process has received and not yet responded to. It reads no clock: the caller passes the time.
+/// The events that a handler process has received and not yet responded to. This type reads no clock: the caller passes
+/// the time.
 #[derive(Default)]
 pub(super) struct PendingEvents {
     /// The events that await a response from the command, oldest first.
@@ -52,11 +54,10 @@ impl PendingEvents {
         }
     }
 
-    /// Checks whether the oldest event has timed out. Returns true if the process hangs: it has responded to no event
-    /// at all during that timeout.
+    /// Fails the oldest event if it has timed out. Returns true if the command's process hangs, which means that it has
+    /// responded to no event at all during that timeout.
     ///
-    /// The timed-out event is failed, with one exception. If the process hangs with several events in flight, any of
-    /// them may be the cause, so none is failed.
+    /// If the process hangs with several events in flight, no event is failed, because any of them may be the cause.
     pub fn expire(&mut self, timeout: Duration, now: Instant) -> bool {
         if self.since().is_none_or(|since| now < since + timeout) {
             return false;
@@ -82,7 +83,7 @@ impl PendingEvents {
         }
     }
 
-    /// Whether the delivery of an event was cancelled.
+    /// Whether the delivery of any pending event was cancelled.
     pub fn has_cancelled(&self) -> bool {
         self.events.iter().any(|event| event.reply.is_closed())
     }

@@ -18,7 +18,8 @@ pub(super) const ALL_HOSTS: &str = "*";
 pub(super) const USER_PREFIX: &str = "User:";
 const CLUSTER_NAME: &str = "kafka-cluster";
 
-/// A grant, with the name and the pattern type that Kafka's tools use for it. `Display` prints it for the audit log.
+/// A grant as a Kafka ACL, with the resource name and the pattern type that Kafka's tools show. `Display` prints it for
+/// the audit log.
 pub(super) struct Acl<'s> {
     pub user: &'s User,
     pub grant: Grant,

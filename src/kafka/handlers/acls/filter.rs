@@ -8,7 +8,7 @@ use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 
 /// The code for any resource type, pattern type, operation or permission type.
 const ANY: i8 = 1;
-/// The pattern type that finds all ACLs which apply to a name.
+/// The pattern type with which a filter selects all ACLs that apply to a resource name.
 const MATCH: i8 = 2;
 const MAX_RESOURCE_TYPE: i8 = 7;
 const MAX_OPERATION: i8 = 15;

@@ -44,7 +44,8 @@ pub(super) fn entries(call: &KafkaCall, access: &Access<'_>, name: &str) -> Resu
     Ok(GROUP_KEYS.iter().map(entry).collect())
 }
 
-/// The command that changes a group's settings. With `replace`, the keys that are not named are removed.
+/// Builds the command that changes a group's settings. With `replace`, it also removes the settings that `resource`
+/// does not list.
 pub(super) fn alter(
     call: &KafkaCall,
     access: &Access<'_>,
@@ -117,8 +118,9 @@ fn declared_group_scope(
     }
 }
 
-/// Checks that the caller may make the group copy records into its dead letters. The check applies only if `changes`
-/// set the dead-letter topic or turn on copying, and the resulting settings have both.
+/// Checks that the caller may make the group copy the contents of failed records into its dead letters. The check
+/// applies only if `changes` touch the dead-letter topic or the copy setting, and the group then has such a topic and
+/// copying is on.
 ///
 /// The caller needs write access to the dead-letter topic. It also needs read access to all topics in the same
 /// database, because the group may subscribe to any of them later. Records of other databases are never copied.

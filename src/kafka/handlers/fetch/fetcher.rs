@@ -53,8 +53,8 @@ impl<'c> Fetcher<'c> {
         }
     }
 
-    /// Resolves and authorizes the topics that were added since the last call, or all topics if the catalog has
-    /// changed. So a revoked permission takes effect during a wait.
+    /// Resolves and authorizes the topics that were added since the last call. If the catalog has changed, does so for
+    /// all topics, so that a revoked permission also stops a fetch that is already waiting.
     pub fn look_up(&mut self) {
         let state = self.call.view();
         if self.catalog_version != state.version() {
@@ -69,8 +69,8 @@ impl<'c> Fetcher<'c> {
         }
     }
 
-    /// Adds the session's idle partitions that have changed to the fetch. Then chooses the serving replica for each
-    /// partition that has none yet.
+    /// Finds the session's idle partitions that have changed, and adds them to the fetch. Then chooses the serving
+    /// replica for each partition that has none yet.
     pub fn plan(&mut self) {
         self.wake_changed();
         self.look_up();
@@ -187,8 +187,8 @@ impl<'c> Fetcher<'c> {
             max_bytes: SCARCE_MEMORY_LIMIT.min(bounds.max_bytes),
             ..*bounds
         };
-        // This second read may need the disk, too. It skips a partition whose next batch does not fit the smaller
-        // limit, and so may reach partitions that the first read did not.
+        // Even with its smaller limit, this second read may need the disk. It skips partitions whose next batch does
+        // not fit, and so may reach partitions that the first read did not.
         let pass = self.read(&scarce).await;
         let permit = memory.try_take(pass.in_memory()).unwrap_or_default();
         (pass, permit)

@@ -23,12 +23,13 @@ pub(super) struct RemoteLeader {
     /// The partitions to read at this leader, with their fetch parameters. An idle partition of the fetch session is
     /// appended when the leader reports a change in it.
     pub parts: Vec<(PartitionId, FetchFrom)>,
-    /// How many entries at the end of `parts` were idle partitions of the fetch session, until the leader reported
-    /// changes in them.
+    /// The number of entries that were appended to `parts` because the leader reported a change in an idle partition of
+    /// the fetch session.
     woken_count: usize,
     /// The number of the fetch session's idle partitions (read to their end) that this leader watches for changes.
     pub idle_count: usize,
-    /// Whether the leader has failed the fetch, does not respond, or no longer leads.
+    /// Whether the fetch from this leader has failed, because the leader returned an error, did not respond, or no
+    /// longer leads.
     pub is_lost: bool,
     has_responded: bool,
     /// The stream of the leader's messages for this fetch. `None` once no more are expected.
@@ -78,7 +79,8 @@ impl RemoteLeader {
         self.permit = BytePermit::default();
     }
 
-    /// Marks the leader as lost: all its partitions fail.
+    /// Gives up on this leader: closes its response stream, and sets the result of each of its partitions to
+    /// `NotLeader`.
     pub fn mark_lost(&mut self) {
         let lost = self.indexes.iter().map(|_| Err(AccessError::NotLeader));
         let lost = lost.collect();
@@ -88,8 +90,8 @@ impl RemoteLeader {
         self.stream = None;
     }
 
-    /// Sends the fetch request to the leader, and receives its first results: the records that it has now. Marks the
-    /// leader as lost if it does not respond.
+    /// Sends the fetch request to the leader, and receives the records that the leader already has. Marks the leader as
+    /// lost if it does not respond.
     pub async fn request_now(
         mut self,
         call: &KafkaCall,

@@ -1,4 +1,5 @@
-//! Fetches of consumers with a rack (KIP-392). The leader names a replica in their rack, and that replica serves them.
+//! Serves the fetches of consumers that state their rack (KIP-392). The leader directs such a consumer to a replica in
+//! the same rack, from which the consumer then fetches.
 
 use crate::call::KafkaCall;
 use crate::partitions::LeaderLookup;
@@ -8,8 +9,8 @@ use std::time::Duration;
 use storage::ids::RangeId;
 use tokio::time::{Instant, sleep_until};
 
-/// How long to pause before redirecting a client to a replica in its rack. If that replica's process has just ended,
-/// this member learns of it within this time.
+/// How long to pause before redirecting a client to a replica in the client's rack. The pause gives this member time to
+/// notice if the process with that replica has just ended.
 const CONFIRM_AFTER: Duration = Duration::from_millis(300);
 
 /// Where this member is in relation to the rack of a client.
@@ -47,16 +48,16 @@ impl ClientRack {
         )
     }
 
-    /// Like [`Self::new`], after a pause that ends by `deadline`. The follower in the client's rack may have just died,
-    /// and the pause gives this member time to notice. If librdkafka were redirected to a dead follower, it would stall
-    /// for seconds.
+    /// Pauses, at most until `deadline`, and then calls [`Self::new`]. The follower in the client's rack may have just
+    /// died, and the pause gives this member time to notice. If librdkafka were redirected to a dead follower, it would
+    /// stall for seconds.
     pub async fn after_pause(call: &KafkaCall, rack: &str, deadline: Instant) -> Self {
         sleep_until(deadline.min(Instant::now() + CONFIRM_AFTER)).await;
         Self::new(call, rack)
     }
 
-    /// A broker in the client's rack that the client should fetch from instead of this member, which leads the
-    /// partition.
+    /// A broker in the client's rack from which the client should fetch the partition. Called on the partition's
+    /// leader, to redirect the client.
     pub fn preferred_replica(&self, topic: &Topic, index: u32) -> Option<i32> {
         let Self::Far(replicas) = self else { return None };
         replicas.get(&topic.partitions[index as usize]).copied()

@@ -1,5 +1,5 @@
-//! The steps of a fetch in a session: waking the idle partitions that have changed, and making partitions idle that
-//! were read to the end.
+//! The steps that a fetch takes in a fetch session. A partition that was read to its end becomes idle, and later
+//! fetches skip it. It is woken when it changes.
 
 use super::fetcher::Fetcher;
 use crate::access::Access;
@@ -9,8 +9,8 @@ use auth::Action;
 use storage::ids::PartitionId;
 
 impl Fetcher<'_> {
-    /// Adds an idle partition of the fetch session to this fetch if its topic, its serving replica or its log may have
-    /// changed. The caller must still choose the replica to read each added partition from.
+    /// Adds to this fetch each idle partition of the fetch session whose topic, serving replica or log may have
+    /// changed. The caller must then choose a replica to read each added partition from.
     pub fn wake_changed(&mut self) {
         if self.idle.is_empty() {
             return;
@@ -39,9 +39,11 @@ impl Fetcher<'_> {
         routes
     }
 
-    /// Updates the fetch session for a response: saves the high watermark and log start sent for each partition, and
-    /// marks the partitions that were read to their end as idle. Returns the remaining partitions, rotated to begin at
-    /// index `first`. With `changed_only`, removes the responses that contain nothing new for the client.
+    /// Updates the fetch session with what a response tells the client. Saves each partition's high watermark and log
+    /// start, and marks the partitions that were read to their end as idle. If `changed_only` is set, removes the
+    /// entries of `responses` that contain nothing new for the client.
+    ///
+    /// Returns the partitions that are not idle. Those from index `first` on come first, followed by the earlier ones.
     pub fn record_sent(
         &mut self,
         responses: &mut Vec<FetchPartitionResponse>,

@@ -1,5 +1,5 @@
 //! Waits until a fetch has enough bytes. A partition is read from this member's replica if that replica is current, and
-//! otherwise at its leader. All leaders get their requests in parallel.
+//! otherwise from its leader. All leaders get their requests in parallel.
 //!
 //! ```text
 //!   read local partitions      --+
@@ -7,10 +7,12 @@
 //!   ask leader B for its own     +      no: wait for a local commit, a notice of A or B, or the deadline
 //! ```
 //!
-//! Each leader gets a share of `max_bytes`, so that the sum stays within that limit. A first batch that exceeds the
-//! share is sent whole. If the batch does not fit into the response, a later fetch returns it. Response memory is
-//! reserved before a leader's data is read. If too little is free, less is requested. No records are kept during a
-//! wait: they are read again when the wait ends.
+//! `max_bytes` is divided among the leaders, so that their responses together stay within it. A leader still sends its
+//! first batch whole, even if the batch exceeds the leader's share. If that batch does not fit into the client's
+//! response, a later fetch returns it.
+//!
+//! Response memory is reserved before a leader's data is read. If too little memory is free, fewer bytes are requested.
+//! No records are kept during a wait: they are read again when the wait ends.
 
 use super::fetcher::{Fetcher, failed, partition_response, refusal};
 use super::leader::{RemoteLeader, next_of_any};
@@ -45,16 +47,16 @@ pub(super) async fn read(fetcher: &mut Fetcher<'_>, mut bounds: FetchLimits) -> 
 struct Round {
     leaders: Vec<RemoteLeader>,
     local: FetchPass,
-    /// The limits for reading the local partitions. Their `max_bytes` is only a part of the fetch's limit, in
-    /// proportion to the number of these partitions.
+    /// The limits for reading the local partitions. `max_bytes` is a share of the fetch's byte limit, in proportion to
+    /// how many of its partitions are local.
     bounds: FetchLimits,
-    /// Signals appends to the local partitions. `None` if the round does not wait.
+    /// Signals appends to the local partitions. `None` if this attempt to collect records does not wait for new ones.
     appends: Option<Subscription>,
     idle_changes: Option<watch::Receiver<()>>,
     /// The ranges that this fetch reads from this member's follower replicas.
     followed: BTreeSet<RangeId>,
-    /// A guard that asks leaders to report each commit to this member at once. It covers the ranges that this fetch
-    /// reads from follower replicas.
+    /// While this guard exists, the leaders of the ranges in `followed` are asked to report each commit to this member
+    /// at once.
     _commits: Option<FollowerWatch>,
     /// Whether the fetch must choose replicas and send its requests to the leaders again, because the current requests
     /// don't cover one of its partitions.
@@ -68,9 +70,9 @@ enum WaitEnd {
     /// Read all partitions again, without waiting. Either the partitions' leaders together now have enough bytes for
     /// the fetch, or this node dropped the records that it had received from them, to free memory.
     ReadAgain,
-    /// Choose the serving replicas again, and send new requests. A replica has failed, or an idle partition has changed
-    /// and needs a replica that the fetch is not reading from. Each replica or partition causes this at most once in a
-    /// fetch.
+    /// Choose again which replica serves each partition, and send new requests. Either a replica has failed, or an idle
+    /// partition of the fetch session has changed and needs a replica that the fetch is not reading from. Each replica
+    /// or partition causes this at most once in a fetch.
     Reroute,
 }
 
@@ -109,7 +111,7 @@ impl Round {
         } else {
             bounds.deadline.saturating_duration_since(Instant::now())
         };
-        // Divide what the local partitions have left of the response's byte limit among the remote leaders.
+        // The local partitions have used part of the response's byte limit. Divide the rest among the remote leaders.
         let left = max_bytes.saturating_sub(local.bytes);
         let fetches = leaders.into_iter().map(|leader| {
             let request = RemoteFetchRequest {
@@ -184,9 +186,9 @@ impl Round {
                     fetcher.routes.push(Some(route));
                     self.local.responses.push(Default::default());
                 }
-                // Each partition that the leader returns needs an index in the fetch's list of partitions. An idle
-                // partition gets none above if this member had already made it active again. In that case, send new
-                // requests to the leaders.
+                // Each partition that the leader returns needs an index in the fetch's list of partitions. The loop
+                // above assigns an index only to partitions that were still idle. If any partition is left without one,
+                // send new requests to the leaders.
                 self.must_reroute |= leader.parts.len() != leader.indexes.len();
             }
         }
@@ -252,12 +254,12 @@ impl Round {
         self.local.available + self.leaders.iter().map(remote_bytes).sum::<usize>() >= self.bounds.min_bytes
     }
 
-    /// Drops the records that were read so far. A wait may be long, so it keeps no records in memory.
+    /// Drops the records that were read so far, so that they take no memory while the fetch waits.
     fn release_records(&mut self) {
         for response in &mut self.local.responses {
             response.pieces = Vec::new();
         }
-        // After the deadline, keep the leaders' records: they are the final results.
+        // After the fetch's deadline, keep the records from remote leaders, because they go into the response.
         if Instant::now() < self.bounds.deadline {
             self.leaders.iter_mut().for_each(RemoteLeader::release);
         }
@@ -278,9 +280,10 @@ impl Round {
     }
 
     /// Merges the local results and those of the remote leaders, in the order of the fetch's partitions. Leaves out
-    /// records that would exceed `max_bytes`, except those of the first partition that has any.
+    /// records that would exceed `bounds.max_bytes`, but always keeps those of the first partition that has records.
     async fn merge(self, fetcher: &mut Fetcher<'_>, bounds: &FetchLimits) -> (FetchPass, BytePermit) {
-        // Permissions that were revoked during the wait also apply to the results that were already received.
+        // Check the permissions again. If one was revoked during the wait, even results that have already arrived must
+        // be refused.
         fetcher.look_up();
         let mut permit = BytePermit::default();
         let mut remote: BTreeMap<usize, Result<Fetched, AccessError>> = BTreeMap::new();
@@ -313,7 +316,8 @@ fn share(bytes: usize, some: usize, all: usize) -> usize {
     (bytes as u128 * some as u128 / all.max(1) as u128) as usize
 }
 
-/// Groups the partitions that the fetch must read from other members by their leader.
+/// Groups the partitions that the fetch must read from other members. Returns one `RemoteLeader` for each member that
+/// leads any of them.
 fn group(fetcher: &Fetcher<'_>) -> Vec<RemoteLeader> {
     let mut leaders: BTreeMap<NodeId, RemoteLeader> = BTreeMap::new();
     for (at, wanted) in fetcher.wants.partitions.iter().enumerate() {

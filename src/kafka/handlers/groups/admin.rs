@@ -96,8 +96,8 @@ async fn describe(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress)
     }
 }
 
-/// True if the caller may describe all existing topics that the group's members read. The description of the group
-/// would reveal their names in subscriptions and assignments.
+/// True if the caller may describe all existing topics that the group's members read. This is required for describing
+/// the group, because its subscriptions and assignments reveal the names of these topics.
 async fn may_see(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress) -> bool {
     let Ok(Some(topics)) = call.shared.groups.subscribed(address).await else {
         // The group does not exist, or its topics are unknown. There are then no topic names to hide from the caller.
@@ -199,8 +199,8 @@ async fn delete_group(call: &KafkaCall, id: &str) -> Result<(), ResponseError> {
 }
 
 /// Checks that the caller may delete all of a group's offsets, because they are deleted with the group. Each topic in
-/// which the group has offsets must be in the caller's scope. Unless the caller gave the group's full name, the caller
-/// must also be able to name each of these topics.
+/// which the group has offsets must be in the caller's scope. Unless the caller gave the group's full name, each of
+/// these topics must also be addressable by the topic names that the caller uses.
 async fn may_delete(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress) -> Result<(), ResponseError> {
     let state = access.state();
     let is_named = |topic: &Topic| is_full_name(&address.name) || access.names.reaches(topic);

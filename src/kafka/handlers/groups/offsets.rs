@@ -38,8 +38,8 @@ pub(super) fn partition(
     Ok(PartitionId { topic: topic.id, index })
 }
 
-/// True if the topic exists and the caller may read it. If a request lists such a topic without partitions, the
-/// response omits the topic.
+/// True if the topic exists and the caller may read it. Decides whether a response omits a topic that the request lists
+/// without partitions: it does if this is true.
 pub(super) fn exists(access: &Access<'_>, topic: &str) -> bool {
     access.topic(Action::Read, topic).is_ok()
 }
@@ -171,11 +171,11 @@ pub(crate) async fn offset_fetch(call: &KafkaCall, request: OffsetFetchRequest) 
 /// Reads the committed offsets of one group.
 ///
 /// While the coordinator changes, returns COORDINATOR_LOAD_IN_PROGRESS instead of NOT_COORDINATOR. After
-/// NOT_COORDINATOR, librdkafka would not repeat the request, and so never start to consume. With the substitute, the
-/// client asks this member again, which forwards the request.
+/// NOT_COORDINATOR, librdkafka would not repeat the request, and so never start to consume. After
+/// COORDINATOR_LOAD_IN_PROGRESS, the client asks this member again, which forwards the request.
 ///
-/// That can't trap a client at a member that has lost its majority: its next request fails at the read barrier, and it
-/// tries another member.
+/// The client does not retry for ever at a member that has lost its majority: there, its next request fails at the read
+/// barrier, and it tries another member.
 async fn fetch(
     call: &KafkaCall,
     group: &str,
@@ -231,8 +231,8 @@ async fn read(
     Ok(topics.collect())
 }
 
-/// The group's offsets in all topics that the caller may describe. Tools match offsets by topic name, so each topic has
-/// the name, short or full, that its latest commit used.
+/// The group's offsets in all topics that the caller may describe. Each topic is listed under the name, short or full,
+/// that was used in its latest commit, because tools match offsets by topic name.
 fn all_offsets(
     access: &Access<'_>,
     committed_offsets: BTreeMap<PartitionId, CommittedOffset>,

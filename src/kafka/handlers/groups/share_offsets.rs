@@ -159,7 +159,8 @@ async fn alter(call: &KafkaCall, request: AlterShareGroupOffsetsRequest) -> Resu
             let queue = state.share_queue(address.group_scope, &address.group, topic)?;
             Some((QueuePartition::new(queue, index), Reset { to, cursor: None }))
         });
-        // Kafka's tools retry after this error. A retry is safe, because resetting the offsets twice does no harm.
+        // Kafka's tools retry after `CoordinatorNotAvailable`. A retry is safe, because resetting the offsets twice
+        // does no harm.
         let again = ResponseError::CoordinatorNotAvailable;
         let changes = changes.collect::<Option<_>>().ok_or(again)?;
         let results = call.broker().queues.reset(changes).await;

@@ -1,8 +1,9 @@
 //! Decides which valid batches are submitted. It refuses unknown producers, and redirects clients that must connect to
 //! the leader.
 //!
-//! A producer's first batch in a partition normally needs sequence number 0. This module makes an exception for a
-//! producer that may have written to a dropped topic of the same name, or to a previous store at the same address.
+//! A producer's first batch in a partition normally needs sequence number 0. This module allows another number if the
+//! producer may be continuing an earlier sequence: from a dropped topic of the same name, or from a previous store at
+//! the same address.
 
 use super::results::{BatchError, name_leaders, refuse};
 use super::{ReceivedBatch, Target};
@@ -92,9 +93,9 @@ fn must_redirect(call: &KafkaCall, acks: i16, target: &Target, batch: &AppendBat
     })
 }
 
-/// Handles a producer that may have written to a dropped topic of this name, or to a store that this one has replaced.
-/// Such a producer continues its old sequence numbers. If `batch` may be its first in this partition, sets `resumes`,
-/// which lets the batch start at any sequence number.
+/// Handles a producer that may have written to a dropped topic of this name, or to a store that this store has
+/// replaced. Such a producer continues its old sequence numbers. If `batch` may be the producer's first batch in this
+/// partition, sets `batch.resumes`, which lets it start at any sequence number.
 fn resume_earlier_producer(
     call: &KafkaCall,
     state: &CatalogState,

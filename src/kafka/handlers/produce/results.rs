@@ -22,7 +22,7 @@ const MAX_RECORD_ERRORS: usize = 1000;
 pub(super) struct BatchError {
     code: ResponseError,
     message: Option<String>,
-    /// The error of the batch's validation, if that is the reason.
+    /// The validation error, if the batch is refused because it is invalid.
     pub invalid: Option<RecordBatchError>,
 }
 
@@ -34,8 +34,8 @@ impl BatchError {
         }
     }
 
-    /// True for the errors that Apache Kafka detects only while it appends to the partition. Kafka's response to them
-    /// includes the partition's log start offset, so ours does too.
+    /// Whether Apache Kafka would detect this error only while it appends to the partition. For such errors, Kafka's
+    /// response includes the partition's log start offset, so ours does too.
     fn is_of_partition(&self) -> bool {
         let no_batch = matches!(
             self.invalid,
@@ -159,13 +159,13 @@ fn has_moved(call: &KafkaCall, target: &Target) -> bool {
 fn error_code(call: &KafkaCall, batch: &SubmittedBatch, error: &AppendError) -> ResponseError {
     if let (AppendError::OutOfOrderSequence { expected, .. }, Some(sequenced)) = (error, batch.sequenced) {
         let known = &call.peer.refused_batches;
-        // Java's producer gets the real error, OUT_OF_ORDER_SEQUENCE_NUMBER, unless its first batch is still awaited.
-        // It knows which of its batches are in flight, and retries by itself. If it has given up a batch, only the real
-        // error makes it continue with a new epoch.
+        // Java's producer knows which of its batches are in flight, and retries by itself. If it has given up on a
+        // batch, only OUT_OF_ORDER_SEQUENCE_NUMBER makes it continue with a new epoch. So it gets that error, except
+        // while its batch with sequence number 0 may still arrive.
         let is_java = call.peer.library.get() == Some(&ClientLibrary::Java);
         let may_close = || known.may_gap_close(sequenced, *expected, call.broker().forward().has_peers());
-        // `is_gap_retriable` was decided when the batch arrived. Keep that decision: a gap in the sequence numbers is
-        // retriable only for a limited time, which may have run out during the append.
+        // A gap in the sequence numbers is retriable only for a limited time, which may have run out during the append.
+        // So use `is_gap_retriable`, which was decided when the batch arrived.
         let awaits_first = batch.is_gap_retriable && (!is_java || *expected == 0);
         if awaits_first || !is_java && may_close() {
             return ResponseError::NotLeaderOrFollower;

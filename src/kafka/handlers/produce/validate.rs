@@ -11,9 +11,10 @@ use record::{BatchHeader, BatchLimits, Compression, RecordBatchError, RecordFaul
 
 /// Maximum decompressed size of a batch, as a protection against decompression bombs.
 const MAX_DECOMPRESSED: u64 = BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES;
-/// Batches that decompress to at most this many bytes are validated in parallel. A larger batch is validated again with
-/// the limit `MAX_DECOMPRESSED`. Only one request at a time may do that, because decompression may need as much memory
-/// as its output.
+/// The limit on a batch's decompressed size, in bytes, for the first attempt to validate it. Any number of these
+/// attempts may run in parallel. A batch that exceeds the limit is validated again with the limit `MAX_DECOMPRESSED`.
+/// Only one request at a time may make that second attempt, because decompression may need as much memory as its
+/// output.
 const USUAL_DECOMPRESSED: u64 = 8 << 20;
 /// Maximum decompressed size of a batch that is validated directly on the async worker thread. Without this limit, a
 /// small but highly compressed batch could delay other connections.

@@ -1,4 +1,4 @@
-//! Acknowledgements, alone or as a part of ShareFetch.
+//! Handles the acknowledgements in ShareAcknowledge and ShareFetch requests.
 
 use super::{ShareAccess, group_id, no_leader};
 use crate::call::KafkaCall;

@@ -123,8 +123,8 @@ async fn acquire(call: &KafkaCall, request: &ShareFetchRequest, session: &mut Sh
         }
         let (acquired, empty) = acquire_once(call, session, limits).await;
         drop(permit);
-        // Release the memory that was reserved for the largest possible response. The real size is reserved when the
-        // response is encoded. That step may have to wait for memory, which a request may do only while it holds none.
+        // Release the memory that was reserved for the largest possible response. Encoding the response later reserves
+        // the real size, and may have to wait for it. A request must not hold memory while it waits for more.
         call.reservation.shrink_to(0);
         if acquired.values().any(Result::is_ok) || Instant::now() >= deadline {
             return acquired;

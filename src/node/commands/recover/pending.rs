@@ -19,8 +19,8 @@ use std::time::Duration;
 use storage::ids::{NodeId, SYSTEM_RANGE};
 use storage::meta::{Change, MetaError, MetaStore};
 
-/// The name of a table in the metadata store, and the key of its row. The row lists the nodes that `unsafe-recover` has
-/// declared lost, as ids of 16 bytes each.
+/// Both the name of a table in the metadata store, and the key of that table's only row. The row lists the nodes that
+/// `unsafe-recover` has declared lost, as ids of 16 bytes each.
 const LOST: &str = "lost";
 /// The pause between attempts while the catalog has no leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);

@@ -11,8 +11,8 @@ use broker::Broker;
 use broker::queues::QueueStatus;
 use cluster::catalog::{Queue, Topic};
 
-/// The maximum total number of partitions of the queues that one response lists, unless a single queue has more.
-/// Further queues are left out, so that no user can break INFO FOR TOPIC by declaring many queues.
+/// A response lists no further queues once the listed ones have this many partitions in total. So no user can make the
+/// response of INFO FOR TOPIC too large by declaring many queues.
 pub(in crate::exec) const MAX_PARTITIONS: usize = 20_000;
 
 /// Describes the queues that the caller may see: the queues of `topic`, or else of the selected namespace and database.

@@ -16,7 +16,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A statement acquires no further batch once it has acquired this many stored bytes.
+/// A READ from a queue stops acquiring batches once their stored size has reached this many bytes.
 const MAX_BYTES: usize = 1 << 20;
 
 /// Whether the name in `FOR CONSUMER` belongs to a message group, either existing or dropped. A worker that still uses
@@ -28,8 +28,9 @@ pub(in crate::exec) fn is_of_group(read: &Read, topic: &Topic, state: &CatalogSt
     })
 }
 
-/// The memory that a READ reserves in advance, before it acquires messages from a queue. Decoding uses this memory
-/// first. An attempt to reserve more during decoding fails if other READs are waiting for the response pool.
+/// The memory that a READ reserves before it acquires messages from a queue. Decoding uses this memory first. If
+/// decoding needs more, it does not wait for the response pool: it fails if the pool is full or other READs are waiting
+/// for it.
 #[derive(Clone, Copy)]
 struct ReservedMemory {
     /// The reserved bytes that are not yet used for acquired batches or decoded messages.
@@ -102,7 +103,8 @@ impl<'r> QueueRead<'r> {
             .unwrap_or(usize::MAX)
     }
 
-    /// Resolves when there may be messages to acquire, or when the topic changes, as by an added partition.
+    /// Resolves when there may be messages to acquire, or when the topic's definition changes, for example because a
+    /// partition is added.
     pub async fn wait(&self, wait: Duration) -> WakePermit {
         let worker = Worker::unnamed();
         tokio::select! {
@@ -210,8 +212,8 @@ impl<'r> QueueRead<'r> {
         *budget = left;
         *headroom = unused;
         let mut rest = rest?;
-        // The first message is too large for any response. Do not release it to the queue, so that this attempt counts
-        // towards its delivery limit. Otherwise the message would block the group forever.
+        // The first message is too large for any response. Leave it locked instead of releasing it to the queue. This
+        // attempt then counts towards its delivery limit, so the message can't block the group forever.
         if is_first && let (Err(ErrorKind::InvalidValue(_)), [first, ..]) = (&records, &mut rest[..]) {
             first.start += 1;
         }
