@@ -379,7 +379,7 @@ impl Auth {
         Ok(declared?)
     }
 
-    /// The current catalog state, against which [`super::permissions`] checks permissions.
+    /// The current catalog state, against which [`super::permissions_of`] checks permissions.
     pub fn view(&self) -> Arc<CatalogState> {
         self.catalog.view()
     }

@@ -73,7 +73,7 @@ impl Auth {
     }
 
     /// The user of a session; `None` if the token is unknown or expired. It does not check whether the user has changed
-    /// since the login: [`super::permissions`] does that.
+    /// since the login: [`super::permissions_of`] does that.
     pub fn session(&self, token: &str) -> Option<Principal> {
         if token.len() != TOKEN_LENGTH {
             return None;

@@ -148,8 +148,8 @@ pub(super) fn wait_for<F: Future>(until: F) -> F::Output {
     {
         let waits = pin!(async { output = Some(until.await) });
         let waits: Pin<&mut dyn Future<Output = ()>> = waits;
-        // SAFETY: only the address is taken. The future is not polled after it completed or after this stack was
-        // unwound, so the erased lifetime holds.
+        // SAFETY: the future is unpinned only to get a pointer to it, and is never moved. It lives on this coroutine's
+        // stack, and is polled only while the coroutine is suspended below. So the pointer is not used after its end.
         let waits: Wait =
             unsafe { std::mem::transmute(Pin::into_inner_unchecked(waits) as *mut dyn Future<Output = ()>) };
         // SAFETY: the yielder lives as long as its coroutine, on whose stack this runs.
