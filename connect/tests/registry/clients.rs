@@ -112,7 +112,7 @@ async fn check(mut command: Command) -> usize {
     let server = RegistryServer::start().await;
     let temporary = tempfile::tempdir().expect("a directory");
     let descriptors = temporary.path().join("descriptors");
-    let known = Path::new(env!("CARGO_MANIFEST_DIR")).join("registry/src/protobuf/known");
+    let known = Path::new(env!("CARGO_MANIFEST_DIR")).join("../src/registry/protobuf/known");
     let set = protox::compile(["types.proto"], [directory("data"), known]).expect("the test's schema");
     std::fs::write(&descriptors, prost::Message::encode_to_vec(&set)).expect("written");
     command
