@@ -143,8 +143,8 @@ impl CatalogState {
         Ok(())
     }
 
-    /// Whether some user has a `read` grant on this group's name or on a prefix of it. Only users whose scope is
-    /// exactly `scope`, and for whom `condition` is true, count.
+    /// Whether some user has a `read` grant on this group's name or on a prefix of it. A user counts only if its
+    /// scope is exactly `scope` and `condition` returns true for it.
     pub fn is_group_granted(&self, scope: Scope, group: &str, condition: impl Fn(&User) -> bool) -> bool {
         self.closed_groups.get(&scope).is_some_and(|closed| {
             any_covering(closed, Resource::named(ResourceKind::Group, group), |_, grantees| {

@@ -57,7 +57,7 @@ impl Deleter {
     /// reached, its leader removes them later, even after a crash. Returns once no live member knows the topic any
     /// more. While the backup is on, the data stays until it is saved.
     ///
-    /// `by` is the user whom the caller has authorized. The drop is refused if that user's permissions have changed
+    /// `by` is the user that the caller has authorized. The drop is refused if that user's permissions have changed
     /// since. If `by` is `None`, no permissions are checked.
     pub async fn drop_topic(&self, topic: Arc<Topic>, by: Option<Requester>) -> Result<(), CatalogFailure> {
         let view = self.catalog.view();

@@ -19,10 +19,10 @@ use tonic::body::Body;
 pub(super) static FULL: [u8; 9000] = [0; 9000];
 /// This many bytes fill an ordinary Ethernet frame.
 const ETHERNET_BYTES: usize = 1500;
-/// On a link that has carried no large messages recently, one in this many probes is padded to fill an ordinary
+/// On a link without recent large messages, one in this many probes is padded to fill an ordinary
 /// Ethernet frame.
 const ETHERNET_EVERY: u64 = 3;
-/// On a link that has carried no large messages recently, one in this many probes is padded to fill a jumbo frame.
+/// On a link without recent large messages, one in this many probes is padded to fill a jumbo frame.
 const FULL_EVERY: u64 = 120;
 /// The size from which a message counts as large. Some faulty links drop only large packets. To detect that, a link's
 /// probes are padded for a while after a large message was sent on it.

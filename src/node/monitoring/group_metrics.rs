@@ -26,7 +26,7 @@ use tokio::time::Instant;
 
 /// Interval between two measurements of consumer lag.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(15);
-/// Consumer lag is no longer measured once nobody has read the metrics for this long. Prometheus reads them at least
+/// Consumer lag is no longer measured if the metrics have not been read for this long. Prometheus reads them at least
 /// every two minutes.
 const READ_TIMEOUT: Duration = Duration::from_secs(180);
 /// Maximum number of committed offsets that one measurement of consumer lag covers.
