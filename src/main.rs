@@ -177,7 +177,7 @@ fn one_line(e: &clap::Error) -> String {
 }
 
 fn log_to_stderr(config: &Config) -> anyhow::Result<()> {
-    // The shell's and the subcommands' output is for the user, so they log only warnings and errors.
+    // The shell and the subcommands log only warnings and errors, so that log lines do not clutter their output.
     let filter = if config.is_node() {
         &config.log
     } else {

@@ -23,8 +23,8 @@ pub struct Account {
     pub database: Option<DatabaseId>,
     /// The user that is charged, if the state belongs to a user.
     pub user: Option<UserId>,
-    /// Whether this account is charged for the stored positions of TessariQL's named readers. These readers have a
-    /// separate share of the limit, so they can't use up the share of consumer groups.
+    /// Whether this account is charged for the stored positions of named TessariQL consumers. These positions get their
+    /// own share of the limit on stored state, so they can't use up the share of Kafka's consumer groups.
     pub is_for_readers: bool,
 }
 
@@ -51,7 +51,7 @@ enum Holder {
 }
 
 impl Account {
-    /// The account that is charged for the stored positions of this user's TessariQL named readers.
+    /// The account that is charged for the stored positions of this user's named TessariQL consumers.
     pub fn for_readers(self) -> Self {
         Self {
             is_for_readers: true,
@@ -132,9 +132,10 @@ impl Charges {
         share.saturating_sub(used)
     }
 
-    /// Like [`Self::remaining_capacity`], but for limits on connections and waiting requests. A tenant's share is 15/16
-    /// of the capacity that all other tenants leave free, and at least 1 if any is free. The clients of a store without
-    /// users may take the whole limit.
+    /// How many more connections or waiting requests `account` may have, if `limit` is the limit for all accounts
+    /// together. Unlike in [`Self::remaining_capacity`], a tenant's share is 15/16 of the capacity that all other
+    /// tenants leave free, and at least 1 if any is free. The clients of a store without users may take the whole
+    /// limit.
     ///
     /// Returns `None` if the account already exceeds its share. That can happen because a share shrinks when other
     /// tenants use more.

@@ -99,8 +99,8 @@ impl AuthenticationHistory {
 
     pub(super) fn count_from(&mut self, name: &str, address: IpAddr, guess: Guess, now_ms: i64) {
         let key = client_key(name, address);
-        // Create the entry if it is missing. It can be missing although the user has authenticated from this address,
-        // because the command that records the authentication may have been lost.
+        // The user has authenticated from this address before, but the command that records this may have been lost. So
+        // add the pair of user and address to the history if it is missing.
         let before = self.clients.get(&key);
         let client = KnownClient {
             authenticated_ms: before.map_or(now_ms, |before| before.authenticated_ms),

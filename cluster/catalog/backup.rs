@@ -40,16 +40,15 @@ impl Default for BackupSchedule {
 pub struct RestoreSpec {
     /// The id of the restore, chosen by the proposer. A repeated command with the same id does nothing.
     pub id: Uuid,
-    /// Kafka's cluster id, if the restore is a migration from Kafka. A migration uses only two other fields: `id`, and
-    /// `point_ms` for the time at which it started.
+    /// The id of the source Kafka cluster, if this is a migration from Kafka rather than a restore from the backup. Of
+    /// the other fields, a migration uses only `id` and `point_ms`, which then holds the migration's start time.
     pub cluster: Option<String>,
     /// The full name of the topic in the backup. `None` for the whole store.
     pub topic: Option<String>,
     /// The number of the restore point's manifest.
     pub manifest: u64,
-    /// The checksum of the restore point's manifest. After a failover, the new backup leader continues the restore, but
-    /// may be configured with a different bucket. The checksum reveals if that bucket has a different manifest under
-    /// the same number.
+    /// The checksum of the restore point's manifest. A member that continues the restore after a failover uses it to
+    /// verify that it reads the same manifest: that member may be configured with a different bucket.
     pub checksum: u32,
     /// The time of the restore point, in milliseconds since the epoch.
     pub point_ms: i64,
@@ -161,8 +160,9 @@ impl CatalogState {
         self.backup.noted_restore_point_ms
     }
 
-    /// The backup schedule that was set last, or the default. It is remembered while the backup is off. Otherwise,
-    /// turning the backup on again could shorten its retention (`KEEP`) and delete restore points.
+    /// The backup schedule that was set last, even if the backup is off now, or the default if none was ever set. A
+    /// backup that is turned on again continues with this schedule, because the default might have a shorter retention
+    /// (`KEEP`) and so delete restore points.
     pub fn last_backup_schedule(&self) -> BackupSchedule {
         self.backup.schedule
     }
@@ -177,7 +177,8 @@ impl CatalogState {
         self.restores().filter(|restore| restore.state == RestoreState::Running)
     }
 
-    /// The running restores that read from the bucket. They run one after another, and do not wait for migrations.
+    /// The running restores from the backup's bucket, which excludes migrations from Kafka. These restores run one
+    /// after another, and do not wait for migrations.
     pub fn running_bucket_restores(&self) -> impl Iterator<Item = &Arc<Restore>> {
         self.running_restores().filter(|restore| restore.spec.cluster.is_none())
     }

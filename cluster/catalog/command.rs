@@ -151,8 +151,7 @@ pub enum CatalogCommand {
     /// Gives the store its id, unless the store has one already.
     InitializeStore {
         store: Uuid,
-        /// The first producer id that the new store allocates. This can only raise the default first id: a lower value
-        /// is ignored.
+        /// The first producer id that the new store allocates. It is ignored if it is lower than the default.
         producers_from: Option<i64>,
     },
     /// Registers a node and gives it a broker id. A node that is already known keeps its id.
@@ -167,7 +166,7 @@ pub enum CatalogCommand {
     /// Changes a namespace.
     AlterNamespace {
         name: String,
-        /// New replication factor; `Some(None)` unsets it.
+        /// The new replication factor. `None` leaves it unchanged, and `Some(None)` resets it to the default.
         #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "given")]
         replication: Option<Option<u8>>,
         acknowledge: Option<Acknowledge>,
@@ -210,8 +209,8 @@ pub enum CatalogCommand {
     },
     /// Declares a queue. If a share group already has a queue on the topic, the existing queue is kept.
     DefineQueue(Box<Queue>),
-    /// Changes the delivery rules of a message group's queues. Rules that are `None` in `changes` stay as they are, and
-    /// the group keeps its progress.
+    /// Changes the delivery rules of the queues of a message group (a group of TessariQL or Redis clients). Rules that
+    /// are `None` in `changes` stay as they are, and the group keeps its progress.
     AlterQueues {
         topic: TopicId,
         group: String,

@@ -26,7 +26,7 @@ pub enum CatalogError {
     NameTaken { kind: ObjectKind, name: String },
     #[error("{kind} {name} is not defined")]
     Unknown { kind: ObjectKind, name: String },
-    /// The object is not empty. A drop never cascades.
+    /// The object can't be dropped, because it still contains other objects. They must be dropped first.
     #[error("{kind} {name} still holds {count} {inside}{}, for example {first}", if *count == 1 { "" } else { "s" })]
     NotEmpty {
         kind: ObjectKind,

@@ -283,9 +283,9 @@ pub(super) fn any_covering<V>(
         return true;
     }
     key.is_prefix = true;
-    // Search the sorted map backwards for prefixes of the name. Each step finds the closest entry at or before the
-    // name. Any remaining match must be a prefix of both the name and that entry, so the search continues at their
-    // common prefix.
+    // Find the prefix entries that match `key.name`, longest first, without scanning the whole map. Each step looks up
+    // the nearest entry that sorts at or before the name. It then shortens the name to what the two have in common,
+    // because no longer prefix can be in the map.
     while let Some((nearest, value)) = map.get_prev(&key).filter(|(at, _)| at.is_prefix && at.kind == key.kind) {
         let common = key.name.chars().zip(nearest.name.chars()).take_while(|(a, b)| a == b);
         key.name

@@ -110,9 +110,9 @@ pub struct Member {
     /// Whether a forced recovery of the catalog has declared the member's node lost. The member stays in the catalog
     /// until a new node takes it over, or it is dropped.
     pub is_lost: bool,
-    /// The peer address that this member had before a forced recovery began a new incarnation. A node of the old
-    /// incarnation may still run at that address. Cleared when the operator declares the address again, or when the
-    /// member gets another node.
+    /// The peer address that this member had before a forced recovery began a new incarnation. It is remembered so that
+    /// the store does not adopt a node of the old incarnation that still runs there. Cleared when the operator declares
+    /// the address again, or when the member gets another node.
     pub inherited_at: Option<String>,
     /// The member's name. `None` for the first node of a store, until `DEFINE REPLICA` names it.
     pub name: Option<String>,
@@ -231,8 +231,8 @@ pub enum MemberChange {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "do", content = "with", rename_all = "snake_case", deny_unknown_fields)]
 pub enum MemberCommand {
-    /// Adds a member to the catalog. If its node is already there as a member without a name, completes that entry
-    /// instead.
+    /// Adds a member to the catalog. The first node of a store already has a member row without a name. For that node,
+    /// the command fills in the existing row.
     Define {
         spec: MemberSpec,
         /// If a member with this name exists already, succeed without changing it.

@@ -148,9 +148,9 @@ impl Topic {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RangeRow {
     pub id: RangeId,
-    /// The range's initial voters. Each of them creates its replica with this list as the Raft configuration. Once the
-    /// voters change, the list is emptied, so that no member can create the range from scratch again. Otherwise former
-    /// voters that no longer have their replicas could recreate them empty, and elect a leader with an empty log.
+    /// The range's initial voters, which create their empty replicas with this list as the Raft configuration. The list
+    /// is cleared when the voters first change. Otherwise, initial voters that have since deleted their replicas could
+    /// create them again, and elect a leader with an empty log.
     pub founders: Vec<NodeId>,
     /// Whether the range's voters have ever changed from its initial voters (`founders`).
     pub moved: bool,
@@ -304,7 +304,7 @@ impl Scope {
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "lowercase")]
 pub enum Role {
-    /// Has no permissions but its grants.
+    /// The role itself allows nothing. The user has only the permissions that were granted explicitly.
     None,
     /// May read.
     Viewer,

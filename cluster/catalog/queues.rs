@@ -28,7 +28,8 @@ pub struct Queue {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stream_start: Option<StreamStart>,
     /// The account that is charged for the queue's declaration and its unfinished records. In a `DefineQueue` command,
-    /// set this to the creator's account. The catalog keeps that account's user, but charges the topic's database.
+    /// set this to the account of the user who creates the queue. The catalog replaces it with the same user's account
+    /// in the topic's database.
     pub account: Account,
 }
 
@@ -67,8 +68,8 @@ pub struct QueueRules {
     pub lock_ms: Option<u64>,
     /// The maximum number of deliveries of a record.
     pub max_deliveries: Option<u32>,
-    /// The maximum number of records per partition that are delivered but not finished. Records that wait for a delayed
-    /// redelivery normally don't count. With a limit of 1 they do, so that records stay in order.
+    /// The maximum number of records per partition that are delivered but not finished. A record that waits for a
+    /// delayed redelivery counts only if the limit is 1, so that no later record can overtake it.
     pub max_unfinished: Option<u32>,
     /// The topic for records that were rejected or have used up their deliveries. With `None`, such records are only
     /// counted.

@@ -43,8 +43,9 @@ pub enum QuotaName {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct QuotaEntity {
     /// The database or namespace whose users share the quota. If it is set, the other fields are `None`. The scope is
-    /// stored by name, so the quota survives if the scope is dropped and declared again. Keep this field first: it
-    /// makes entities with a scope sort after all other entities.
+    /// stored by name, so the quota survives if the scope is dropped and declared again.
+    ///
+    /// Keep this field first: `CatalogState::scope_quota` relies on entities with a scope sorting last.
     pub scope: Option<ScopeName>,
     pub user: Option<QuotaName>,
     pub client: Option<QuotaName>,

@@ -4,7 +4,7 @@
 use super::error::CatalogError;
 use serde::{Deserialize, Serialize};
 
-/// The shortest time that can be configured for how long a member may be absent before its replicas are rebuilt
+/// The lowest allowed value of `replace_after_ms`, the time after which an absent member's replicas are rebuilt
 /// elsewhere. It must be long enough for a member to restart.
 const MIN_REPLACE_AFTER_MS: u64 = 10_000;
 

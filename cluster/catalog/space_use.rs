@@ -62,9 +62,9 @@ impl CatalogCommand {
     }
 }
 
-/// Classifies the changes of a topic by their effect on disk space. Adding partitions is growth. Otherwise, changes
-/// that include retention or cleanup count as a deletion, which a full disk still allows. This holds even if they
-/// include other settings, because Kafka's AlterConfigs always rewrites all settings.
+/// Classifies the changes of a topic, to decide whether a member with a full disk accepts them. They count as `Growth`
+/// if they add partitions. Otherwise they count as `Deletion` if any of them sets retention or cleanup. One such change
+/// is enough, because Kafka's AlterConfigs always sends all other settings along with it.
 fn topic_space_use(changes: &[TopicChange]) -> SpaceUse {
     use TopicChange::{Cleanup, Partitions, RetainBytes, RetainMs};
     if changes.iter().any(|change| matches!(change, Partitions(_))) {

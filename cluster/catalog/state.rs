@@ -81,9 +81,10 @@ pub struct CatalogState {
     queues: DeclaredQueues,
     dropped: Dropped,
     pub(super) users: OrdMap<String, Arc<User>>,
-    /// An index of the `read` grants on specific groups. Users with the role `viewer` need a grant of their own for
-    /// such a group (see `Grant::closes_groups`). The nested keys are the grantee's scope, the group name or prefix,
-    /// and the grantee's name. The value is the number of such grants.
+    /// An index of the `read` grants that name a group or a group prefix. Once such a grant exists, the `viewer` role
+    /// alone no longer gives access to the matching groups (see `Grant::closes_groups`).
+    ///
+    /// Layout: the user's scope -> group name or prefix -> the user's name -> number of grants.
     pub(super) closed_groups: OrdMap<Scope, OrdMap<Resource, OrdMap<String, i32>>>,
     /// The memory that each tenant's declarations use.
     pub(super) charges: Charges,
@@ -287,9 +288,8 @@ impl CatalogState {
         self.reassignments
     }
 
-    /// Whether this state and `other` have the same topics. The check is cheap, because it only compares pointers. One
-    /// state must be a later version of the other. The check then never misses a change, but it may report a change
-    /// where there is none.
+    /// Whether this state and `other` have the same topics. One state must be a later version of the other. The check
+    /// only compares pointers, so it is cheap, but it may return false although the topics are equal.
     pub fn has_topics_of(&self, other: &CatalogState) -> bool {
         self.topics.ptr_eq(&other.topics)
     }

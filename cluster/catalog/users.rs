@@ -82,8 +82,8 @@ impl CatalogState {
                 row.revision += 1;
                 self.authentication_history.forget(&user.name);
             }
-            // Refuse to add a password while a rotation is in progress. A user has at most two, so a third would push
-            // out the oldest, which clients may still use. That could happen just by running the statement twice.
+            // Refuse to add a password while a rotation is in progress, for example if the statement is run twice. A
+            // user has at most two passwords, so a third would replace the oldest, which clients may still use.
             UserChange::AddPassword(_) if row.old_hash.is_some() => {
                 let why = format!(
                     "{} has two passwords already; run DISCARD OLD PASSWORD first",

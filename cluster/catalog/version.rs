@@ -42,8 +42,8 @@ impl CatalogState {
             let node = member.node?;
             match supported(node) {
                 Some(version) => to = to.min(version),
-                // Don't wait for a dropped member to report its version. If it held the last replica of a range, it may
-                // stay in the catalog for ever.
+                // Ignore a dropped member that does not report its version. It could otherwise block the upgrade for
+                // ever, because it stays in the catalog if it held the last replica of a range.
                 None if member.phase == MemberPhase::Leaving => continue,
                 None => return None,
             }

@@ -288,9 +288,9 @@ impl Forward {
         let stream = streams.get(&range);
         let local = parts.host.range(range);
         let refused = ProposeError::NotLeader { range, leader: None };
-        // This node may have been the leader until just now, and commands that it submitted locally may still be
-        // refused. Forward nothing until they all have an outcome. Otherwise a later command could be applied although
-        // an earlier one fails.
+        // If this node has just lost the leadership, its own replica may still have pending commands. Forward nothing
+        // to the new leader until they all have an outcome. Otherwise a later command could be applied although an
+        // earlier one is refused.
         let is_local_idle = local.as_ref().is_none_or(|local| local.is_idle());
         let forwarded = |stream: &Arc<ForwardStream>| {
             if is_local_idle {

@@ -65,9 +65,9 @@ pub(crate) fn renewal_interval(lease: Duration) -> Duration {
     MAX_RENEWAL_INTERVAL.min(lease / 5)
 }
 
-/// How long a renewal keeps a lease's tickets valid at the grantor: the lease's duration plus one renewal interval. The
-/// grantor counts this time from its response to the previous renewal, not from the arrival of the new one. A renewal
-/// that is delayed in the network therefore can't keep tickets valid for longer than the lease's holder expects.
+/// How long tickets stay valid after a lease renewal: the lease's duration plus one renewal interval. The member that
+/// grants the lease measures this time from its response to the previous renewal. If it measured from the arrival of
+/// the new renewal, a network delay could keep tickets valid for longer than the lease's holder expects.
 fn validity(lease: Duration) -> Duration {
     lease + renewal_interval(lease)
 }
@@ -128,8 +128,7 @@ impl Leases {
 
     /// Returns a token that is cancelled the next time that this node's lease at the member `node` expires.
     pub fn expiry(&self, node: NodeId) -> CancellationToken {
-        // A call may go to a new member before this node has begun to renew a lease there, so create the lease's entry
-        // if it is missing.
+        // If `node` has only just joined, this node may not track a lease for it yet. Start tracking one in that case.
         self.lease_from(node).unwrap_or_else(|| self.add_member(node)).expiry()
     }
 
@@ -180,7 +179,7 @@ impl Leases {
     /// is dropped. `voters` returns the voters of the catalog.
     pub(crate) async fn run(self: Arc<Self>, peers: Peers, voters: impl Fn() -> Vec<NodeId>) {
         let mut addresses = peers.addresses();
-        // The task for a former member ends when its `JoinSet` is dropped.
+        // The task that renews the lease at each member. Removing a member's entry aborts its task.
         let mut renewals: BTreeMap<NodeId, JoinSet<()>> = BTreeMap::new();
         loop {
             let members = addresses.borrow_and_update().clone();
@@ -284,10 +283,10 @@ impl Leases {
         Err(silent())
     }
 
-    /// Handles a member's response to a lease renewal, which makes the lease usable.
+    /// Handles a member's response to a lease renewal, so that the lease can issue tickets.
     ///
-    /// Before that, it ends this node's tenure if the node's clock had stopped, or if the node had lost its majority
-    /// and now reaches this member again. This order keeps requests of the old tenure from getting new tickets.
+    /// The response may show that this node was suspended, or is regaining contact after it lost its majority. The
+    /// node's tenure is then ended first, so that stale client requests get no tickets from the renewed lease.
     fn accept(&self, lease: &AcquiredLease, sequence: u64, sent: Instant, reply: RenewResponse) {
         let was_expired = lease.check_expiry().is_none();
         if lease.shows_stopped_clock(reply) {

@@ -222,8 +222,8 @@ impl Table {
         &self.members
     }
 
-    /// Among the data ranges that the member `leader` leads now, the latest time at which this node stopped leading
-    /// one. `None` if this node has led none of them.
+    /// Considers all data ranges that the member `leader` leads now, and returns the latest time at which this node
+    /// stopped leading one of them. Returns `None` if this process has led none of them.
     pub fn lost_leadership_to(&self, leader: NodeId) -> Option<Instant> {
         let led = self
             .terms

@@ -117,8 +117,9 @@ impl Anchor {
 
     /// Repairs the anchor's file: writes it again if it is missing, damaged or outdated.
     pub fn restore(&mut self, files: &dyn FileSystem, anchored: &Path) -> io::Result<()> {
-        // Comparing the content does not detect that the file was replaced by an identical copy. That is harmless:
-        // later writes go to the old file handle, so the copy becomes outdated, and a later call rewrites it.
+        // This check misses one case: another program has replaced the anchor file by an identical copy. A later call
+        // repairs that. This process keeps writing to the original file through its open handle, so the copy soon
+        // differs from the expected content.
         if !matches!(Self::open(files, anchored), Ok(Some(stored)) if stored.point == self.point) {
             tracing::warn!(file = %Self::path(anchored).display(), "the file is damaged: rewriting it");
             *self = Self::create(files, anchored, self.point)?;

@@ -96,11 +96,12 @@ impl Clock {
         self.checked(|times| times.passed)
     }
 
-    /// Returns the system clock's time if it is close to the expected time, and otherwise the expected time. This
-    /// guards against a system clock that has jumped or is wrong.
+    /// Returns the current time in milliseconds since the epoch, guarded against a system clock that has jumped or is
+    /// wrong.
     ///
-    /// `time` selects one of the times from the last comparison with other members' clocks. The expected time is that
-    /// time, plus the time elapsed since the comparison.
+    /// The last comparison with other members' clocks gave two times: one for new records and one for expiry. `time`
+    /// selects one of them. Adding the time elapsed since the comparison gives an estimate of the current time. The
+    /// result is the system clock's time if that is close to the estimate, and otherwise the estimate.
     fn checked(&self, time: impl FnOnce(Times) -> i64) -> i64 {
         let own = own_ms();
         let Some(compared) = *self.compared.lock() else {
@@ -165,9 +166,9 @@ impl Clock {
     }
 }
 
-/// Decides which time to trust, given this node's clock and the clocks of the other members. `expected` breaks a tie
-/// between two clocks. It is the result of the previous comparison plus the time elapsed since, or `None` if there was
-/// no clear result.
+/// Decides which time to trust, given this node's clock and the clocks of the other members. If there are only two
+/// clocks and they disagree, the one that agrees with `expected` wins. `expected` is the time that the previous
+/// comparison trusted, plus the time elapsed since. It is `None` if no clock was trusted.
 fn choose_times(own: i64, others: &[i64], expected: Option<i64>) -> Times {
     let agree = |one: i64, other: i64| one.abs_diff(other) < MAX_SKEW_MS.unsigned_abs();
     let believed = |time| Times {

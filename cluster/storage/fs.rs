@@ -173,7 +173,7 @@ pub trait File: Debug + Send + Sync + 'static {
         let _ = (offset, len);
     }
 
-    /// Hints that the system should read only the bytes that this handle asks for.
+    /// Hints to turn off the kernel's read-ahead for this file handle.
     fn disable_read_ahead(&self) {}
 
     /// The file descriptor of a real file, for example for `sendfile`.

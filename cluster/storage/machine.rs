@@ -207,7 +207,8 @@ pub trait Machine: Send + 'static {
     /// previous checkpoint.
     fn install(&mut self, snapshot: Bytes, marker: Vec<u8>, fetch: Box<dyn BulkFetcher>) -> io::Result<CheckpointJob>;
 
-    /// The source of the data that this machine's snapshots leave out; `None` if they are complete.
+    /// The reader from which other members fetch this machine's records, which its snapshots leave out. `None` if the
+    /// snapshots contain all data.
     fn bulk(&self) -> Option<Arc<dyn BulkSource>> {
         None
     }
@@ -247,9 +248,12 @@ pub trait BulkSource: Send + Sync + 'static {
 /// Fetches chunks of records from other members while a snapshot is installed, because a snapshot contains no records.
 /// Its calls block.
 pub trait BulkFetcher: Send {
-    /// Fetches the chunk that `chunk` names from another member. Returns `None` without the chunk if this call had to
-    /// wait, or if that member does not have the chunk. The caller should then call again if it still needs the chunk.
-    /// The fetcher itself pauses between attempts, and tries the members one after another.
+    /// Makes one attempt to fetch a chunk of records from another member. `chunk` is the state machine's encoded
+    /// request for it.
+    ///
+    /// Returns `None` if the member did not deliver the chunk, or if the call only paused because of a rate limit or a
+    /// full disk. The caller should then call again if it still needs the chunk. The fetcher itself pauses between
+    /// attempts, and tries the members one after another.
     ///
     /// # Errors
     ///

@@ -31,7 +31,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Pause before a full disk is tried again.
+/// The pause before an access to the metadata store is retried while the disk is full.
 const FULL_WAIT: Duration = Duration::from_millis(500);
 
 /// Why the node's local metadata store could not be read or written.
@@ -228,10 +228,11 @@ impl MetaStore {
         let copy = copy.inspect_err(|_| drop(files.remove(&draft)))?;
         files.rename(&draft, &self.path)?;
         let damaged = db.replace(copy);
-        // redb reads its pages when it is closed, and may panic if they are damaged.
+        // Close the damaged database, and ignore a panic: redb reads its pages on closing, and may panic if they are
+        // damaged.
         let _ = catch_unwind(AssertUnwindSafe(|| drop(damaged)));
-        // If the rename is not durable, a crash would lose all later writes. So close the `MetaStore` if this sync
-        // fails.
+        // Make the rename of the new database file durable. If that fails, close the `MetaStore`: a crash could bring
+        // back the old file, and so lose all later writes.
         let synced = files.sync_dir(self.path.parent().unwrap_or_else(|| Path::new(".")));
         Ok(synced.inspect_err(|_| self.closed.store(true, Relaxed))?)
     }

@@ -61,8 +61,8 @@ pub enum Bug {
     SplitKeepsAppending,
     /// A forced recovery of the catalog starts no new incarnation, so the members that it left out can come back.
     KeepsIncarnation,
-    /// A node with a damaged data directory may take over a member without a check that the directory belongs to this
-    /// store and member.
+    /// A node with a damaged data directory rejoins as a member, without the check that the directory belongs to this
+    /// store and to that member.
     AdoptsAnyDataDir,
     /// A member is allowed to start from an outdated copy of its data directory.
     StartsOutdated,
@@ -112,7 +112,7 @@ pub enum Bug {
     AppliesUncommitted,
     /// Some appends wake no waiting fetch.
     SilentAppend,
-    /// A fetch session misses a change between two of its fetches.
+    /// A fetch session misses a change of a partition's log if the change happens between two fetches.
     LostWakeup,
     /// A follower that may lag reports the end of its own replica as the end of the partition, without asking the
     /// leader.
@@ -131,7 +131,7 @@ pub const fn has(_bug: Bug) -> bool {
     false
 }
 
-/// The bug that this process has: its discriminant plus one, or 0 for no bug.
+/// The planted bug that is switched on in this process: the discriminant of its `Bug` plus one, or 0 for no bug.
 #[cfg(feature = "testing")]
 static PLANTED: std::sync::atomic::AtomicU8 = std::sync::atomic::AtomicU8::new(0);
 

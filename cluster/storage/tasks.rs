@@ -51,7 +51,8 @@ pub fn current() -> Option<&'static str> {
 }
 
 fn supervise<F: Future>(name: &'static str, task: F) -> impl Future<Output = F::Output> {
-    // The box keeps a large future from being copied into each wrapper.
+    // Box the task's future, which may be large. The futures that wrap it below then hold only a pointer, instead of a
+    // copy.
     let task = Box::pin(task);
     let caught = AssertUnwindSafe(async move {
         panic_if_planted("task", name);

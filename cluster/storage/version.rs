@@ -77,7 +77,8 @@ impl DirectoryVersion {
         }
     }
 
-    /// Makes the version durable if it has risen. Blocks on files.
+    /// Writes the required store version durably to the data directory, if it is higher than the version on disk.
+    /// Blocks on file I/O.
     ///
     /// # Errors
     /// The version can't be written to disk. The call may be repeated.

@@ -158,8 +158,8 @@ impl GroupLogState {
 pub struct WalConfig {
     /// Length of a segment. Default 16 MiB. At least 64 KiB, below 2 GiB.
     pub segment_bytes: u64,
-    /// At least this many WAL segment files are kept for reuse once they are no longer needed, instead of being
-    /// deleted. 0 also turns off creating the next segment in advance. Default 4.
+    /// When WAL segment files are no longer needed, some are kept as spares for reuse. Further files are deleted only
+    /// once there are at least this many spares. 0 also turns off creating the next segment in advance. Default 4.
     pub spare_segments: usize,
     /// If more segments than this are in use, the entries of idle Raft groups are copied from the oldest segment to the
     /// newest, so that the oldest can be released. Default 32.
@@ -405,7 +405,7 @@ impl Wal {
             self.shared.wake.notify_one();
         }
         if let Some(thread) = self.thread.lock().take() {
-            // A panic of the writer was already reported through `fatal`.
+            // The result is ignored: a panic of the writer thread was already reported as the log's fatal error.
             let _ = thread.join();
         }
         self.shared.segments.close();

@@ -122,7 +122,7 @@ fn advice(commands: &[String]) -> String {
 }
 
 async fn permissions(kafka: &KafkaProperties, needs: Needs) -> Permissions {
-    // The probes use their own blocking client, so they run on a blocking thread.
+    // The permission checks use a blocking Kafka client, so they run on a blocking thread.
     let kafka = kafka.clone();
     let probing = tokio::task::spawn_blocking(move || probe(&kafka, &needs));
     probing.await.unwrap_or_default()

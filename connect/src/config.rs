@@ -321,7 +321,7 @@ impl ConnectorConfig {
         self.deliver.as_ref()?.dead_letter.as_deref()
     }
 
-    /// The consumer group, which also names the connector to the cluster.
+    /// The id of the connector's consumer group: the property `group.id`, or by default the connector's name.
     pub fn group(&self) -> &str {
         self.kafka.get("group.id").unwrap_or(&self.name)
     }

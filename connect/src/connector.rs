@@ -39,7 +39,8 @@ pub async fn run(config: ConnectorConfig, terminal: Option<Terminal>) -> Result<
         None => None,
     };
     let Some(engine) = engine else {
-        // A connector that only publishes joins no group, so it is ready at once.
+        // This connector only publishes records, so it joins no consumer group and has no assignment to wait for.
+        // Report it as ready at once.
         observer.show(observe::Snapshot {
             assigned: true,
             ..Default::default()

@@ -12,8 +12,8 @@ use librdkafka::admin::ResourceKind;
 /// The name prefixes of the headers that are added to a dead letter. `connect redrive` removes those headers.
 pub const ADDED_HEADERS: [&str; 2] = ["__connect.errors.", "tessari."];
 
-/// Holds the original record's topic. It is the first of the headers that are added to a dead letter, and so marks
-/// where they begin.
+/// The name of the header that holds the original record's topic. Of the headers that the connector adds to a dead
+/// letter, this one comes first. It therefore marks where the record's own headers end.
 const TOPIC_HEADER: &str = "__connect.errors.topic";
 /// Holds the time of the original record, in milliseconds since 1970.
 pub const TIMESTAMP_HEADER: &str = "tessari.timestamp";
@@ -121,7 +121,7 @@ pub struct DeadLetters {
 }
 
 impl DeadLetters {
-    /// A writer to `topic`, on behalf of a connector and its group.
+    /// Creates a writer for the dead-letter topic `topic`.
     pub fn new(config: &ConnectorConfig, topic: &str) -> Result<Self, ConfigError> {
         Ok(Self {
             publisher: FittingPublisher::new(&config.kafka)?,

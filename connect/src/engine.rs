@@ -130,7 +130,8 @@ impl RunningEngine {
         })
     }
 
-    /// A function that makes the engine finish what is in flight, commit, and leave the group.
+    /// Returns a function that stops the engine gracefully: the engine finishes its deliveries in flight, commits their
+    /// offsets, and leaves the consumer group.
     pub fn stopper(&self) -> impl FnOnce() + use<> {
         let signals = self.signals.clone();
         move || drop(signals.send(Signal::Stop))

@@ -22,7 +22,7 @@ const MIN_TIME_MS: i64 = -62_135_596_800_000;
 /// The Kafka cluster and consumer group from which the connector reads. They are the same for all its events.
 #[derive(Debug, Clone)]
 pub struct EventOrigin {
-    /// The cluster's identifier, as Metadata names it.
+    /// The Kafka cluster id, from the Metadata response.
     pub cluster: String,
     pub group: String,
 }

@@ -35,7 +35,7 @@ pub(crate) struct ClusterInspector {
 pub(crate) type TopicId = u128;
 
 impl ClusterInspector {
-    /// An inspector that connects in the background.
+    /// Creates an inspector without waiting for its connection to the cluster.
     pub fn new(kafka: &KafkaProperties) -> Result<Self, EngineError> {
         let client: ThreadedProducer<_> = kafka
             .client(Purpose::Inspect)
@@ -141,7 +141,8 @@ impl From<AdminError> for EngineError {
     }
 }
 
-/// Turns the error code of a topic or a group into an error. `needed` names the permission that the request needs.
+/// Fails unless `code`, the cluster's error code for the topic or group `subject`, is `NoError`. If access was denied,
+/// the error names `needed` as the missing permission.
 fn check_code(code: RDKafkaErrorCode, subject: &str, needed: &str) -> Result<(), EngineError> {
     match code {
         RDKafkaErrorCode::NoError => Ok(()),

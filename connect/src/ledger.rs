@@ -90,8 +90,8 @@ impl Ledger {
         valid
     }
 
-    /// Returns an empty ledger that starts at `offset`. It keeps this ledger's topic id, unless `offset` is 0. Offset 0
-    /// is a valid start even if the topic was recreated under a new id.
+    /// Returns an empty ledger that starts at `offset`. The new ledger inherits the topic id, which is needed to detect
+    /// that `offset` belongs to a deleted topic. If `offset` is 0, the id is cleared, because 0 is valid in any topic.
     pub fn restarted_at(&self, offset: i64) -> Self {
         Self {
             topic: self.topic.filter(|_| offset > 0),
@@ -122,8 +122,9 @@ impl Ledger {
         self.next = self.next.max(offset);
         if self.next >= self.inherited_end && !self.inherited.is_empty() {
             self.inherited.clear();
-            // Some attempt counts from an earlier commit belong to records that compaction or retention has since
-            // removed. Those records were not read again, so drop their counts.
+            // The counts of failed attempts were restored from an offset commit, and may include records that
+            // compaction or retention has deleted since. Keep only the counts of records that this process has read and
+            // not finished.
             self.attempts.retain(|offset, _| self.open.contains_key(offset));
         }
     }

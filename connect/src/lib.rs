@@ -1,5 +1,5 @@
-//! `tessaridb connect`: delivers the records of Kafka topics to a handler, and commits only what the handler accepted.
-//! In identifiers and in messages to the user, the handler is called the "run".
+//! `tessaridb connect` delivers the records of Kafka topics to a handler: an HTTP endpoint or a command. It commits a
+//! record's offset only after the record is processed. Some identifiers and messages call the handler the "run".
 //!
 //! The path of a record: `engine` reads it, `decode` turns its bytes into JSON, `event` wraps it, `deliver` sends it to
 //! the handler, and `ledger` decides which offset may be committed. `docs/connect/connect.md` describes the behaviour.

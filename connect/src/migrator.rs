@@ -65,10 +65,10 @@ struct Migrator {
     scope: MigrationScope,
     report: Report,
     terminal: Option<Terminal>,
-    /// The migrating topics that this command has found in the store so far. If one of them later disappears from the
-    /// store, the operator has cancelled its migration.
+    /// The topics for which this command has seen a copy in the store. If such a copy later disappears, the operator
+    /// has cancelled that topic's migration.
     seen: BTreeSet<String>,
-    /// The topics whose copy this command has restarted from the beginning.
+    /// The topics that this command has begun to copy again from scratch, discarding their earlier copy in the store.
     renewed: BTreeSet<String>,
 }
 

@@ -158,7 +158,8 @@ struct Copies<'a> {
     /// The dead letters in progress, in the order in which they were read: each one's partition and offset, and its
     /// pending write to the source topic. `None` marks a dead letter that was skipped, and so needs no write.
     waiting: VecDeque<((i32, i64), Option<PendingCopy<'a>>)>,
-    /// The offset of the next dead letter to copy, by partition.
+    /// For each partition of the dead-letter topic, the offset that may be committed. All dead letters before it were
+    /// copied back or skipped.
     done: BTreeMap<i32, i64>,
     committed: BTreeMap<i32, i64>,
     commit_due: Option<Instant>,

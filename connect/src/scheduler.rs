@@ -20,7 +20,7 @@ pub enum OrderingKey {
     /// All records whose key has this CRC-32C. Different keys with the same hash are ordered together, which is
     /// harmless but reduces parallelism.
     Key(u32),
-    /// The ordering key of only one record, the one at this offset. Its delivery waits for no other record.
+    /// The record at this offset needs no ordering, so its delivery waits for no other record.
     Single(i64),
     /// All records of the partition share this ordering key.
     Partition,
@@ -44,7 +44,7 @@ pub type QueueId = (Assignment, OrderingKey);
 #[derive(Debug)]
 pub struct Scheduler<T> {
     partitions: HashMap<Assignment, Partition<T>>,
-    /// The round-robin order of the partitions that have a ready queue. Each partition appears once.
+    /// The partitions that have a record ready for delivery, in round-robin order. Each partition appears once.
     turns: VecDeque<Assignment>,
     /// The per-key (or per-partition) queues that are paused after a failed delivery, each with the time of its retry.
     delayed: BinaryHeap<Reverse<(Instant, Assignment, OrderingKey)>>,

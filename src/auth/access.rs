@@ -27,7 +27,7 @@ pub enum Action {
     DescribeConfigs,
     /// Read messages, commit offsets, and be a member of a group.
     Read,
-    /// Reset the offsets of a group, or discard the records that its workers hold.
+    /// Reset the offsets of a group, or discard the queue records that were handed out to its consumers.
     #[display("read")]
     Move,
     /// Append messages to a topic. If the object is the whole store, this action allows getting a producer id.
@@ -195,8 +195,8 @@ impl<'v> Permissions<'v> {
         })
     }
 
-    /// True if `action` is allowed on the user's scope as a whole. For Kafka's cluster-level operations, that scope
-    /// stands in for the cluster.
+    /// True if `action` is allowed on the user's whole scope: its database, its namespace or the store. This check is
+    /// used where Kafka would require a permission on the cluster.
     pub fn may_on_own_scope(&self, action: Action) -> bool {
         self.role() >= action.role() || self.has_store_grant(action)
     }

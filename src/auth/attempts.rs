@@ -45,8 +45,8 @@ impl Count {
 pub(super) struct Attempts {
     catalog: Catalog,
     clock: WallClock,
-    /// This node's own record of successful and failed authentications. It is used until the catalog has stored them,
-    /// and while the catalog can't be written.
+    /// The clients that have recently authenticated on this node. This lets the node recognise a client that the
+    /// catalog has not recorded yet, for example because the catalog has no quorum.
     recent: Mutex<RecentClients>,
     unrecorded: Mutex<UnrecordedFailures>,
 }
@@ -88,8 +88,8 @@ impl Attempts {
             .address
             .filter(|_| self.is_known(client))
             .map_or(Count::Name, Count::Address);
-        // The catalog is read under the lock. Otherwise a failure could move from `unrecorded` to the catalog between
-        // the two reads, and both would miss it.
+        // Add up the failures that only this node knows (`unrecorded`) and those in the catalog. Hold the lock during
+        // both reads. Otherwise a failure that moves to the catalog between the reads could be missed.
         let wrong = self
             .unrecorded
             .lock()

@@ -39,7 +39,8 @@ pub struct AuthConfig {
     /// How long a client that has authenticated before waits for its password check. The default is long (60 s),
     /// because a store may have many clients to check, and most clients give up for good if they are refused.
     pub known_timeout: Duration,
-    /// How long a client that has not authenticated before waits for its password check. Default 20 s.
+    /// The longest time that a client without a recent successful authentication waits in the queue for password
+    /// checks. If its check has not begun by then, it gets `AuthenticationError::Busy`. Default 20 s.
     pub stranger_timeout: Duration,
     /// The source of the time of day. Default: the system clock.
     pub clock: WallClock,
@@ -114,7 +115,8 @@ pub struct Auth {
     audit: Audit,
 }
 
-/// The outcome that is logged and counted if a user authenticates with its previous password, which is still valid.
+/// The outcome label, in the audit log and the metrics, for a user that authenticates with its previous password while
+/// that is still valid.
 const OLD_PASSWORD: &str = "old_password";
 /// After a wrong password, the node computes a dummy hash for each Argon2 cost setting in the store, so that the
 /// response time does not reveal whether the user exists. This is the maximum number of settings that it hashes with.
@@ -190,11 +192,8 @@ impl Auth {
             .await
     }
 
-    /// Like [`Self::authenticate`], but for a client that is already authenticated as `name`. The password check waits
-    /// in a separate queue, which is only for known clients.
-    ///
-    /// # Errors
-    /// See [`AuthenticationError`].
+    /// Like [`Self::authenticate`], but for a client that is already authenticated as `name`. Its password check has
+    /// priority over those of clients that have not authenticated before.
     pub async fn reauthenticate(
         self: &Arc<Self>,
         name: &str,
@@ -243,8 +242,8 @@ impl Auth {
         if self.attempts.is_known(client) {
             class = ClientClass::Known;
         }
-        // This copy stays in memory while the check is queued, so bound its size. One character beyond the maximum
-        // length is enough to detect later that the name or password is too long.
+        // Truncate the name and the password, because they stay in memory while the check is queued. Keep one character
+        // beyond the maximum length, so that the check still refuses them as too long.
         let owned: String = name.chars().take(MAX_NAME + 1).collect();
         let password = copy(&password[..password.len().min(MAX_PASSWORD + 1)]);
         let auth = self.clone();
@@ -330,8 +329,8 @@ impl Auth {
         self.hash_for(Account::default(), password).await
     }
 
-    /// Like [`Self::hash`], but on behalf of a client. The hashing waits in the queue for password checks, in which
-    /// tenants take turns. It counts as a turn of the tenant in `account`.
+    /// Like [`Self::hash`], but on behalf of a client. Tenants share the hashing threads fairly, and this hash is
+    /// charged to the tenant of `account`.
     ///
     /// # Errors
     /// See [`HashError`].
@@ -402,8 +401,8 @@ impl Auth {
         view.account(view.user(name).map(|user| &**user))
     }
 
-    /// Who is charged for this client's responses in the response pool. For a user, this is the user's database, or the
-    /// user's tenant if it has no database. For a client without a user, it is the IP address.
+    /// Whose share of the response pool this client's responses use. A user confined to a database uses that database's
+    /// share, and any other user uses its tenant's share. A client without a user uses the share of its IP address.
     pub fn quota_holder(&self, subject: &Subject, address: IpAddr) -> QuotaHolder {
         match subject {
             Subject::User(_) => {

@@ -20,9 +20,9 @@ pub enum GroupNameError {
         "the namespace or database does not exist for this user; a group's full name is @<namespace>.<database>:<id>"
     )]
     UnknownGroupScope,
-    /// A group was named only by its id, but the default database, to which such groups belong, is not declared yet.
-    /// Using another group scope meanwhile is unsafe: once the database is declared, the id would mean a new group
-    /// without the committed offsets.
+    /// The name is a bare group id, which refers to the default database, but that database is not declared yet. There
+    /// is no fallback to another group scope, because the group would lose its committed offsets when the database is
+    /// declared.
     #[error("groups belong to the database of --kafka-database, which is not declared; declare it")]
     NoDefaultDatabase,
 }
@@ -53,9 +53,9 @@ impl TopicNames {
             .unwrap_or(scope)
     }
 
-    /// Returns the namespace and name of the default database, if that database is not declared yet but would lie
-    /// within `scope`. Once the database is declared, it is the group scope whenever a user of `scope` gives a group id
-    /// without a scope.
+    /// Checks whether the users of `scope` lack their default group scope, because the default database is not declared
+    /// yet. If so, returns that database's namespace and name. Returns `None` if the database exists, is not
+    /// configured, or lies outside `scope`.
     pub fn undeclared_group_scope(&self, state: &CatalogState, scope: Scope) -> Option<&(String, String)> {
         self.database.as_ref().filter(|(namespace, database)| {
             state.database(namespace, database).is_none()
@@ -75,9 +75,9 @@ impl TopicNames {
         name: &'n str,
     ) -> Result<(Scope, &'n str), GroupNameError> {
         let Some((path, id)) = split(name) else {
-            // Refuse a group id without a scope while the default database is not declared. Otherwise, declaring the
-            // database later would change the id's group scope, and the group would lose its committed offsets. Plain
-            // names are exempt: no topic can be read before their database exists, so there are no offsets to lose.
+            // Refuse a bare group id while the default database is not declared. Declaring it later would change the
+            // id's group scope, and the group would lose its committed offsets. With `--kafka-plain-names` there is no
+            // such risk: clients can read no topic until that database exists, so they have no offsets to lose.
             if self.plain_database().is_none() && self.undeclared_group_scope(state, scope).is_some() {
                 return Err(GroupNameError::NoDefaultDatabase);
             }

@@ -26,8 +26,8 @@ const STRANGER_INTERVAL: u8 = 4;
 /// address.
 const LEVELS: usize = 3;
 
-/// A tenant, database or address that takes turns with others at password checks. All its waiting clients share one
-/// turn.
+/// A tenant, database or address in the round-robin of password checks. It gets one turn per round, however many of its
+/// clients are waiting.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Party {
     Tenant(Tenant),
@@ -70,9 +70,9 @@ impl AuthClient {
 /// Whether a client has authenticated before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ClientClass {
-    /// The client authenticated within the last day, or is authenticated now.
+    /// The client is authenticated now, or is remembered to have authenticated with this user name and address.
     Known,
-    /// The client is not authenticated, and has not authenticated within the last day.
+    /// The client is not authenticated, and no earlier success with its user name and address is remembered.
     Stranger,
 }
 
@@ -90,9 +90,9 @@ struct Waiter<T> {
     ticket: u64,
     class: ClientClass,
     client: AuthClient,
-    /// Three logical times, one each for the client's tenant, database and address. Each says when any client with the
-    /// same tenant, database or address last got a password check, but is never earlier than this client's arrival. The
-    /// client with the oldest time is served first.
+    /// Since when the client's tenant, database and address have each been waiting for a turn, on the queue's logical
+    /// clock. Each value starts at the client's arrival, and is reset when that tenant, database or address gets a
+    /// password check. At each level, the longest wait is served first.
     since: [u64; LEVELS],
     value: T,
 }
@@ -192,8 +192,9 @@ impl<T> Queue<T> {
         self.waiting.iter().filter(move |w| w.class == class)
     }
 
-    /// Evicts one waiting client of `class`. Picks the tenant with the most such clients, then its database with the
-    /// most, and then the address with the most. Of the clients from there, evicts the one that would be served last.
+    /// Evicts one waiting client of `class` from the busiest source. It narrows the clients down to the tenant with the
+    /// most of them, then likewise to one database and one address. It evicts the remaining client that would be served
+    /// last.
     fn drop_one(&mut self, class: ClientClass) -> Option<T> {
         let mut chosen: Vec<_> = self.of(class).collect();
         for level in 0..LEVELS {

@@ -17,7 +17,7 @@ use std::time::Duration;
 use storage::ids::DatabaseId;
 use tokio::time::Instant;
 
-/// The length of a burst. After being idle, a client may transfer this much time's worth of its quota at once.
+/// A full token bucket holds the quota's rate times this duration. An idle client may transfer that many bytes at once.
 const BURST_WINDOW: Duration = Duration::from_secs(1);
 /// A client is not throttled until its accumulated throttle delay reaches this duration. Pausing after every small
 /// request would keep such requests from being handled in batches.
@@ -51,8 +51,8 @@ pub struct AboveQuota;
 pub struct Quotas {
     catalog: Catalog,
     metrics: AuthMetrics,
-    /// Hashes a client's names into the key of its token bucket. A hash has a fixed size, whereas a client could choose
-    /// a very long client id.
+    /// Hashes the user name and client id into the key of a token bucket. Storing only the hash bounds memory, because
+    /// a client could choose a very long id.
     hasher: RandomState,
     buckets: Mutex<Buckets>,
 }
@@ -187,8 +187,8 @@ impl Quotas {
 }
 
 struct Buckets {
-    /// For each token bucket: the time at which its balance is back at zero. The bucket is full [`BURST_WINDOW`] later.
-    /// A bucket without an entry is full.
+    /// For each token bucket, the time at which the refill has paid for all bytes charged so far. The bucket is full
+    /// [`BURST_WINDOW`] after that time. A bucket without an entry is full.
     repaid: HashMap<u64, Instant>,
     swept: Instant,
 }

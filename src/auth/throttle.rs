@@ -4,7 +4,7 @@ use cluster::catalog::{Guess, WrongPasswords};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The number of consecutive wrong passwords that starts the first delay.
+/// After this many wrong passwords in a row, a client must wait before its next attempt.
 const FREE_FAILURES: u32 = 3;
 /// The first delay that repeated wrong passwords impose on further attempts, in milliseconds. Each further wrong
 /// password doubles it.

@@ -17,7 +17,7 @@ use storage::ids::DatabaseId;
 
 pub use super::access::TopicPath;
 
-/// The database of plain names, unless `--kafka-database` names another.
+/// The namespace and database in which plain topic names are looked up if `--kafka-database` is not set.
 const DEFAULT_DATABASE: (&str, &str) = ("main", "main");
 
 /// The names of the topics in which Kafka keeps its own state. The store must not have topics with these names: they
@@ -55,7 +55,8 @@ pub enum TopicAccessError {
     Forbidden,
 }
 
-/// Whether `text` is valid as the namespace, database or topic part of a full name, on a node without plain names.
+/// Whether `text` is valid as one part of `<namespace>.<database>.<topic>`. The more lenient rules of
+/// `--kafka-plain-names` are not considered.
 pub fn is_part(text: &str) -> bool {
     check_name(ObjectKind::Database, text).is_ok()
 }
@@ -111,8 +112,8 @@ impl TopicNames {
         self
     }
 
-    /// The resolver for the users of `scope`. With plain names, a user whose scope is a database resolves names in that
-    /// database.
+    /// Returns the name resolver for the users of `scope`. It differs from `self` only if plain names are enabled and
+    /// `scope` is a database: names then refer to that database instead of the default database.
     pub fn for_scope(&self, state: &CatalogState, scope: Scope) -> Cow<'_, Self> {
         let own = self.plain_database().and_then(|_| {
             let database = state.database_by_id(scope.database()?)?;

@@ -38,12 +38,11 @@ pub(crate) struct Chain {
     /// Set if the manifest that this backup leader last wrote or read is damaged, or is no longer the newest one in the
     /// bucket. The chain must then be opened again.
     pub is_broken: bool,
-    /// The instant at which the chain was opened, and the value of the backup's clock at that instant. The backup's
-    /// clock counts the total running time of all backup leaders, in milliseconds. Its current value is this value plus
-    /// the time since the instant.
+    /// The reference point of the backup's clock, which counts the total running time of all backup leaders. Holds the
+    /// instant at which this chain was opened, and the clock's reading in milliseconds at that instant.
     opened: (Instant, i64),
-    /// The time of the bucket's last manifest when the chain was opened. New manifests must have later times. This can
-    /// be later than the time of `self.point`, which falls back to an older restore point if a manifest is damaged.
+    /// The timestamp of the bucket's last manifest when the chain was opened. New manifests must have later timestamps.
+    /// `self.point` can't supply this bound, because it is an older restore point if a manifest is damaged.
     last_time_ms: i64,
 }
 
@@ -52,9 +51,9 @@ impl Chain {
         let history = loop {
             let history = History::read(bucket).await?;
             check_owner(&history.last_header, catalog)?;
-            // Repair the last manifest's second copy (its mirror), because the previous backup leader may have stopped
-            // before writing it. After a repair, read the history again. If the repair was slow, the manifest may no
-            // longer be the last one, and may even have been deleted meanwhile.
+            // Each manifest is stored twice, and the previous backup leader may have stopped between the two writes. So
+            // repair the copies of the last manifest. If a repair was needed, read the history again, because newer
+            // manifests may have been written meanwhile.
             if separate_damage(mirror::repair(bucket, history.last_number).await)? != Ok(true) {
                 break history;
             }
@@ -64,9 +63,9 @@ impl Chain {
         if let Some(damage) = &read.damage {
             tracing::warn!(%damage, "the backup continues from the last restore point that can be read");
             let name = manifest_name(history.last_number);
-            // To fence off former backup leaders, a manifest counts as valid only if its predecessor exists in the
-            // bucket. The last manifest may be missing, and be known only from a damaged duplicate. In that case, write
-            // a placeholder under its name, so that the next manifest has a predecessor.
+            // The next manifest can be written only if its predecessor exists in the bucket; this rule fences off
+            // former backup leaders. If the last manifest is missing and only its damaged second copy remains, write a
+            // placeholder under its name.
             if separate_damage(bucket.get(&name, None).await)?.is_err() {
                 bucket
                     .put(&name, vec![Bytes::from_static(b"lost")], WriteMode::Create)
@@ -156,7 +155,7 @@ impl Chain {
         }
     }
 
-    /// How long restore points are kept under the schedule of this catalog.
+    /// The retention of restore points that results from the backup schedule in `catalog`.
     pub fn keep(&self, catalog: &CatalogState) -> Keep {
         let oldest_ms = self.point.kept.first().map_or(0, |oldest| oldest.elapsed_ms);
         let scheduled_ms = catalog.last_backup_schedule().keep_ms;
@@ -210,10 +209,9 @@ impl Chain {
         }
     }
 
-    /// Writes the pending manifest, if there is one, and then its second copy. Before each write, checks that the
-    /// previous manifest still exists. The first check detects that the bucket's prefix was emptied, so another store
-    /// may be using it. The second check stops a former backup leader that was frozen until the previous manifest had
-    /// expired.
+    /// Writes the manifest that is waiting to be written, if any, and then its second copy. Fails if the previous
+    /// manifest is missing before either write. That means that an operator has emptied the bucket's prefix, or that a
+    /// newer backup leader has deleted the manifest as expired.
     pub async fn settle(&mut self) -> Result<()> {
         let Some(object) = self.pending.clone() else {
             return Ok(());

@@ -54,9 +54,9 @@ impl Backup {
         })
     }
 
-    /// Repairs the damaged objects if possible, and returns an error that names them, even after a successful repair.
-    /// Ignores objects that have expired from the backup during the check. Returns `Ok` only if no other object is
-    /// damaged.
+    /// Tries to repair the objects in `damage`, except for those that have expired since the check began. Returns `Ok`
+    /// if no unexpired object was damaged. Otherwise returns an error that names the objects, even if they were
+    /// repaired.
     async fn report_and_repair(&self, bucket: &Bucket, mut damage: Damage) -> Result<()> {
         let history = History::read(bucket).await?;
         let kept = history.kept();

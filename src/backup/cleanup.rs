@@ -22,8 +22,9 @@ pub(crate) struct CleanUp {
     /// The numbers of the manifests that must stay in the bucket. The first of them is a full manifest, which needs no
     /// earlier one.
     kept: RangeInclusive<u64>,
-    /// Whether the manifests older than those in `kept` may be deleted. False if a manifest was damaged: `kept` may
-    /// then leave out older manifests that have not expired yet.
+    /// Whether this pass may delete objects. True only if the first manifest in `kept` is older than the backup's
+    /// retention, which proves that all earlier manifests have expired. The check is needed because `kept` can omit
+    /// unexpired manifests after damage.
     may_delete: bool,
     base: u64,
     /// The data objects that the newest restore point needs, each with the size in bytes of the backup runs in it.
@@ -113,8 +114,8 @@ impl CleanUp {
             .into_iter()
             .partition(|name| name.starts_with(MIRRORS));
         delete_all(bucket, mirrors).await?;
-        // Delete manifests one by one, oldest first. This order stops a former backup leader that writes a manifest
-        // under a deleted number: it finds that the preceding manifest is gone too, and gives up.
+        // Delete manifests one by one, oldest first, because fencing relies on this order. A former backup leader may
+        // wake up and write manifest n after the real one was deleted. It then finds manifest n-1 missing, and stops.
         for name in manifests {
             bucket.delete(name).await?;
         }

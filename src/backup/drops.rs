@@ -119,10 +119,9 @@ impl Drops {
         }
     }
 
-    /// Marks a kept topic as not completely saved if it can still change. It can change until all its ranges have
-    /// confirmed that they refuse writes to it. The partitions in unconfirmed ranges are marked as lagging in
-    /// `uploaded`. The topic's namespace is added to `failed_group_scopes`, which marks its committed offsets as
-    /// unsaved.
+    /// Marks a kept topic as incompletely saved if any of its ranges has not confirmed that writes to it have stopped.
+    /// The topic's partitions in those ranges are noted as incomplete in `uploaded`. Its committed offsets may be
+    /// incomplete too, so its namespace is added to `failed_group_scopes`.
     pub fn note_lags(&self, uploaded: &mut Uploaded, failed_group_scopes: &mut Vec<u32>) {
         for kept in self.kept.iter().filter(|kept| !self.is_closed(kept)) {
             for partition in PartitionAddress::all_of(&kept.topic) {

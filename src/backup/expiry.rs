@@ -42,11 +42,11 @@ impl Keep {
     }
 }
 
-/// How many full manifests at the start of `kept` can be deleted. A restore point builds on the last full manifest at
-/// or before it. These two full manifests must therefore stay, with all later ones:
+/// How many of the oldest full manifests in `kept` can be deleted. Each restore point depends on the latest full
+/// manifest at or before it. A full manifest must therefore stay if one of these depends on it:
 ///
-/// - the last one at or before the expiry cutoff `horizon_ms`;
-/// - the last one at or before manifest number `needed`, the manifest that a restore still uses.
+/// - a restore point from the expiry cutoff `horizon_ms` on;
+/// - a manifest from number `needed` on, which is the oldest one that a restore still uses.
 pub(crate) fn expired(kept: &[FullManifest], horizon_ms: i64, needed: u64) -> usize {
     let old = kept
         .iter()

@@ -25,12 +25,11 @@ struct Until {
 }
 
 impl Until {
-    /// Whether a restore point lies within this time limit. `time_ms` is the restore point's time, and `clock_ms` is
-    /// what the wall clock showed when the restore point was made.
+    /// Whether a restore point was made at or before this limit. `time_ms` is the restore point's timestamp, and
+    /// `clock_ms` is what the wall clock showed when it was made.
     ///
-    /// The two differ if the wall clock was ahead and has been corrected. Because `time_ms` never decreases from one
-    /// restore point to the next, it then stays in the future for a while. If `time_ms` is in the future and the limit
-    /// is in the past, `clock_ms` is compared with the limit instead.
+    /// Normally `time_ms` decides. But timestamps never decrease, so they stay in the future for a while after a fast
+    /// clock was set back. For such a future timestamp, `clock_ms` decides, unless the limit is in the future too.
     fn includes(self, time_ms: i64, clock_ms: i64) -> bool {
         if self.time_ms < self.future_ms && self.future_ms < time_ms {
             clock_ms <= self.time_ms
@@ -224,7 +223,7 @@ fn check_link(previous: ManifestId, header: &Header) -> Result<()> {
     Ok(())
 }
 
-/// A time as TessariQL writes it.
+/// Formats `ms`, in milliseconds since the epoch, as a TessariQL date and time.
 pub(crate) fn datetime(ms: i64) -> String {
     format!(
         "datetime '{}'",

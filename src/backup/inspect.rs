@@ -13,7 +13,7 @@ use storage::ids::PartitionId;
 /// The offsets of one partition whose records are saved in a backup.
 #[derive(Clone, Debug)]
 pub struct SavedOffsets {
-    /// The time of the restore point, as TessariQL writes it.
+    /// The time of the restore point, in TessariQL's format for dates and times.
     pub point: String,
     /// The saved offsets, in ascending order.
     pub offsets: Vec<Range<i64>>,

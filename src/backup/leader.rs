@@ -106,7 +106,7 @@ async fn make_rounds(backup: &Arc<Backup>) {
         let result = make_round(backup, &mut leader, schedule, &requests).boxed().await;
         report(backup, &result);
         for sender in senders {
-            // Sending fails if the statement that requested the round no longer waits for the result.
+            // Ignore a send error: it means that the requester of the backup round no longer waits for the result.
             let _ = sender.send(result.clone());
         }
         backup.note_restore_point().boxed().await;
@@ -272,8 +272,8 @@ impl BackupLeader {
         }
     }
 
-    /// The expiry cutoff for restore points: the backup's clock minus its retention. The retention is read from the
-    /// current catalog, because it may have been raised during a long backup round.
+    /// The time, on the backup's clock, before which restore points have expired. The retention is read from the
+    /// current catalog, because an operator may have raised it during a long backup round.
     fn horizon_ms(&self) -> i64 {
         let keep = self.chain.keep(&self.backup.broker.catalog().view());
         keep.horizon_ms(self.chain.elapsed_ms())
@@ -283,8 +283,9 @@ impl BackupLeader {
         let mut status = self.backup.status.lock();
         status.damaged = self.maintenance.damaged.first().map(|object| object.name());
         if status.contents.manifest != self.chain.point.header.number {
-            // Never move the reported time of the newest backup back. A backup round without changes advances that time
-            // but writes no manifest, so the manifest's time may be older.
+            // The status reports up to which time the backup is complete, and that time must not go back. It can be
+            // ahead of the last manifest, because a backup round that finds no changes advances it without writing a
+            // manifest.
             let newest_ms = status.contents.newest_ms.max(self.chain.point.header.complete_ms);
             status.contents = self.chain.point.contents();
             status.contents.newest_ms = newest_ms;

@@ -18,8 +18,8 @@ use storage::ids::PartitionId;
 pub(crate) struct Chunk {
     pub bytes: Bytes,
     pub offsets: Range<i64>,
-    /// The smallest offset range that covers all batches with missing offsets, such as compacted batches and fillers.
-    /// `None` if no batch has any.
+    /// The offsets from the first to the last batch that has a gap, meaning an offset without a record. Compacted
+    /// batches and fillers have gaps. `None` if no batch has a gap.
     pub gaps: Option<Range<i64>>,
     pub last: Option<BatchStamp>,
 }
@@ -80,8 +80,8 @@ impl Run {
         let decoded: io::Result<Vec<_>> = decode_chunk(bytes).and_then(|(_, batches)| batches.collect());
         let mut batches = decoded.map_err(|_| damaged("has a batch that can't be read"))?;
         batches.retain(|batch| batch.last_offset.0 >= self.from);
-        // The first batch may be a filler that begins before this backup run, because a later upload has replaced the
-        // run's first offsets. Trim the filler so that it begins at the run's first offset, `self.from`.
+        // If a later upload has replaced the first offsets of this backup run, `self.from` is past the start of the
+        // stored batches, and may lie inside a filler. Trim that filler to begin at `self.from`.
         if let Some(first) = batches
             .first()
             .filter(|first| first.rest.is_empty() && first.base_offset.0 < self.from)

@@ -60,9 +60,8 @@ pub struct RestorePlan {
     pub id: Uuid,
     /// The catalog command that begins the restore.
     pub command: BackupCommand,
-    /// Set if an earlier topic with the same name was dropped: the time of that earlier topic's last restore point. The
-    /// operator may have meant to restore the earlier topic, because a client may have recreated the topic after the
-    /// drop.
+    /// Set if the backup also has an older, dropped topic of the same name: the time of that topic's last restore
+    /// point. The operator may have meant the older topic, unaware that a client recreated it after the drop.
     pub earlier_topic_ms: Option<i64>,
     /// The full names that the restored topics get.
     pub topics: BTreeSet<String>,

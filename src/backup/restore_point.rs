@@ -27,7 +27,8 @@ pub(crate) struct RestorePoint {
     pub partitions: BTreeMap<PartitionId, SavedPartition>,
     /// The committed offsets of each reader. They may refer to topics that the restore point lacks.
     pub readers: BTreeMap<(ScopeKey, String), ConsumerOffsets>,
-    /// The first unfinished offset of each queue partition. A queue without an entry starts where its declaration says.
+    /// The first unfinished offset of each queue partition. Without an entry, the start offset from the queue's
+    /// declaration applies.
     pub queue_starts: BTreeMap<QueuePartition, i64>,
     /// The full manifests that have not expired, oldest first.
     pub kept: Vec<FullManifest>,
@@ -48,8 +49,8 @@ pub(crate) struct SavedPartition {
     /// gap between two runs if records were deleted before the backup could save them. The gap remains until `start`
     /// advances past it.
     pub runs: Vec<Run>,
-    /// Counts how often a new upload has replaced all backup runs of the partition. The count starts when the restore
-    /// point is loaded from the bucket.
+    /// How often the whole partition was uploaded again since this restore point was loaded. A background re-upload is
+    /// discarded as outdated if this count changes while it runs.
     pub replacements: u64,
     /// The state of the clock that gives the partition's records their append times, as of the saved end offset or a
     /// little later. The ids of Redis entries depend on it.
@@ -60,7 +61,8 @@ pub(crate) struct SavedPartition {
 }
 
 impl UploadTask {
-    /// The task to upload what the bucket lacks of a partition.
+    /// Creates the task to upload a partition's unsaved records. `saved` is what the backup already has of the
+    /// partition.
     pub(crate) fn new(topic: &Topic, partition: PartitionAddress, saved: Option<&SavedPartition>) -> Self {
         let start = saved.map_or(0, |saved| saved.start);
         let compacted_end = saved.and_then(|saved| saved.compacted_end);
@@ -98,16 +100,16 @@ impl SavedPartition {
     }
 
     fn apply(&mut self, update: &PartitionUpdate) {
-        // Take the update's append clock only if the update covers the offsets up to the end of the saved partition. A
-        // background re-upload of older offsets may carry an outdated clock.
+        // Keep the saved append clock (the state that assigns append times) if the update replaces only older offsets.
+        // Such an update comes from a background re-upload, and its clock may be outdated.
         if update.replaces_to >= self.end() {
             self.clock = update.clock.clone();
         }
         let first = self.runs.partition_point(|run| run.to <= update.replaces_from);
         let kept = self.runs.partition_point(|run| run.to <= update.replaces_to).max(first);
-        // An existing backup run may extend beyond `replaces_to`, the end of the replaced offsets. Trim the run to
-        // begin there. Skip this if `replaces_to` is at or before the log start: it may then lie inside a batch, and a
-        // run must begin at a batch boundary.
+        // If the update replaces only the first part of an existing backup run, trim that part from the run. Do not
+        // trim if the replaced offsets end at or before the log start: that offset may lie inside a batch, and a run
+        // must begin at a batch boundary.
         if update.replaces_to > update.start
             && let Some(overlapped) = self.runs.get_mut(kept)
         {

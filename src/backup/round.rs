@@ -241,7 +241,9 @@ async fn upload(
     let mut ready = Vec::new();
     let mut failed = Vec::new();
     for (id, task) in tasks {
-        // A partition that was declared during the round has no entry in `starts`, and keeps its saved log start.
+        // `starts` has each partition's log start from the beginning of this backup round. If the query for it failed,
+        // count the partition's upload as failed. A partition that was created during the round has no entry, and uses
+        // the log start in its task.
         match starts.offsets.get(id).copied().unwrap_or(Some(task.start)) {
             Some(start) => ready.push((
                 task.partition,
@@ -275,10 +277,11 @@ fn waiting_topics(changes: &Manifest, catalog: &CatalogState) -> BTreeSet<TopicI
     catalog.topics().filter(waits).map(|topic| topic.id).collect()
 }
 
-/// Adds the uploaded partition updates to the manifest. The saved log starts of the topics in `waiting` do not advance.
+/// Adds the results of the uploads to the manifest `changes`. `waiting` lists the topics whose namespace is not
+/// completely backed up. Their saved log starts do not advance.
 ///
-/// Returns the partitions of those topics whose unsaved records were all deleted before the upload, so that the caller
-/// marks their backup as incomplete.
+/// Returns each partition of a `waiting` topic that lost all its unsaved records to a deletion before the upload. The
+/// caller marks the backup of these partitions as incomplete.
 fn add_updates(
     changes: &mut Manifest,
     updates: Vec<PartitionUpdate>,

@@ -160,7 +160,8 @@ impl Appender {
                 results[index] = Some(Err(AppendError::StorageQuota));
                 continue;
             }
-            // A split may have changed the range since the caller looked up the topic.
+            // Look up the partition's range again, because a split may have moved the partition since the caller's
+            // lookup.
             let current = topic.and_then(|topic| topic.partitions.get(batch.partition.index as usize));
             let range = current.copied().unwrap_or(batch.range);
             let min_in_sync = topic.and_then(|topic| catalog.min_in_sync(topic)).unwrap_or(0);

@@ -183,7 +183,8 @@ pub fn log_checkpoints(meta: &MetaStore) -> Result<Vec<(PartitionId, LogCheckpoi
 }
 
 /// Replays only the commands that raise log starts, from each range's last checkpoint on, without starting the ranges.
-/// This accounts for all segments that were deleted on purpose, so any segment file that is still missing was lost.
+/// Afterwards, `logs` no longer expects the segments that were deleted on purpose, so a missing segment file means that
+/// data was lost.
 pub fn replay_trims(host: &RangeHost, meta: &MetaStore, logs: &Logs) -> anyhow::Result<()> {
     for range in host.ranges_in_log().into_iter().filter(|range| *range != SYSTEM_RANGE) {
         host.each_command(range, range_marker(meta, range)?.as_deref(), |_, command| {

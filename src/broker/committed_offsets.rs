@@ -31,8 +31,8 @@ pub struct ConsumerOffsets {
     pub committed_offsets: BTreeMap<PartitionId, CommittedOffset>,
     /// Set only for a consumer group that has or once had members.
     pub group: Option<GroupMetadata>,
-    /// The members of the reader's consumer group. The group coordinator already limits their memory, so it is not
-    /// charged to `account`. The names in the `group` field are not charged either.
+    /// The members of the reader's consumer group. While there are any, neither they nor `group` are charged to
+    /// `account`, because the group coordinator has its own memory limit.
     pub members: MemberRows,
     /// The account that is charged for the reader's memory.
     pub account: Account,
@@ -244,8 +244,9 @@ impl OffsetTable {
                 ReaderChange::ChargeTo(_) => {}
             }
         }
-        // After a group has lost its last member, it may need more memory than its account has left. Leaving a group
-        // must never be refused, so save memory by dropping the group's protocol type.
+        // A group's metadata is charged to its account only once the last member has left, which may push the account
+        // over its limit. Leaving a group must never be refused, so shrink the metadata instead by clearing the
+        // protocol type.
         if reader.members.is_empty()
             && charge(name, &reader).1 > capacity.max(before.1)
             && let Some(group) = &mut reader.group
@@ -269,8 +270,8 @@ impl OffsetTable {
         reader.is_none() || growth(name, reader, changes) > 0
     }
 
-    /// The approximate number of bytes that any change of this reader adds to the next checkpoint. A checkpoint writes
-    /// each changed reader as a whole.
+    /// Estimates how many bytes a change to the reader `name` would add to the next checkpoint. A checkpoint rewrites
+    /// each changed reader in full, so this is the reader's size. Returns 0 if the reader is already marked as changed.
     pub(super) fn rewritten_bytes(&self, scope: ScopeKey, name: &str) -> u64 {
         if self.changed.contains(&(scope, name.to_owned())) {
             return 0;

@@ -125,7 +125,8 @@ impl Declarations {
             .ranges()
             .filter(|row| status.actual_voters(row.id, &row.voters).len() < view.replicas(row.replication));
         let ranges: Vec<_> = incomplete.map(|row| row.id).collect();
-        // On a node without peers, `live` is empty. That does not mean that members are down, so nothing is avoided.
+        // Leave the command unchanged if there is nothing to avoid. Do the same on a node without peers: its list of
+        // live members is empty, although no member is down.
         if members.is_empty() && ranges.is_empty() || live.is_empty() {
             return command;
         }

@@ -138,8 +138,8 @@ pub(crate) fn first_from(log: &PartitionLog, id: EntryId) -> Result<Offset, Read
     }
     while low < high {
         let middle = low + (high - low) / 2;
-        // If the index is damaged at `middle`, probe further to the right. If the wanted id lies beyond the damage, the
-        // search can still succeed.
+        // If a damaged index has lost the id at the midpoint of the binary search, try higher offsets instead. The
+        // search can then still find an id that lies after the damage.
         let mut probe = middle;
         let mut found = is_below(probe);
         while found.is_err() && probe < high - 1 {

@@ -41,7 +41,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use watch::Watchers;
 
-/// How long a reader waits for a replica to apply what the leader has committed.
+/// How long a read waits for a follower's replica to apply what the leader has committed.
 pub(crate) const MAX_LAG: Duration = Duration::from_millis(50);
 /// After a follower's replica has fallen behind, reads go to the leader for at least this long. Without this pause,
 /// every read would first wait in vain for a follower with a slow disk.
@@ -55,8 +55,8 @@ pub(crate) struct FollowerState {
     /// The last commit index from the leader that this replica did not apply in time, and when that was noticed.
     missed: Option<(LogIndex, Instant)>,
     lease: ReadLease,
-    /// The readers that wait for new records at this replica. The weak reference is valid as long as the leader streams
-    /// its commit index for these readers.
+    /// Shared by the reads that wait for new records at this replica. The reference can be upgraded only while the
+    /// leader is streaming its commit index to this follower.
     watchers: Weak<Watchers>,
 }
 

@@ -20,8 +20,8 @@ pub struct Hosting {
     ranges: Arc<Ranges>,
     catalog: Catalog,
     machines: MachineParts,
-    /// For each range whose state machine exists but was not passed to `add_range` yet: the state that the machine
-    /// shares with readers.
+    /// The views of the ranges that are starting. `machine` stores a range's view here, and `add_range` takes it out to
+    /// serve reads from it.
     starting: Mutex<HashMap<RangeId, Arc<RangeView>>>,
     /// For each range that is being removed from this node, the partitions whose files must be deleted. They can't be
     /// taken from the range's last checkpoint, which may lack the newest partitions.

@@ -134,9 +134,9 @@ struct Partition {
     producers: ProducerTable,
     /// The offset of the next append.
     end: Offset,
-    /// Whether the last checkpoint may have a row for this partition in its table `applied_ends`. If so, the next
-    /// checkpoint must update or delete the row. The row exists while the log extends beyond `end`, which can happen
-    /// after the log was copied from another member.
+    /// Whether the log may have extended beyond `end` at the last checkpoint, as it can after being copied from another
+    /// member. Checkpoints then store `end` in the table `applied_ends`, so the next one must update or delete that
+    /// row.
     was_ahead: bool,
 }
 
@@ -248,8 +248,8 @@ impl PartitionMachine {
         let trim = |(id, to): &(PartitionId, Offset)| match self.partitions.get(id) {
             _ if self.view.is_closed(id.topic) => None,
             Some(partition) => {
-                // Never trim beyond `partition.end`. During a replay, the log may already have records that were
-                // appended after this command, and they must stay.
+                // Never trim beyond the records that were applied before this command. During a replay, the log may
+                // already have later records, and they must stay.
                 partition.log.trim(partition.end.min(*to));
                 self.unsaved.partitions.entry(*id).or_default();
                 self.to_wake.push(*id);
@@ -341,7 +341,8 @@ impl Machine for PartitionMachine {
     }
 
     fn space_estimator(&self) -> SpaceEstimator {
-        // A handle to the range may outlive the machine, and must not keep its logs open.
+        // Use a weak reference, because the returned closure may outlive this state machine, and must not keep the
+        // partition logs open.
         let view = Arc::downgrade(&self.view);
         Box::new(move |command| space_use::estimate(&view.upgrade().unwrap_or_default(), command))
     }
@@ -438,7 +439,7 @@ impl Machine for PartitionMachine {
         let mut rows = CheckpointRows::new(self.range, marker);
         let mut ends = LogEnds::with_capacity(taken.partitions.len());
         for (id, change) in &taken.partitions {
-            // Skip partitions that were dropped after they changed. Those are handled through `dropped_partitions`.
+            // Skip a changed partition that has since been dropped. Its checkpoint rows are deleted separately.
             if let Some(partition) = self.partitions.get_mut(id) {
                 let log_end = partition.log.log_end();
                 rows.log(*id, &partition.log.checkpoint());

@@ -189,8 +189,8 @@ impl Queues {
         Ok(self.change(None, target, WindowChange::Acknowledge(all)).await?.count)
     }
 
-    /// Like [`Self::acknowledge`], but on behalf of `worker`, and for several partitions. If the worker has a session,
-    /// a partition's acknowledgements succeed only if the worker holds all of the acknowledged records.
+    /// Like [`Self::acknowledge`], but on behalf of `worker`, and for several partitions. For a Kafka share consumer, a
+    /// partition's acknowledgements succeed only if that consumer holds all of the acknowledged records.
     pub async fn acknowledge_as(
         &self,
         worker: &Worker,

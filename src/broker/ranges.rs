@@ -93,7 +93,7 @@ impl Ranges {
     }
 
     pub(super) async fn until_hosted(&self, id: RangeId) {
-        // The sender lives as long as `self`.
+        // The wait can't fail, because `self` owns the channel's sender.
         let _ = self.added.subscribe().wait_for(|()| self.get(id).is_some()).await;
     }
 
@@ -222,8 +222,7 @@ impl Ranges {
         self.remote_range_leader(self.current(PartitionId { topic: topic.id, index }).unwrap_or(known))
     }
 
-    /// The longest time between giving up on a forwarded command and the moment from which the leader is certain to
-    /// refuse it.
+    /// After this node gives up on a forwarded command, the leader may still accept the command for at most this long.
     pub fn longest_fence(&self) -> Duration {
         self.forward.leases().longest_fence()
     }

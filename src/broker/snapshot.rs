@@ -92,8 +92,9 @@ impl Transfer {
         let mut retries = 0;
         while log.log_end() < to {
             let at = log.log_end();
-            // If this node knows that the topic was dropped, skip its records instead of fetching them. The snapshot
-            // may still list such a topic, because the range may need this replica's vote to commit the drop.
+            // If the catalog says that the topic was dropped, skip its records instead of fetching them. The snapshot
+            // lists the topic until the range has committed the drop too, and the range may have no quorum for that
+            // until this replica has caught up.
             let chunk = if (self.parts.was_dropped)(log.id().topic) {
                 Some(PartitionLog::empty_chunk(to))
             } else {
@@ -123,8 +124,8 @@ impl Transfer {
                 self.save_progress()?;
             }
         }
-        // The log may already extend past the snapshot's end, if an interrupted transfer of a newer snapshot has
-        // appended records to it.
+        // Take the log start and the leader epochs from the snapshot. But keep the log's own epochs if it extends past
+        // the snapshot's end, as it can after an interrupted transfer of a newer snapshot.
         if log.log_end() == to {
             log.finish_transfer(wanted.log_start, wanted.epochs.clone());
         } else {

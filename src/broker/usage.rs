@@ -23,11 +23,12 @@ pub(super) struct UsageMeter {
 }
 
 struct AveragingWindow {
-    /// The term in which this node leads the range (`None` if it does not lead), and the id of the child of the range's
-    /// last split. A change of either restarts the traffic measurement.
+    /// This node's term as the range's leader (`None` on a follower), and the id of the range's newest child. They are
+    /// kept to restart the traffic measurement after a change of leader or a split.
     leadership: (Option<u64>, u32),
     begun: Instant,
-    /// The bytes that clients had written and read when the window began, for each partition that had any traffic.
+    /// Each partition's total of bytes written and read by clients, at the start of this averaging period. Partitions
+    /// without any traffic have no entry.
     totals: HashMap<PartitionId, u64>,
 }
 

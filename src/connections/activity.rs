@@ -12,7 +12,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The value of `eviction_guards` that marks a connection as evicted.
+/// A connection's count of eviction guards is set to this value once the port has evicted the connection to make room
+/// for a new one.
 const EVICTED: usize = usize::MAX;
 
 /// The progress of one connection, for enforcing timeouts. Each time field holds the milliseconds since the connection
@@ -41,8 +42,8 @@ pub struct ConnectionActivity {
     request_memory: AtomicUsize,
     /// Whether a request is running whose duration the client controls, such as a fetch that waits for records.
     long_poll: AtomicBool,
-    /// The bytes of request memory that the connection held at the last call of [`Self::withheld_memory`]. It is 0 if
-    /// the connection was then neither in a long poll nor writing a response.
+    /// The previous sample of [`Self::withheld_memory`]: the bytes of request memory that the connection held during a
+    /// long poll or while writing a response. It is kept to filter out brief peaks.
     withheld: AtomicUsize,
     request: AtomicU64,
     open: AtomicUsize,
@@ -133,7 +134,7 @@ impl ConnectionActivity {
 
     /// Counts bytes that have arrived.
     pub fn received(&self, bytes: usize) {
-        // Only one task writes these counters.
+        // A separate load and store is enough, because only one task writes the byte counters.
         let add = |counter: &AtomicU64| counter.store(counter.load(Relaxed) + bytes as u64, Relaxed);
         add(&self.arrived);
         add(&self.bytes_in);
@@ -249,8 +250,8 @@ impl ConnectionActivity {
         now.min(self.withheld.swap(now, Relaxed))
     }
 
-    /// Protects the connection from eviction until the guard is dropped. Returns `None` if the connection was already
-    /// evicted, in which case its client would get no response.
+    /// Keeps a full port from evicting this connection until the guard is dropped. Returns `None` if the connection was
+    /// already evicted, and so can't send another response.
     pub fn prevent_eviction(self: &Arc<Self>) -> Option<EvictionGuard> {
         let add = |guards| (guards != EVICTED).then(|| guards + 1);
         self.eviction_guards.fetch_update(Relaxed, Relaxed, add).ok()?;

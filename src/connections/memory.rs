@@ -110,8 +110,8 @@ pub struct BytePermit {
     bytes: usize,
     permits: Option<OwnedSemaphorePermit>,
     shares: SharePermits,
-    /// Set if this permit exceeds the pool's budget, which only one permit may do at a time. `permits` then covers
-    /// fewer than `bytes`.
+    /// The right to exceed the pool's budget, which only one `BytePermit` has at a time. While it is set, `bytes` grows
+    /// without taking more from the pool.
     overdraft: Option<OwnedSemaphorePermit>,
 }
 
@@ -218,7 +218,8 @@ impl BytePool {
                     self.free.clone().acquire_many_owned(count).await,
                 )
             };
-            // The semaphores are never closed. If they were, requests would proceed without a limit instead of failing.
+            // Wait for the bytes to become free, or for the right to exceed the budget, whichever comes first. Neither
+            // wait can fail, because the semaphores are never closed.
             tokio::select! {
                 biased;
                 (of_shares, Ok(more)) = Box::pin(within) => permit.add(of_shares, more),

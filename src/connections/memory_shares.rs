@@ -44,7 +44,8 @@ impl ShareTable {
         })
     }
 
-    /// The shares of the memory budget that limit `holder`. No share limits a client without a user.
+    /// The semaphores that limit how much `holder` may take from a memory pool of `budget` bytes. Anonymous clients get
+    /// none, so only the pool's size limits them.
     pub fn shares(&self, holder: QuotaHolder, budget: usize) -> Shares {
         let holders = match holder {
             QuotaHolder::Database(tenant, _) => [Some(holder), Some(QuotaHolder::Tenant(tenant))],
@@ -95,8 +96,9 @@ impl SharePermits {
         for pair in self.0.iter_mut().zip(other.0) {
             match pair {
                 (Some(own), Some(more)) if Arc::ptr_eq(own.semaphore(), more.semaphore()) => own.merge(more),
-                // The two permits come from different shares if the user was dropped during its request. They can't be
-                // merged, so the bytes of `other` are returned to its share.
+                // Permits of different semaphores can't be merged, so release the permit of `other`. This happens if a
+                // user is deleted during a request, so that the request's later bytes are charged to another share of
+                // the memory pool.
                 (Some(_), _) => {}
                 (none, more) => *none = more,
             }

@@ -173,7 +173,7 @@ impl Port {
     /// [`PortLimits::drain`].
     pub async fn stop(mut self) {
         self.accepting.abort();
-        // The listener is closed once the task has ended.
+        // Wait for the aborted accept task to end, because only then is the listening socket closed.
         let _ = (&mut self.accepting).await;
         self.connections.close();
         self.stopping.cancel();
@@ -289,7 +289,8 @@ impl<P: Protocol> Listener<P> {
                 if !self.acceptor.is_tls()
                     && let ClientStream::Plain(plain) = &stream
                 {
-                    // Best effort: the socket may accept only part of the response.
+                    // Tell the client that the port is full. A failed or partial send is ignored, because the
+                    // connection is closed anyway.
                     let _ = SockRef::from(plain).send(P::FULL);
                 }
                 return;
@@ -387,11 +388,11 @@ fn configure_socket(stream: &TcpStream, send_buffer: Option<usize>) -> io::Resul
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
     if let Some(bytes) = send_buffer {
-        // Linux doubles the requested buffer size, to leave room for its own bookkeeping.
+        // Linux reserves twice this size, to leave room for its own bookkeeping.
         socket.set_send_buffer_size(bytes)?;
     }
-    // Without this option, the kernel accepts no more bytes until a third of the send buffer is free, and a slow reader
-    // looks like a stopped reader.
+    // Limit the unsent bytes, so that the socket becomes writable soon after the client reads. By default, a third of
+    // the send buffer must drain first, and a slow client would be disconnected as stalled.
     #[cfg(target_os = "linux")]
     socket.set_tcp_notsent_lowat(super::limits::UNSENT_BYTES)?;
     let keepalive = TcpKeepalive::new()

@@ -80,7 +80,8 @@ async fn read_header(stream: &mut TcpStream) -> Result<Option<ProxiedAddress>, P
                 stream.read_exact(&mut buffer[taken..length]).await?;
                 return Ok(client);
             }
-            // All peeked bytes belong to the header. Consume them, so that the next peek waits for more.
+            // The header is incomplete, so all bytes peeked so far belong to it. Consume them, so that the next peek
+            // waits for new bytes.
             Err(proxy_header::Error::BufferTooShort) => taken += stream.read_exact(&mut buffer[taken..arrived]).await?,
             _ => break,
         }

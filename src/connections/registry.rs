@@ -202,8 +202,8 @@ impl ConnectionRegistry {
             }
         }
         let mut tenants: Vec<_> = by_account.into_values().collect();
-        // If a namespace exceeds its share, all its databases count as exceeding theirs. Begin with the database that
-        // has the most connections.
+        // Close connections first in the database that has the most. If a namespace exceeds its share of connections,
+        // all its databases are candidates, and this order spares those that have few.
         tenants.sort_by_key(|connections| Reverse(connections.len()));
         for connections in &mut tenants {
             connections.sort_by_cached_key(|(activity, _)| (activity.open() > 0, activity.evictable_since()));

@@ -19,7 +19,7 @@ use storage::ids::DatabaseId;
 /// large ones hold.
 pub const SMALL_RESPONSE_BYTES: usize = 128 << 10;
 
-/// A set of clients whose responses share one memory quota.
+/// A set of clients that together may use one share of a memory pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum QuotaHolder {
     /// The clients without a user that connect from this address.
@@ -54,8 +54,8 @@ pub struct ResponsePool {
     quotas: Mutex<HashMap<QuotaHolder, Weak<SizeClasses>>>,
 }
 
-/// The pools that each response of one connection is charged to, narrowest first: for example its database's quota, its
-/// tenant's quota, and the node's whole response pool.
+/// The memory limits that each response of one connection counts against, narrowest first: for example its database's
+/// share of the response pool, its tenant's share, and the whole pool.
 #[derive(Clone)]
 pub(super) struct ResponseQuota(Vec<Arc<SizeClasses>>);
 
@@ -63,8 +63,8 @@ pub(super) struct ResponseQuota(Vec<Arc<SizeClasses>>);
 #[derive(Default)]
 pub(super) struct ResponsePermit(Vec<Taken>);
 
-/// The memory that a response has reserved, and the quota that it was charged to. The charge stays with that quota even
-/// if the connection then authenticates as another user.
+/// The memory that a response has taken from the response pool, or from one share of the pool. The memory stays charged
+/// there even if the connection then authenticates as another user.
 struct Taken {
     from: Arc<SizeClasses>,
     small: BytePermit,
@@ -105,8 +105,8 @@ impl ResponsePool {
         self.all.large.try_take(bytes)
     }
 
-    /// The memory for records that the Kafka clients of `holder` fetch. These records count against the same quota as
-    /// the holder's other responses.
+    /// Returns the memory pool for the records that the Kafka clients of `holder` fetch. These records count against
+    /// the same share of the response memory as the holder's other responses.
     pub fn for_fetches(&self, holder: QuotaHolder) -> BytePool {
         self.all.large.for_holder(holder)
     }
@@ -114,7 +114,8 @@ impl ResponsePool {
     /// True if a response waits for memory, or had to be shortened within the last two seconds.
     pub fn is_contended(&self) -> bool {
         let quotas = self.quotas.lock();
-        // Check the quotas as well as the whole pool: a tenant's responses also wait if only its own quota is used up.
+        // Check each share of the pool as well: a tenant's responses wait once its share is used up, even if the pool
+        // has free memory.
         self.all.is_contended()
             || quotas
                 .values()
@@ -122,7 +123,8 @@ impl ResponsePool {
                 .any(|quota| quota.is_contended())
     }
 
-    /// The quotas from which the responses of `holder` take their memory.
+    /// Returns the memory limits for the responses to the clients in `holder`. A database has three: its own share of
+    /// the pool, its tenant's share, and the whole pool. A tenant or an address has two: its share and the whole pool.
     pub(super) fn quota(&self, holder: QuotaHolder) -> ResponseQuota {
         let mut chain = match holder {
             QuotaHolder::Database(tenant, _) => self.quota(QuotaHolder::Tenant(tenant)).0,
@@ -146,7 +148,7 @@ impl ResponsePool {
 impl ResponseQuota {
     /// Grows `permit` to at least `bytes`, waiting until enough memory is free. `most` is the largest size that the
     /// response may reach. If `bytes` exceeds [`SMALL_RESPONSE_BYTES`], the permit grows to `most` at once, as far as
-    /// the quota allows.
+    /// the client's share of the pool allows.
     pub async fn grow(&self, permit: &mut ResponsePermit, bytes: usize, most: usize) {
         let reserved_bytes = permit.bytes();
         if bytes <= reserved_bytes {

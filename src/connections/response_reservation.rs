@@ -34,8 +34,8 @@ pub enum NoMemory {
 #[debug("ResponseReservation")]
 pub struct ResponseReservation {
     source: Option<(Arc<ResponsePool>, QuotaHolder)>,
-    /// The memory quota that this response counts against. It is looked up on first use, because most responses are too
-    /// small to need one.
+    /// The shares of the response pool that this response counts against. They are looked up on first use, because most
+    /// responses are too small to take memory from the pool.
     quota: OnceLock<ResponseQuota>,
     reserved: Mutex<Reserved>,
 }
@@ -47,7 +47,7 @@ struct Reserved {
 }
 
 impl ResponseReservation {
-    /// Creates an empty reservation that takes its memory from the quota of `holder`.
+    /// Creates an empty reservation that takes its memory from `holder`'s share of `pool`.
     pub fn new(pool: &Arc<ResponsePool>, holder: QuotaHolder) -> Self {
         Self {
             source: Some((pool.clone(), holder)),

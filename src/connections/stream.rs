@@ -23,7 +23,7 @@ pub async fn send_last(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), respo
         stream.shutdown().await?;
         tokio::io::copy(&mut stream.take(DRAIN_INPUT_BYTES), &mut tokio::io::sink()).await
     };
-    // The client may have disconnected.
+    // Ignore errors and the timeout: the client may have disconnected, and the connection is closed anyway.
     let _ = tokio::time::timeout(DRAIN_INPUT_TIME, sent).await;
 }
 

@@ -84,8 +84,10 @@ impl DeadLetterFormat {
         }
     }
 
-    /// Encodes dead letters for as many records of `found` as fit into one batch. Returns the batch (`None` if there
-    /// are no records), and the offset of the first record that was left out. Can take long.
+    /// Encodes dead letters for as many records of `found` as fit into one batch. This can take long.
+    ///
+    /// Returns the batch, or `None` if no record was encoded. Also returns the offset of the first record that did not
+    /// fit, or `i64::MAX` if all records fit.
     pub fn encode(&self, found: &Records) -> Result<(Option<AppendBatch>, i64), QueueError> {
         let mut builder = BatchBuilder::new().append_time(self.now_ms);
         if matches!(self.layout, Layout::Message { .. }) {

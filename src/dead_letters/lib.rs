@@ -32,8 +32,7 @@ const PARALLEL_PARTITIONS: usize = 16;
 /// How long one attempt to write a partition's dead letters may take.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The pause before the next attempt, after an attempt in which writing and archiving dead letters succeeded for no
-/// partition.
+/// How long the writer pauses before it retries, if it has made no progress in any partition.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Why dead letters were not written. The writer retries after every error.
@@ -150,9 +149,9 @@ impl DeadLetterWriter {
         payer: DatabaseId,
     ) -> Result<Vec<std::ops::Range<i64>>, DeadLetterError> {
         let queues = &self.broker.queues;
-        // Dead letters count against the database's write quota, but are not throttled: the write fails only if the
-        // database is far above its quota. A producer that runs at the quota keeps the throttle delay above zero, so
-        // throttled dead letters could wait forever.
+        // Dead letters count against the database's write quota, but the writer does not wait for the throttle delay. A
+        // producer that uses the whole quota keeps that delay above zero, so the wait might never end. Instead, the
+        // write fails if the database is far above its quota.
         if self.auth.quotas.admit_database(payer).is_err() {
             return Err(DeadLetterError::AboveQuota);
         }

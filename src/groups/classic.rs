@@ -64,8 +64,8 @@ pub(crate) struct ClassicGroup {
     pub(crate) subscriptions: Option<Vec<Bytes>>,
     /// Whether the group must be stored before the next response: it has a new generation, assignment or static member.
     pub(crate) is_unsaved: bool,
-    /// The members that were removed since the group was last written to storage. `None` until this coordinator has
-    /// stored the whole group.
+    /// The ids of removed members that the next write must delete from storage. `None` before this coordinator's first
+    /// write, which replaces the whole stored group and so needs no such list.
     unsaved_removals: Option<Vec<Arc<str>>>,
     /// The deadline for members to rejoin. After it, the rebalance continues without those that have not.
     pub(crate) join_deadline: Millis,
@@ -74,12 +74,12 @@ pub(crate) struct ClassicGroup {
     /// When to call [`ClassicGroup::tick`] next: a lower bound of all deadlines.
     pub(crate) wake: Millis,
     pub(crate) bytes: usize,
-    /// The group's size in bytes when it was last stored in full. During a rebalance the group shrinks, but this size
-    /// stays charged to the memory limit. So the group can always grow back to it.
+    /// The group's size in bytes when it was last stored in full. At least this much stays charged to the memory limit.
+    /// A rebalance clears the assignments, and this charge keeps their memory reserved for the new ones.
     stored_bytes: usize,
     /// Responses to waiting requests. The coordinator takes and sends them after each operation on the group.
     pub(crate) effects: Vec<GroupEffect>,
-    /// Members that were removed. The caller takes them after each step and logs them.
+    /// Members that were removed. The coordinator takes and logs them after each request or timer.
     pub(crate) removed: Vec<RemovedMember>,
 }
 
@@ -93,8 +93,8 @@ pub(crate) struct PendingMember {
 }
 
 impl PendingMember {
-    /// The group's next deadline for this unused member id: when rebalances stop waiting for it or, once that has
-    /// passed, when the id becomes invalid.
+    /// The next time at which the group must check this pending member id. That is first the time at which rebalances
+    /// stop waiting for the client, and then the time at which the id expires.
     fn next(&self, now: Millis) -> Millis {
         if self.awaited > now {
             self.awaited.min(self.deadline)

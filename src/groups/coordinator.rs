@@ -291,8 +291,8 @@ impl Coordinator {
         };
         self.broker.committed_offsets.read_barrier(scope).await?;
         let metadata = self.stored_metadata(group_scope, &address.group);
-        // Check the leadership again. If this node has lost its replica of the coordinator range meanwhile, the lookup
-        // wrongly finds no group.
+        // Check again that this node is the coordinator. If it has lost its replica of the coordinator range meanwhile,
+        // `stored_metadata` has returned `None` even for a group that exists.
         self.placement.term(group_scope)?;
         Ok(GroupLookup::Stored(metadata))
     }
@@ -350,7 +350,7 @@ impl Coordinator {
         for response in responses {
             let (GroupEffect::Joined(waiter, _) | GroupEffect::Synced(waiter, _)) = &response;
             if let Some(waiting) = live.waiting.remove(waiter) {
-                // An error means that the client has closed its connection.
+                // Ignore a failed send: the client has disconnected, and no longer needs the response.
                 let _ = waiting.send((response, durable.clone()));
             }
         }
@@ -387,9 +387,9 @@ impl Coordinator {
             Tenant::Namespace(id) => id.0 as usize % RESOLVERS,
         };
         self.spawn("group-subscriptions", async move {
-            // The semaphores are never closed.
+            // Acquiring the permit can't fail, because the semaphore is never closed.
             let _permit = resolvers[resolver].acquire().await;
-            // The job fails only if the node is stopping.
+            // Give up if the topic lookup fails or the coordinator is gone. Both happen only when the node stops.
             let (Ok(topics), Some(me)) = (storage::threads::blocking(|| job.run()).await, me.upgrade()) else {
                 return;
             };

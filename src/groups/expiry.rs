@@ -35,8 +35,9 @@ pub(super) async fn run(coordinator: Weak<Coordinator>) {
         let changed =
             catalog.wait_for(|now| (!now.has_topics_of(&checked) || !now.has_databases_of(&checked)).then_some(()));
         let has_changed = tokio::time::timeout(interval, changed).await.is_ok();
-        // Check again soon after a topic or database is dropped, and then at growing intervals. Removing its committed
-        // offsets can take a while, so the first check may miss groups that end up without offsets.
+        // Dropping a topic or database deletes its committed offsets, which can leave groups without any. Such groups
+        // may then expire. Deleting the offsets takes a while, so look for expired groups soon after the catalog has
+        // changed, and then again at growing intervals.
         interval = if has_changed {
             CHANGE_PAUSE
         } else {

@@ -43,7 +43,7 @@ impl Coordinator {
             };
             match self.list_group_scope(group_scope, &from, most).await {
                 Ok(groups) => listed.extend(groups.into_iter().filter(|row| only.is_none_or(|id| *id == *row.group))),
-                // Skip the group scope: another node coordinates it, possibly since just now.
+                // Skip a group scope that another node coordinates.
                 Err(GroupError::NotCoordinator) => {}
                 // The group scope has no stored groups, or too few voters of its coordinator range are alive to elect a
                 // coordinator. Skip it, and list the other groups.

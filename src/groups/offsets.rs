@@ -125,8 +125,8 @@ impl Coordinator {
             .local_reader(scope, &reader_name(&address.group), select)
     }
 
-    /// Whether a commit from a client outside the group looks like an offset reset. It does if the group has had
-    /// members, or if the commit moves an offset back.
+    /// Whether a commit from a non-member looks like an administrator's offset reset, rather than the progress of a
+    /// consumer that assigns its own partitions. True if the group has had members, or if an offset moves back.
     pub fn is_reset(&self, address: &GroupAddress, commits: &[PartitionCommit]) -> bool {
         let is_reset = |stored: &ConsumerOffsets| {
             let moves_back = |commit: &PartitionCommit| {

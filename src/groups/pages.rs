@@ -21,8 +21,8 @@ use proto::{GroupPage, GroupPageQuery, PartitionOffset, peer_request::Request, p
 use std::collections::VecDeque;
 use storage::ids::{NodeId, PartitionId};
 
-/// A page of the group list is full once the committed offsets and topics of its groups add up to this number. Such a
-/// page takes about 1 MiB. Its last group may take it over the limit.
+/// Limits the size of a page of the group list. Groups are added to a page until their number of committed offsets plus
+/// their number of topics reaches or exceeds this value. A full page takes about 1 MiB.
 const PAGE_OFFSETS: usize = 50_000;
 
 /// The database, the namespace or the store that a group belongs to.

@@ -231,7 +231,7 @@ pub enum GroupState {
     Assigning,
     /// KIP-848: at least one member has not reached its target assignment yet.
     Reconciling,
-    /// Every member can get its assignment.
+    /// No rebalance is in progress: the assignment of every member is settled.
     Stable,
     /// The group does not exist.
     Dead,

@@ -18,8 +18,8 @@ use std::time::Duration;
 /// session timeout.
 const CONFIRMATION_LIFETIME: Millis = 1_000;
 /// If this node can't confirm for this many milliseconds that it leads a coordinator range, it removes the range's
-/// groups from memory. Without a confirmation it refuses heartbeats. If it kept the groups, the sessions of healthy
-/// consumers would therefore expire.
+/// groups from memory. This stops their session timers. Otherwise healthy consumers would time out, because the node
+/// refuses their heartbeats while its leadership is unconfirmed.
 const MAX_UNCONFIRMED_MS: Millis = 2_000;
 /// The pause before a new coordinator retries loading its groups.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);

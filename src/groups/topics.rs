@@ -41,7 +41,7 @@ impl Subscription {
 /// A topic of a subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SubscribedTopic {
-    /// The name that the member uses.
+    /// The topic's name in the form (full, short or plain) by which the group member subscribes to it.
     pub(crate) name: String,
     pub(crate) partitions: u32,
 }

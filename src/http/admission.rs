@@ -1,9 +1,10 @@
 //! Keeps connections of the HTTP port available for health checks, metrics and the store's owners.
 //!
 //! At its connection limit, the port makes room for a new connection by evicting one that is not running a script. To
-//! ensure that such a connection exists, scripts may run on at most two thirds of the port's connections. The
-//! connection limit for one client address is higher than two thirds. So an address that has reached its limit also has
-//! a connection that runs no script.
+//! ensure that such a connection exists, scripts may use at most two thirds of the connection limit.
+//!
+//! Eviction also works when one client address reaches its own connection limit. That limit is higher than the limit on
+//! scripts, so at least one of the address's connections runs no script.
 //!
 //! Each database may use only a share of the limit on running scripts.
 

@@ -60,7 +60,7 @@ struct Encoded {
 impl RecordDecoder {
     /// Creates a decoder. It connects to the registry only at its first request.
     pub fn new(config: &RegistryConfig, names: TopicNames) -> Result<Self, ConfigError> {
-        // No retries: a person is waiting for the page, and can try again.
+        // Do not retry failed requests to the registry: the console's user is waiting, and can reload the page.
         let timing = Timing {
             request: DECODE_TIMEOUT,
             attempts: 1,

@@ -177,7 +177,7 @@ async fn read_metrics(
     let reserved = memory.reserve(shared.metrics_bytes.load(Relaxed)).await;
     reserved.map_err(|error| response::refusal(ql::Code::Unavailable, &error.to_string()))?;
     let context = shared.clone();
-    // Print on a blocking thread: with many partitions, printing takes several milliseconds.
+    // Format the metrics on a blocking thread: with many partitions, that takes several milliseconds.
     let printed = storage::threads::blocking(move || {
         metrics::print(&[Box::new(move |to| {
             let named = shared.named_collectors.iter().filter(|_| sees_names);

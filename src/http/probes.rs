@@ -27,7 +27,7 @@ pub(super) async fn ready(State(shared): State<Arc<HttpContext>>, RawQuery(query
     };
     match (shared.ready)(wanted) {
         Ok(None) => response::ok_status("ready"),
-        // The node takes requests, but some may fail.
+        // A warning means that some requests may fail. The node still counts as ready.
         Ok(Some(warning)) => {
             let body = serde_json::json!({ "status": "ready", "warning": warning });
             response::json(StatusCode::OK, &body)

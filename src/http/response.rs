@@ -76,7 +76,7 @@ pub(super) fn json(status: StatusCode, value: &impl Serialize) -> Response {
     let json = HeaderValue::from_static("application/json");
     match serde_json::to_vec(value) {
         Ok(body) => (status, [(header::CONTENT_TYPE, json)], body).into_response(),
-        // This can't happen: every value has string keys and finite numbers.
+        // Serializing can't fail in practice, because our responses have only string keys and finite numbers.
         Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
     }
 }

@@ -208,7 +208,8 @@ pub(super) async fn discard(mut body: Body) {
     let _ = timeout(DISCARD_TIMEOUT, discarded).await;
 }
 
-/// A guard that reports a disconnect of the client if it is dropped while the script still runs.
+/// Detects that a client has disconnected while its script runs. The server then drops the request's future, and this
+/// guard with it. The guard records the disconnect in the request's `Origin`.
 struct WaitingClient {
     origin: Origin,
     /// When the client began to wait for the script's result. `None` once the script has ended.
@@ -238,15 +239,15 @@ async fn run(
     };
     let _running = InProgress::new(&shared.metrics.scripts_running, 1);
     let scripts = shared.scripts.clone();
-    // If the client disconnects, the server drops this future. This guard then cancels `caller.disconnected`.
+    // Tell the running script if its client disconnects. The server then drops this future, and dropping the guard
+    // cancels the token `caller.disconnected`.
     let _connected = caller.disconnected.clone().drop_guard();
     let mut waiting = WaitingClient {
         origin: Origin::current(),
         since: Some(Instant::now()),
     };
-    // Run the script in a separate task, so that a disconnect of the client does not cancel it midway. If the
-    // disconnect suggests that the client has given up on the request (`Origin::is_late`), the script's further changes
-    // are refused.
+    // Run the script in a separate task, so that it is not cancelled midway if the client disconnects. Its remaining
+    // writes are still refused if the client seems to have timed out (see `Origin::is_late`).
     let script = Bytes::from_owner(ChargedBytes {
         bytes: script,
         _permit: permit,

@@ -197,8 +197,9 @@ impl Protocol for HttpPort {
             );
         let mut connection = pin!(connection);
         let origin = Origin::current();
-        // Shut the connection down when this member's tenure ends. Poll the connection first, so that a health check
-        // that has already arrived still gets its response.
+        // Shut the connection down if this member was frozen or cut off (its tenure has ended), because the client may
+        // have moved to another member. Poll the connection first, so that a health check that has already arrived
+        // still gets its response.
         let ended = tokio::select! {
             biased;
             ended = self.stopping.run_until_cancelled(connection.as_mut()) => ended,

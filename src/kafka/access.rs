@@ -78,8 +78,8 @@ impl<'s> Access<'s> {
         self.permissions.as_ref().is_some_and(|s| s.may(action, on))
     }
 
-    /// Whether the caller may list all groups of `group_scope`. As in Kafka, a grant to describe the cluster allows
-    /// this for the caller's own group scope.
+    /// Whether a grant lets the caller list all groups of `group_scope`. As in Kafka, a grant to describe the cluster
+    /// does, but only for the scope to which the caller's own groups belong. The caller's role is not considered.
     pub(crate) fn may_list_groups(&self, group_scope: Scope) -> bool {
         self.permissions.is_some_and(|permissions| {
             permissions.has_store_grant(Action::Describe)
@@ -107,8 +107,9 @@ impl<'s> Access<'s> {
         })
     }
 
-    /// Whether an invalid topic name is reported as invalid rather than as unknown. Always true without plain names.
-    /// With plain names, true only for Metadata and the config requests, because Kafka validates names in those.
+    /// Whether an invalid topic name gets the error "invalid topic" instead of "unknown topic". If clients use plain
+    /// topic names, this follows Kafka, which reports invalid names only for Metadata and the config requests.
+    /// Otherwise it is always true.
     fn reports_invalid(&self) -> bool {
         use ApiKey::{AlterConfigs, DescribeConfigs, IncrementalAlterConfigs, Metadata};
         let is_validated = matches!(
@@ -162,8 +163,8 @@ impl<'s> Access<'s> {
         Ok(topic)
     }
 
-    /// The name under which a response lists a topic that the request did not name. `None` if this caller has no name
-    /// by which to refer to the topic.
+    /// The name to show for a topic in a listing, such as Metadata for all topics. `None` if the caller can't address
+    /// the topic by name. With plain names, that applies to the topics of other databases.
     pub(crate) fn listed_name(&self, topic: &Topic) -> Option<TopicName> {
         let name = self.names.listed_name(topic)?;
         Some(TopicName(StrBytes::from_string(name)))
@@ -235,7 +236,7 @@ impl<'s> Access<'s> {
         })
     }
 
-    /// The scope of the caller's user.
+    /// The database, namespace or store to which the caller's user belongs.
     pub(crate) fn scope(&self) -> Scope {
         self.permissions
             .map(|permissions| permissions.scope())
@@ -249,7 +250,8 @@ impl<'s> Access<'s> {
             .unwrap_or_default()
     }
 
-    /// The topics that the caller has a name for, including those for which it has no permission.
+    /// All topics that the caller can address by name. With plain names, these are the topics of one database.
+    /// Permissions are not checked.
     pub(crate) fn named_topics(&self) -> impl Iterator<Item = &'s Arc<Topic>> {
         self.state.topics().filter(|topic| self.names.reaches(topic))
     }

@@ -132,7 +132,7 @@ impl SaslState {
     }
 
     /// Records a successful authentication. Returns its lifetime in milliseconds, 0 if unlimited. Returns `None` if the
-    /// connection belongs to another user and must close.
+    /// client has reauthenticated as a different user. The connection must then be closed.
     pub(crate) fn succeeded(&self, subject: Subject, now: Instant) -> Option<i64> {
         let mut stage = self.stage.lock();
         let is_same = |before: &Principal| matches!(&subject, Subject::User(user) if user.id == before.id);

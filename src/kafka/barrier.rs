@@ -52,8 +52,9 @@ fn is_complete(call: &KafkaCall, response: &[u8]) -> Option<bool> {
         ApiKey::Metadata => {
             let topics = MetadataResponse::decode(body, call.version).ok()?.topics;
             let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
-            // Clients send a Metadata request without topics to find the controller. Count the response as incomplete,
-            // so that the connection is closed and the client asks another member.
+            // A client that asks for no topics is looking for the controller, which a member without a majority can't
+            // name reliably. Treat such a response as incomplete, so that the client is disconnected and asks another
+            // member.
             !topics.is_empty() && topics.iter().all(|t| t.error_code == 0) && partitions.all(|p| p.error_code == 0)
         }
         ApiKey::FindCoordinator => {

@@ -141,8 +141,8 @@ pub(crate) struct KafkaPeer {
     pub remote: SocketAddr,
     /// The local address that the client connected to.
     pub local: SocketAddr,
-    /// The listener that the client connected to. A forwarded request has the default listener, because its response
-    /// names no addresses.
+    /// The listener that the client connected to, which determines the broker addresses in responses. For a request
+    /// that another member has forwarded, it is a placeholder: such responses contain no addresses.
     pub listener: Listener,
     pub authentication: SaslState,
     /// Cancelled when the authenticated user is dropped or changed.
@@ -151,8 +151,8 @@ pub(crate) struct KafkaPeer {
     pub disconnected: CancellationToken,
     /// The permission denials of this connection that are already in the audit log, so that repeats are not logged.
     pub refusals: RepeatFilter,
-    /// The version of the catalog's permissions at the running request's first denial; `None` if nothing was denied.
-    /// With it, the node can check whether the denial was based on outdated permissions.
+    /// Set when the running request is first denied access: the version of the catalog's permissions at that moment.
+    /// Before it responds, the node uses it to check that the denial was not based on outdated permissions.
     pub denied_at_version: Mutex<Option<u64>>,
     /// The record batches of this connection that were refused and must be sent again. Batches pipelined behind them
     /// get a retriable error, so that the producer resends them all in order.
@@ -205,7 +205,7 @@ impl KafkaCall {
         self.catalog().view()
     }
 
-    /// The caller's share of the memory for fetched records.
+    /// The memory pool for the records in fetch responses, limited to the caller's share.
     pub fn fetch_memory(&self) -> BytePool {
         let holder = self.shared.auth.quota_holder(&self.subject, self.peer.remote.ip());
         self.shared.responses.for_fetches(holder)

@@ -75,7 +75,8 @@ struct Request {
     hold: RequestResources,
     /// The body is a SASL token without a request header.
     bare_token: bool,
-    /// Dropped when the request has run. The connection's read loop waits for that before it reads the next frame.
+    /// Set if the connection must not read its next frame until this request has run, as during authentication.
+    /// Dropping the sender lets reading continue.
     running: Option<oneshot::Sender<()>>,
 }
 
@@ -173,8 +174,8 @@ async fn read<R: AsyncRead + Unpin>(
             Err(error) => return error,
         };
         activity.request_arrived();
-        // A connection reads at most `budget` bytes of requests ahead of its responses. A larger frame counts as
-        // exactly `budget`, so it is accepted once no other request is outstanding.
+        // `budget` limits the total bytes of the connection's requests that have no response yet. Count a larger frame
+        // as exactly `budget` bytes, so that it can proceed once all earlier requests are finished.
         let size = u32::try_from(frame.bytes.len()).unwrap_or(u32::MAX).min(budget);
         let hold = RequestResources {
             permit: frame.permit,
@@ -235,7 +236,7 @@ async fn read<R: AsyncRead + Unpin>(
                 .charge_to(shared.auth.account(&peer.authentication.subject()))
             {
                 activity.request_arrived();
-                // An error means that the connection is closing already.
+                // Ignore a failed send: the connection is then closing anyway.
                 let _ = queue
                     .send(Arrival::Responded(KafkaResponse::Close(full.into()), None))
                     .await;

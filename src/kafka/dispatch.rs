@@ -35,7 +35,7 @@ pub(super) fn decode<T: Decodable>(version: i16, body: Bytes) -> Result<T, Reque
     decode_body(body, |body| T::decode(body, version))
 }
 
-/// Calls the codec, which must consume the whole body.
+/// Decodes a request body with the function `codec`, which must consume all of its bytes.
 pub(crate) fn decode_body<T, E: std::fmt::Display>(
     mut body: Bytes,
     codec: impl FnOnce(&mut Bytes) -> Result<T, E>,
@@ -132,8 +132,8 @@ async fn respond_large<'a, Q: Decodable, A: Encodable, E: Into<RequestError>, F:
 fn run(call: &KafkaCall, body: Bytes) -> EncodedResponse<'_> {
     match call.api.key {
         ApiKey::ListOffsets => respond(call, body, list_offsets::list_offsets).boxed(),
-        // A negative length is a null topic list, which means all topics from version 1 on. Kafka refuses it in version
-        // 0, but the codec would accept it.
+        // Refuse a null topic list in Metadata version 0, as Kafka does. The codec would accept it. The body begins
+        // with the list's length, and a negative length means null.
         ApiKey::Metadata if call.version == 0 && body.first().is_some_and(|b| b & 0x80 != 0) => {
             err(RequestError::Body("a null list of topics in version 0".to_owned())).boxed()
         }

@@ -43,7 +43,8 @@ pub(crate) struct Brokers {
 }
 
 impl Brokers {
-    /// The brokers that `node` reports to a client that connected to `reached`.
+    /// The brokers that `node` reports to a client of `listener`. `reached` is the address that the client connected
+    /// to.
     pub fn new(
         state: &CatalogState,
         node: NodeId,
@@ -132,16 +133,16 @@ impl Brokers {
         self.at_address.contains_key(&node)
     }
 
-    /// Returns the other members that share the address of the only listed broker; empty unless exactly one broker is
-    /// listed. [Some clients](crate::client_library) bootstrap again when they lose their only broker. To prevent that,
-    /// such clients are shown these members as extra brokers that lead no partition.
+    /// Extra brokers to report if all members share one address, and so appear as a single broker. Empty in all other
+    /// cases. [Some clients](crate::client_library) bootstrap again when they lose their only broker. To prevent that,
+    /// they are shown the remaining members as brokers that have the same address and lead no partition.
     pub fn aliases(&self) -> &[Endpoint] {
         if self.listed.len() == 1 { &self.aliases } else { &[] }
     }
 
-    /// The broker that clients see as the leader of `range` if `node` leads it. That is the broker at the node's
-    /// address. If the node has no Kafka address, it is another broker (a stand-in), which forwards the requests.
-    /// `None` if the node is unreachable.
+    /// The broker to report to clients as the leader of `range`, whose real leader is `node`. Normally that is the
+    /// broker at the node's address. If the node has no Kafka address, it is another broker (a stand-in), which
+    /// forwards the requests. `None` if the node is unreachable.
     ///
     /// The stand-in depends only on the range and the listed brokers, so all members report the same one. Clients
     /// expect one leader for each leader epoch.

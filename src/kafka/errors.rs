@@ -93,8 +93,8 @@ pub(crate) fn append(error: &AppendError) -> ResponseError {
         AppendError::Propose(e) => propose(e),
         AppendError::OutOfOrderSequence { .. } => ResponseError::OutOfOrderSequenceNumber,
         AppendError::InvalidProducerEpoch { .. } => ResponseError::InvalidProducerEpoch,
-        // Kafka remembers a producer's last five batches. For a duplicate of an older batch, Kafka 4.3.1 returns
-        // OUT_OF_ORDER_SEQUENCE_NUMBER (45).
+        // The batch is a duplicate, but is older than the five batches that are remembered for each producer. Return
+        // the same code as Kafka 4.3.1 does in this case.
         AppendError::DuplicateSequence => ResponseError::OutOfOrderSequenceNumber,
         AppendError::NotEnoughReplicas => ResponseError::NotEnoughReplicas,
         // Use a retriable error. The batch may be a retry of one that is already stored, and a final error would tell

@@ -28,8 +28,8 @@ pub(crate) struct FetchPartitionResponse {
     pub pieces: Vec<Piece>,
     /// Total size in bytes of the record batches returned for this partition.
     pub bytes: usize,
-    /// The partition's id, if the records were read from this member's replica. The id is needed to count the bytes
-    /// that are sent from this replica.
+    /// The partition's id, if the records were read from this member's replica. It is used to update that replica's
+    /// count of bytes sent to consumers.
     pub local: Option<PartitionId>,
 }
 

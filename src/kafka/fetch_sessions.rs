@@ -173,8 +173,11 @@ impl Sessions {
         self.by_number.remove(&number);
     }
 
-    /// Creates a session that is marked as in use, and returns its id. Evicts stale sessions if necessary. `None` if
-    /// there is still no capacity.
+    /// Creates a fetch session with `bytes` of memory, and returns its id. The session can't be evicted until the
+    /// calling fetch returns it with `put_back`.
+    ///
+    /// If the limit on sessions or on their memory is reached, evicts sessions that no fetch has used for
+    /// `EVICTION_AGE`. Returns `None` if the new session still does not fit.
     fn reserve(&mut self, owner: Account, by_id: bool, bytes: usize) -> Option<i32> {
         if bytes > MAX_TOTAL_BYTES {
             return None;
@@ -216,9 +219,9 @@ impl FetchSession<'_> {
         let Some(mut entry) = kept.by_number.remove(&self.number) else {
             return;
         };
-        // Drop the session if its tenant now exceeds its share of the sessions or of their memory. A tenant's share
-        // shrinks when other tenants use more. The check is needed here because eviction skips sessions that are in
-        // use, as this one was.
+        // Drop the session if its tenant has more sessions, or more session memory, than its share allows. That share
+        // shrinks when other tenants use more. Eviction can't enforce it while a fetch is using the session, so check
+        // it now.
         if entry.slot.is_above_share() || entry.memory.is_above_share() {
             return;
         }

@@ -85,7 +85,8 @@ fn coordinators<Q: GroupRequest>(call: &KafkaCall, request: &Q) -> Vec<Option<No
     }
     let state = call.view();
     let access = Access::new(call, &state);
-    // If the coordinator is unknown or hidden from the caller, the local handler returns the error.
+    // If a group has no known coordinator, or the caller may not access the group, do not forward its request. The
+    // handler on this node then returns the right error.
     let coordinator_of = |name: &GroupId| {
         let address = groups::address(call, &access, Q::ACTION, name).ok()?;
         call.shared
@@ -217,8 +218,8 @@ async fn forward_request(
     match stream
         .inspect_err(|error| tracing::debug!(%node, %error, api = ?call.api.key, "the coordinator did not respond"))?
     {
-        // The response has already arrived, so do not wait for memory. Reserve twice its size, because it may be
-        // decoded and encoded again.
+        // The coordinator's response is already in memory, so fail instead of waiting if its memory can't be reserved.
+        // Reserve twice its size, because this member may decode it and encode it again.
         Part::Kafka(response) => match call.reservation.try_reserve(2 * response.len()) {
             Ok(()) => Ok(response),
             Err(error) => Err(ForwardError::Unknown(error.to_string())),

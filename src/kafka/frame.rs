@@ -117,8 +117,8 @@ impl FrameReader {
         activity.frame_paused();
         arriving.grow(&mut part, space).await;
         let mut buffer = self.pool.take(space);
-        // Copy the start of the frame from the read-ahead buffer. These bytes all belong to this frame, and fit into
-        // the reserved `space`.
+        // The read-ahead buffer holds the start of this frame, and nothing of the next one. Move these bytes to the
+        // frame's own buffer, which is large enough for them.
         buffer.buffer().extend_from_slice(&self.ahead[self.taken..]);
         self.ahead.clear();
         self.taken = 0;

@@ -248,7 +248,7 @@ impl<'a> FrameWalker<'a> {
         }
         for _ in 0..count {
             let tag = self.varint()?;
-            // The codec stores tags in 31 bits and drops larger ones.
+            // Refuse a tag number that does not fit into an `i32`, because the Kafka codec can't represent it.
             if tag > i32::MAX as u32 {
                 return Err(InvalidFrame::Tag);
             }

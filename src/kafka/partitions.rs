@@ -100,8 +100,7 @@ impl<'a> LeaderLookup<'a> {
         let voters = self.state.range(range)?.voters.iter().copied();
         let near: Vec<&Endpoint> = voters
             .filter(|node| self.table.members().is_in_sync(range, *node))
-            // Skip members without a Kafka address. Choosing such a member would send clients to a substitute, which
-            // would only forward their requests.
+            // Skip members without a Kafka address, because clients can't fetch from them directly.
             .filter(|node| self.brokers.has_address(*node))
             .filter_map(|node| self.brokers.shown(node, range))
             .filter(is_near)
@@ -124,9 +123,9 @@ impl<'a> LeaderLookup<'a> {
 /// Builds the replica lists of a partition. `voters` has the nodes with their broker ids. `leader` has the leading
 /// node, and the broker id that clients are told is the leader.
 ///
-/// That id belongs to another broker if the real leader has no Kafka address. If this other broker is also a follower,
-/// the two ids swap places, so that the real leader is listed as a follower. The lists thus contain the reported
-/// leader, and keep their lengths.
+/// If the real leader has no Kafka address, clients are told that another broker (a stand-in) leads. The lists then
+/// show the stand-in in the leader's place. If the stand-in is itself a follower, they show the real leader in that
+/// follower's place, so that no broker appears twice.
 fn replicas(
     voters: &[(NodeId, i32)],
     leader: Option<(NodeId, i32)>,

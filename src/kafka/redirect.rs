@@ -19,9 +19,8 @@ use std::time::Duration;
 use storage::ids::{NodeId, TopicId};
 use tokio::time::Instant;
 
-/// When clients are redirected to a range's new leader, measured from the moment that this node lost the leadership.
-/// Before this period, some members may not know the new leader yet. After it, clients have refreshed their metadata
-/// anyway.
+/// After this node loses a range's leadership, it redirects clients to the new leader only within this time window.
+/// Earlier, some members may not know the new leader yet. Later, clients have refreshed their metadata anyway.
 const NOTICE_PERIOD: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(10 * 60);
 /// A client is redirected to a new leader by refusing one of its requests. For this long afterwards, the connection
 /// also refuses requests of the same kind, so that a pipelined request can't overtake the refused one. If the client

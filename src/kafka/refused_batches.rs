@@ -65,14 +65,15 @@ pub(crate) struct Sequenced {
 struct ProducerState {
     /// The epoch and the first sequence of the earliest refused batch. Cleared when that batch is stored.
     missing: Option<(i16, i32)>,
-    /// The first time that a batch failed with a sequence gap because an earlier batch had been refused. Cleared
-    /// whenever a batch is recorded as refused or stored.
+    /// When the wait for the client to resend a refused batch began. The wait begins when a later batch fails with a
+    /// sequence gap, and lasts `RESEND_TIME`. Cleared whenever a batch is recorded as refused or stored.
     awaited_since: Option<Instant>,
     /// The newest producer epoch in which this connection has stored a batch, and the sequence number that follows the
     /// last such batch.
     stored: Option<(i16, i32)>,
-    /// Set when a batch has a sequence gap in a producer epoch in which this connection has not stored any batch yet.
-    /// Holds that epoch, and the time of its first gap.
+    /// A producer epoch, and when this connection first saw a sequence gap in it. For `IN_FLIGHT_TIME` from then on,
+    /// the missing batches are assumed to be on their way to another member. Used only until this connection stores a
+    /// batch of that epoch.
     gap: Option<(i16, Instant)>,
 }
 
@@ -122,8 +123,8 @@ impl Sequenced {
 }
 
 impl RefusedBatches {
-    /// Records that `batch` was refused, and that the client must resend it. Until then, the client's later batches are
-    /// out of sequence. This record allows them to get a retriable error.
+    /// Records that `batch` was refused, and that the client must resend it. The producer's later batches then get a
+    /// retriable error instead of OUT_OF_ORDER_SEQUENCE_NUMBER.
     pub(crate) fn refused(&self, batch: Sequenced) {
         self.update_state(batch, |known| {
             known.awaited_since = None;

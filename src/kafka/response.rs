@@ -14,8 +14,8 @@ pub(crate) const SMALL_RESPONSE: usize = 512;
 pub(crate) enum KafkaResponse {
     /// A framed response in one buffer.
     Whole(BytesMut),
-    /// A framed response in several pieces, so that stored batches are sent without copying. The permit covers the
-    /// memory of the pieces.
+    /// A framed response in several pieces, so that stored batches are sent without copying. The `BytePermit` keeps the
+    /// pieces' memory reserved until it is dropped.
     Pieces(Vec<Piece>, BytePermit),
     /// A framed response after which the connection closes, and the error that causes the close.
     Last(BytesMut, RequestError),

@@ -21,8 +21,8 @@ pub(crate) const CLOSE_EPOCH: i32 = -1;
 const MAX_SESSIONS: usize = 32;
 /// Maximum number of partitions in all share sessions of a connection.
 const MAX_PARTITIONS: usize = 10_000;
-/// The sessions of a connection may have this many partitions in total without a permit. Beyond that, they need a
-/// permit from the node-wide [`SessionCapacity`].
+/// If the share sessions of a connection have at most this many partitions in total, those partitions do not count
+/// towards the node-wide limit, [`SessionCapacity`].
 const FREE_PARTITIONS: usize = 256;
 /// The node's limit on the total number of partitions in share sessions, which [`SessionCapacity`] enforces. It applies
 /// only to connections with more than `FREE_PARTITIONS` partitions. A partition takes about 100 bytes.
@@ -58,9 +58,12 @@ pub(crate) struct ShareSession {
 }
 
 impl ShareSession {
-    /// Remembers partitions in which the session may lock records, so that they are released when the session ends.
-    /// Call it before acquiring records: an acquisition may lock records even if its response is lost. Once
-    /// `MAX_PARTITIONS` are remembered, further calls add none. Locks in those partitions are left to expire.
+    /// Remembers the partitions in which the session may lock records, so that the locks can be released when the
+    /// session ends. Call it before acquiring records, because an attempt may lock records even if its response is
+    /// lost.
+    ///
+    /// Does nothing once the session remembers `MAX_PARTITIONS` partitions. Locks in any further partition end only
+    /// when they expire.
     pub fn note_use(&mut self, targets: &[QueuePartition]) {
         if self.used.len() < MAX_PARTITIONS {
             self.used.extend(targets);
@@ -136,7 +139,8 @@ impl ShareSessions {
         Ok(session)
     }
 
-    /// Reserves capacity for the partitions of a session that was taken out with [`Self::take`].
+    /// Counts the partitions of `session` towards the connection's limit and the node's limit (`shared`). Fails if
+    /// either limit is exceeded. `session` must come from [`Self::take`].
     pub fn reserve(
         &self,
         session: &mut ShareSession,

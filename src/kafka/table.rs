@@ -40,8 +40,8 @@ pub(super) enum Consistency {
     /// permission.
     Local,
     /// For requests with which clients look for a leader or coordinator. As with `Local`, the request takes no read
-    /// barrier. If a member can't reach a majority and its response is incomplete, it then closes the connection. This
-    /// makes the client ask another member. Otherwise the client would keep repeating the request at this one.
+    /// barrier. A member that is cut off from the majority may be unable to answer in full. It then closes the
+    /// connection after its response, so that the client asks another member instead of retrying here.
     Discovery,
 }
 
@@ -67,8 +67,8 @@ const NEVER_FLEXIBLE: i16 = i16::MAX;
 
 const fn entry_bytes(key: ApiKey) -> usize {
     match key {
-        // For these requests, the node reserves less than the usual 512 bytes for each entry of a list in the request.
-        // They either hold that memory for a long time, or list many partitions of which few appear in the response.
+        // Reserve less memory per list entry for these requests. Some of them wait for a long time, and would tie up
+        // the memory meanwhile. Others list many partitions, of which only a few appear in the response.
         ApiKey::Fetch | ApiKey::SyncGroup | ApiKey::ConsumerGroupHeartbeat => 128,
         _ => 512,
     }

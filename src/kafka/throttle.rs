@@ -43,9 +43,11 @@ impl KafkaCall {
         Ok(())
     }
 
-    /// Returns the fetch's limit on bytes of records: one second's worth of the read quota. If the client has exceeded
-    /// its quota, first sleeps for its throttle delay. If that delay is longer than `MAX_FETCH_DELAY`, sleeps only for
-    /// `MAX_FETCH_DELAY`, and returns `None`.
+    /// Applies the read quota before a fetch, and returns how many bytes of records the fetch may return: one second's
+    /// worth of the quota. If the client has exceeded its quota, first sleeps until the client may read again.
+    ///
+    /// If that would take longer than `MAX_FETCH_DELAY`, returns `None` after `MAX_FETCH_DELAY`. The fetch then gets no
+    /// records.
     pub async fn fetch_quota(&self) -> Option<usize> {
         let quotas = &self.shared.auth.quotas;
         let client = self.quota_client(&self.subject);
@@ -57,9 +59,8 @@ impl KafkaCall {
         if !delay.is_zero() {
             tokio::time::sleep(delay.min(MAX_FETCH_DELAY)).await;
         }
-        // Decide by the delay that was computed before the sleep, and do not check the quota again. Other consumers may
-        // have used it during the sleep. If that counted against this fetch, the fastest consumer would always get the
-        // whole quota.
+        // A fetch that has slept for its whole delay may read, even if other consumers have used up the shared quota
+        // meanwhile. If the quota were checked again here, the fastest consumer would always get all of it.
         (delay <= MAX_FETCH_DELAY).then(|| rate.try_into().unwrap_or(usize::MAX))
     }
 

@@ -93,8 +93,8 @@ fn majority(replicas: usize) -> usize {
     replicas / 2 + 1
 }
 
-/// Checks that the topic's replication factor can satisfy `min.insync.replicas`. `replication` is the REPLICATION
-/// clause of the topic's namespace.
+/// Fails if `min.insync.replicas`, capped at the number of replicas, is more than a majority of them. Writes wait only
+/// for a majority. `replication` is the replication factor set on the topic's namespace, if any.
 pub(crate) fn check(settings: &TopicSpec, state: &CatalogState, replication: Option<u8>) -> Result<(), AdminError> {
     let replicas = state.replicas(replication);
     if waits_for_enough(settings, replicas) {
@@ -220,7 +220,7 @@ pub(crate) fn broker_value(
     key: &ConfigKey,
 ) -> (String, ConfigSource) {
     let value = match key.name {
-        // Derived from the number of members, not configured.
+        // Report the source as `Default`, because the replication factor follows from the number of members.
         "default.replication.factor" => return (replicas.to_string(), ConfigSource::Default),
         "group.initial.rebalance.delay.ms" => groups.initial_rebalance_delay.as_millis().to_string(),
         "group.max.session.timeout.ms" => groups.session_timeout.end().as_millis().to_string(),

@@ -32,8 +32,7 @@ impl CatalogWatch {
         if authenticated.len() == authenticated.capacity() {
             authenticated.retain(|_, peer| peer.strong_count() > 0);
         }
-        // The key is the memory address of the connection's state, which is unique among open connections. The address
-        // of a closed connection may be reused.
+        // Identify the connection by the memory address of `peer`. No two open connections have the same address.
         authenticated.insert(Arc::as_ptr(peer) as usize, Arc::downgrade(peer));
     }
 

@@ -27,8 +27,9 @@ const MAX_SETBACKS: usize = 256;
 pub struct AppendClock {
     /// The append time of the last batch, even if that batch was deleted.
     pub last_ms: i64,
-    /// One entry for each time that the system clock was set back. An entry has the first offset after the setback, and
-    /// the minimum timestamp of Redis entry ids from that offset on. Offsets and timestamps both ascend along the list.
+    /// One pair for each time that a member's clock was set back, oldest first. The pair has the first offset after the
+    /// setback, and the highest time in a Redis entry id before it. Later ids use at least that time, so that ids never
+    /// decrease.
     pub setbacks: Vec<(Offset, i64)>,
 }
 
@@ -61,8 +62,9 @@ impl AppendClock {
 }
 
 impl PartitionLog {
-    /// Returns the append time for the batch at `offset`, which a member has received at `now_ms`. The state machine
-    /// calls it once for each batch, even if the log has that batch already.
+    /// Assigns the append time of the batch at `offset`. `now_ms` is when a member received the batch. The state
+    /// machine must call this once for each batch that it applies, even if the batch was already copied from another
+    /// replica.
     pub fn advance_clock(&self, offset: Offset, now_ms: i64) -> i64 {
         self.state.lock().clock.advance(offset, now_ms)
     }

@@ -46,9 +46,9 @@ pub struct Compaction {
     /// The delete horizon for tombstones that this pass compacts for the first time: the time from which they may be
     /// removed.
     pub delete_horizon_ms: i64,
-    /// Tombstones from this offset on are kept, because another replica may still need them to learn of the deletion.
-    /// Below this offset, all replicas are compacted, and the other replicas' tombstones have reached their delete
-    /// horizon ([`PartitionLog::expired_end`]).
+    /// Only tombstones below this offset may be removed. Up to here, every replica is compacted, and the tombstones of
+    /// the other replicas have expired ([`PartitionLog::expired_end`]). A later tombstone must stay, because another
+    /// replica may still need it to learn of the deletion.
     pub compacted_everywhere: Offset,
     /// Segments are merged up to this size in bytes, and never beyond the maximum size of a segment.
     pub merge_bytes: Option<u64>,
@@ -109,8 +109,8 @@ impl PartitionLogState {
         let mut end = Offset(0);
         for (number, segment) in self.segments.iter().enumerate().skip(self.held_segments()) {
             end = segment.marks.compacted_end.max(end);
-            // Stop at the first segment that is not fully compacted, even if later segments are. That order can arise
-            // when a repair brings obsolete records back into a segment.
+            // The compacted part of the log ends in the first segment that is not fully compacted. Ignore any compacted
+            // segments after it. They can exist if a repair has brought obsolete records back into an earlier segment.
             if end < self.segment_end(number) {
                 break;
             }
@@ -185,13 +185,13 @@ impl PartitionLog {
         let (mut segments, dirty_end) = pass.plan();
         if let Some(dirty_end) = dirty_end {
             pass.read_keys(dirty_end)?;
-            // A repair can bring obsolete records back into a segment, while later segments stay marked as compacted.
-            // If this pass ends before those later segments, it does not see their keys, and some obsolete records
-            // remain. So that a later pass removes them, this pass marks its last segment as only partly compacted.
-            // That mark overrides the marks of the later segments.
+            // Handle a pass that ends before segments that are already marked as compacted. This happens after a repair
+            // has brought obsolete records back into an earlier segment. The pass has not read the keys of the later
+            // segments, so it may leave obsolete records, and another pass must follow.
             //
-            // The pass rewrites its last segment first. Otherwise a crash could leave a log that wrongly counts as
-            // compacted.
+            // The log counts as compacted only up to the first partly compacted segment. So end this pass inside a
+            // segment, not at a segment's end. Rewrite that segment first, or a crash could leave all segments marked
+            // as compacted.
             let is_overtaken = self
                 .state
                 .lock()
@@ -345,9 +345,9 @@ impl<'a> CompactionPass<'a> {
     fn rewrite(&self, segments: &[Candidate]) -> RewriteResult<u64> {
         let ids: Vec<SegmentId> = segments.iter().map(|segment| segment.id).collect();
         let end = segments[segments.len() - 1].end;
-        // Verify the old segments first. If an old index is damaged, the new index would hide that, and the append
-        // times lost with the old index would never be repaired. Once the damage is recorded, the caller's `throttle`
-        // callback can interrupt the compaction, so that a repair runs first.
+        // Check the old segments' indexes before replacing them. A damaged index has lost append times, and a valid new
+        // index would hide that loss from repairs. Here the damage is only recorded. The caller can then interrupt the
+        // compaction through its `throttle` callback, and repair the segment first.
         for id in &ids {
             if let Err(damage) = self.log.verify_files(*id) {
                 self.log.note_damage(id.base.max(self.log.log_start()), &damage);
@@ -375,10 +375,9 @@ impl<'a> CompactionPass<'a> {
         if header.base_offset >= self.end {
             return Ok(Some(batch.clone()));
         }
-        // A batch that was copied from another replica may carry that replica's delete horizon. If this replica
-        // compacts the batch for the first time, clear the horizon, so that the tombstones get their full retention
-        // from now. Consumers may have read the deleted values from this replica until now, and need time to see the
-        // tombstones.
+        // When this replica compacts a batch for the first time, the batch's tombstones must get their full retention
+        // time. Consumers could read the deleted values here until now, and need time to see the tombstones. So clear
+        // any expiry time (delete horizon) that the batch already has because it was copied from another replica.
         let is_dirty = self.dirty_start < self.end.min(header.base_offset + header.offset_count());
         let batch = if is_dirty {
             without_delete_horizon(*header, batch)

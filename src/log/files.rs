@@ -82,7 +82,7 @@ impl FileCache {
                 file.set_len(0)?;
                 file
             }
-            // The whole directory was removed while the node was running.
+            // The log directory was removed while the node was running, so create it again.
             Err(e) if e.kind() == io::ErrorKind::NotFound => {
                 self.fs.create_dir(&self.dir)?;
                 self.fs.create(&path)?

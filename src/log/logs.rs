@@ -83,9 +83,9 @@ impl Logs {
         }))
     }
 
-    /// Opens the directory without checkpoints, to read the batches that are still intact. No checkpoint is needed to
-    /// tell which batches are committed, because the files hold no others. But the logs' bounds are unknown, so a read
-    /// fails where the files end. This call writes to the files, so pass an [`Overlay`](storage::fs::Overlay) as `fs`.
+    /// Opens the partition logs of a damaged data directory without their checkpoints, to read the batches that are
+    /// still intact. This is safe because the files hold only committed batches. Each log's end is unknown, so a read
+    /// beyond its last batch fails. Opening modifies the files, so pass an [`Overlay`](storage::fs::Overlay) as `fs`.
     ///
     /// # Errors
     ///
@@ -184,9 +184,9 @@ impl Logs {
     }
 
     fn remove(&self, id: PartitionId, keep: impl FnOnce(&ClientTraffic)) {
-        // Hold the lock throughout. If the partition is created again, its new log must see that the old files are
-        // queued for removal. And `Logs::traffic` must not miss the counters while they move from `partitions` to
-        // `moved`.
+        // Hold the lock for the whole removal, for two reasons. The partition must not be created again before its old
+        // files are queued for deletion. And `Logs::traffic` must not run after the log is removed but before `keep`
+        // has saved the log's traffic counters.
         let mut partitions = self.partitions.write();
         if let Some(log) = partitions.remove(&id) {
             keep(&log.traffic);
@@ -245,8 +245,8 @@ impl Logs {
             if let Some(extents) = shared.config.extents.as_ref() {
                 retry_while_full(&shared, || sync_extents(&shared, extents))?;
             }
-            // Take the lock only after the flushes above. They may wait for disk space, which must not block other sync
-            // jobs.
+            // Allow only one sync at a time. The writes above run without this lock, because they may wait for disk
+            // space and would then block all other sync jobs.
             let _one = shared.syncing.lock();
             shared.check()?;
             let done = sync(&shared, &logs);
@@ -321,8 +321,8 @@ fn sync(shared: &LogContext, logs: &[Arc<PartitionLog>]) -> io::Result<()> {
 pub(super) fn sync_extents(shared: &LogContext, extents: &Extents) -> io::Result<()> {
     let _one = shared.syncing.lock();
     shared.check()?;
-    // Record a failure before the lock is released, so that no other thread retries the failed sync and trusts the
-    // result.
+    // If the sync fails, mark the logs as failed while the lock is still held. Otherwise another thread could repeat
+    // the sync, which may report success although the data was lost.
     extents.sync().inspect_err(|error| {
         if !is_full(error) {
             shared.fail(error);

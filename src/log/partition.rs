@@ -68,7 +68,8 @@ pub(super) struct PartitionLogState {
     /// An upper bound (exclusive) on the offsets of the tombstones that compaction or repairs have removed since the
     /// log was opened.
     pub purged_end: Offset,
-    /// Records below this offset were written before the log was opened, or were copied from another member.
+    /// Records below this offset were written before the log was opened, or were copied from another member. This
+    /// process can't know whether compaction has removed tombstones among them, and so assumes that it has.
     pub inherited_end: Offset,
     pub expiry: TombstoneExpiry,
     pub epochs: Epochs,
@@ -101,9 +102,9 @@ impl PartitionLogState {
         self.held_start = Some(self.stored_start());
         self.log_start = to;
         self.epochs.trim(to);
-        // If all records are deleted, close the active segment, so that new records go to a new file. An upload of the
-        // backup may delay the removal of the old file. If records were appended to that file meanwhile, it could not
-        // be removed.
+        // If all records are deleted, close the active segment, so that new records go to a new file. The old file may
+        // have to stay for a while, because the backup is reading it. If it received new records meanwhile, it could no
+        // longer be deleted afterwards.
         if to == self.log_end
             && let Some(last) = self.segments.back_mut()
         {
@@ -136,8 +137,9 @@ impl PartitionLogState {
             .map(|c| c.position)
     }
 
-    /// Remembers where a read ended, so that the next sequential read needs no index search. Replaces the entry for the
-    /// offset `began`, where the read began, or else the oldest entry if the list is full.
+    /// Caches the position at which a read ended, so that the next sequential read needs no index search. `cursor`
+    /// replaces the cached cursor for `began`, the read's first offset. If there is none and the cache is full, the
+    /// oldest cursor is evicted.
     pub fn set_cursor(&mut self, began: Offset, cursor: Cursor) {
         if let Some(at) = self.cursors.iter().position(|c| c.offset == began) {
             self.cursors.remove(at);
@@ -207,7 +209,8 @@ impl PartitionLog {
         state.log_end = tail.batch.last_offset + 1;
         state.tail.push(tail);
         let queue = !std::mem::replace(&mut state.queued, true);
-        // Count the bytes before the writer can see the batch, so that the counter never falls below zero.
+        // Add the batch to the count of unwritten bytes before releasing the lock. Otherwise the writer thread could
+        // write the batch and subtract its bytes first, and the count would underflow.
         self.shared.charge_tail(cost);
         drop(guard);
         self.shared.appended(queue.then(|| self.clone()));

@@ -98,8 +98,8 @@ pub struct Slice {
     /// The offset at which the next read begins. It follows the last returned batch. If compaction has removed the
     /// offsets that come next, it skips them too.
     pub next: Offset,
-    /// Whether the caller should prefetch for its next reads. True if the next batch is not in the page cache. Also
-    /// true if the reader has consumed enough of the last prefetch that the next one should start.
+    /// Whether the caller should now load the following batches into the page cache (prefetch). True if the next batch
+    /// is not cached, or if the reader has just passed the first quarter of the previously prefetched offsets.
     pub is_next_cold: bool,
 }
 

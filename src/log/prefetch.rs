@@ -47,8 +47,8 @@ pub struct PlannedRead {
 pub(super) struct Prefetched(Range<Offset>);
 
 impl Prefetched {
-    /// Whether the next prefetch should start. It should when `read` contains the offset that lies a quarter of the way
-    /// into the prefetched offsets.
+    /// Whether the next prefetch should start. True if `read`, the offsets that were just read, takes the reader past
+    /// the first quarter of the prefetched offsets.
     pub fn is_due(&self, read: Range<Offset>) -> bool {
         let Range { start, end } = self.0;
         start < end && read.contains(&(start + (end.0 - start.0) / 4))
@@ -128,9 +128,9 @@ impl PartitionLog {
                 file.preload(from, to.saturating_sub(from));
             }
         };
-        // Also load `max_bytes` of the segment file and the needed part of its index. A non-blocking read requires both
-        // to be cached. The read above may have loaded less, because a batch in an extent takes only a few bytes of the
-        // segment file.
+        // A non-blocking read runs only if the next `max_bytes` of the segment file, and the needed part of the index,
+        // are in the page cache. So load both. The read above may have touched less of the segment file, because that
+        // file holds only a short reference for each batch in an extent.
         if let Some(range) = view.index_range() {
             load(FileKind::Index, range);
         }

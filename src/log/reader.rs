@@ -78,8 +78,8 @@ impl PartitionLogState {
 impl SegmentView {
     /// The furthest file position that a read of `bytes` from the position `start` may touch.
     fn reach(&self, start: u64, bytes: usize) -> u64 {
-        // Add `WINDOW` bytes twice: the scan may begin at an indexed batch before the requested one, and it also reads
-        // the header after the last returned batch.
+        // Allow a margin of one read buffer (`WINDOW`) for each end of the read. The scan may have to skip batches
+        // before the requested one, and it also reads the header after the last returned batch.
         let len = bytes.saturating_add(2 * WINDOW) as u64;
         start.saturating_add(len).min(self.end.0)
     }

@@ -109,9 +109,9 @@ impl Listing {
             let is_active = rewrite.is_none() && Some(base) == checkpoint.segment;
             let is_needed = match rewrite {
                 Some(rewrite) => rewrite.end > log_start,
-                // The checkpoint names no active segment. If it nevertheless says that the log has records, the segment
-                // files were missing when the checkpoint was taken, and have been put back since. Keep the segments
-                // that overlap the log's offsets.
+                // The checkpoint names no active segment, yet this segment file exists. Perhaps the log's files were
+                // missing at the checkpoint, and an operator has put them back since. So keep the segment if it has
+                // offsets between the log start and the log end.
                 None if checkpoint.segment.is_none() => log_start < log_end && base < log_end && next > log_start,
                 None => is_active || Some(base) < checkpoint.segment && next > log_start,
             };
@@ -221,8 +221,9 @@ fn remove_replaced(
                 return Err(damaged(files, file, "it is newer than the checkpoint in meta.redb"));
             }
         }
-        // The index of a rewritten segment may exist without its segment file. If the original segment still exists,
-        // the rewrite crashed before its final rename. Otherwise the rewrite had finished, and the file was lost later.
+        // Detect the leftovers of a rewrite that crashed before it renamed its segment file into place: the new index
+        // exists without its segment file, and the original segment is still there. If the original is gone too, the
+        // rewrite had finished, and its segment file was lost later.
         let is_unfinished = id
             .rewrite
             .is_some_and(|rewrite| lens.segment.is_none() && bases.contains(&id.base) || rewrite.end > log_end);

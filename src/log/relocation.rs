@@ -19,8 +19,8 @@ use storage::wal::Claim;
 /// byte copied.
 const MIN_GAIN_RATIO: u64 = 4;
 
-/// When extents are copied into a new segment, the preceding segment is merged into the new one if the preceding
-/// segment has fewer bytes than this. That keeps repeated copying from leaving many small segments.
+/// A relocation (the copying of extents into a new segment) also merges the preceding segment into the new one, if that
+/// segment has fewer bytes than this. Repeated relocations would otherwise leave many small segments.
 const SMALL_SEGMENT: u64 = 4 << 20;
 
 impl Logs {
@@ -130,15 +130,15 @@ impl PartitionLog {
         self.copy_segments(offsets.start, &rules, throttle)
     }
 
-    /// `lists` has one entry for each write-ahead log file of interest. Adds to each entry the extents in that file
-    /// that this partition's segments refer to.
+    /// Finds the extents that this partition's segments refer to, and adds each to the list of its write-ahead log
+    /// file. The keys of `lists` are file numbers. Extents in files without a list are ignored.
     fn collect_claims(&self, lists: &mut BTreeMap<u64, Vec<Claim>>) -> RewriteResult<()> {
         let mut at = self.first_needed_extent();
         loop {
             let view = {
                 let state = self.state.lock();
-                // Stop at the batches that are only in memory. The caller rebuilds the extent lists of some WAL files,
-                // and these batches are too new to have extents in those files.
+                // Stop at the first batch that is not yet in a segment file. Such batches are newer than the
+                // write-ahead log files in `lists`, and so have no extents there.
                 if at >= state.tail.first().unwrap_or(state.log_end) {
                     return Ok(());
                 }

@@ -175,8 +175,8 @@ impl Repair {
         self.marks.compacted_end = self.marks.compacted_end.min(from);
         for batch in batches {
             let mut batch = batch?;
-            // The batch may begin before the first missing offset. That offset can be the log start, which may lie
-            // within a batch.
+            // Each batch must contain the next offset that the repair needs, but may begin before it. That happens when
+            // the repair begins at the log start, and the log start lies inside a batch.
             let continues = batch.base_offset <= self.rest.start && self.rest.contains(&batch.last_offset);
             if !continues || batch.base_offset < self.draft.next() {
                 let base = batch.base_offset;
@@ -214,7 +214,7 @@ impl Repair {
             if lacking.is_empty() {
                 return Ok(skipped);
             }
-            // Each offset is tried, so that no intact batch between damaged ones is lost.
+            // Find the next readable offset. Try every offset, so that no intact batch between damaged ones is lost.
             let intact = (lacking.start.0..lacking.end.0)
                 .map(Offset)
                 .find(|offset| self.log.is_readable(*offset));

@@ -148,9 +148,9 @@ impl SegmentDraft {
             for kind in [FileKind::Index, FileKind::Draft] {
                 self.open(kind)?.sync_data().inspect_err(|error| shared.fail(error))?;
             }
-            // The thread that deletes trimmed segments waits for this lock. Hold the lock until the new segment is in
-            // the log's state, where a trim can find it. Otherwise that thread could delete later segments while the
-            // new file remains, which would leave a gap in the log.
+            // This lock blocks the deletion of the partition's files. Hold it from the rename until the new segment is
+            // listed in the log's state. In between, retention does not know the new file. It could delete later
+            // segments but leave that file, and the log on disk would have a gap.
             let _io = log.io.lock();
             if log.state.lock().segment(self.first).is_none() {
                 return Err(RewriteError::Interrupted);
@@ -186,8 +186,8 @@ impl SegmentDraft {
         if self.first.base < state.log_start && state.held_start.is_some() {
             state.held_start = Some(state.log_start);
         }
-        // Queue the removal of the replaced segments while the state is still locked. Their files are then deleted
-        // before any trim of the log can delete the new segment's file.
+        // Queue the deletion of the old segments' files before unlocking the state. Retention may queue the new segment
+        // for deletion right afterwards, and the old files must not outlive their replacement.
         self.log.shared.remove(Removal {
             log: self.log.clone(),
             segments: old.iter().map(Segment::id).collect(),

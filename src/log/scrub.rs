@@ -40,7 +40,7 @@ impl PartitionLog {
                 )
             }
             Err(ReadError::OutOfRange { log_start, .. }) => (log_start, 0, None),
-            // The failed read has already recorded the damage.
+            // Skip to the next readable batch. `read` has already listed the segment as damaged.
             Err(damage) => (self.next_readable(from, end), 0, Some(damage)),
         };
         // Always advance by at least one offset, even if the segment was removed or replaced during this call.

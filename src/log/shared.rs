@@ -224,7 +224,7 @@ impl LogContext {
         !self.closing.load(Ordering::Acquire)
     }
 
-    /// Ends all writing after an error.
+    /// Marks the logs as failed because of `error`. The node then writes to no partition log again.
     pub fn fail(&self, error: &io::Error) {
         if self.check().is_ok() {
             tracing::error!(%error, "writing a partition log failed: this node stops writing");
@@ -315,8 +315,8 @@ impl LogContext {
     /// Marks a dropped partition's files as deleted.
     pub fn removed(&self, id: PartitionId) {
         let mut removals = self.removals.lock();
-        // Keep the partition in `dropped` if it was created and dropped again meanwhile, and that second deletion is
-        // still queued.
+        // The partition may have been created and dropped a second time meanwhile. Its files count as deleted only if
+        // no such second deletion is still queued.
         if !removals.queue.iter().any(|r| r.last && r.log.id == id) {
             removals.dropped.remove(&id);
         }

@@ -148,8 +148,9 @@ impl PartitionLog {
             state.view(offset)
         };
         let Some(view) = view else { return Some(unknown) };
-        // The final index entry of a closed segment only marks the segment's end, and describes no batch. The search
-        // returns that entry if `offset` belongs to the next segment, but the next segment is lost.
+        // Tell a batch's index entry from the end marker of a closed segment, whose time belongs to the preceding
+        // batch. The search can find the end marker if `offset` belongs to the next segment, and that segment's file is
+        // lost.
         let describes_batch = |entry: IndexEntry| entry.offset == offset && entry.position < view.end.0;
         Some(match self.search(&view, |entry| entry.offset <= offset) {
             (Some(entry), Some(next)) => (entry.append_ms, next.offset),
@@ -158,8 +159,9 @@ impl PartitionLog {
         })
     }
 
-    /// Whether all records of a segment are certainly older than `age_ms`. If the segment's append time is unknown, or
-    /// lies in the future because a leader's clock was ahead, the next segment with a valid time decides.
+    /// Whether all records of the segment `id` are certainly older than `age_ms`. The segment's append time may be
+    /// unknown, or lie in the future because a leader's clock was ahead. This function then uses the time of the first
+    /// later segment that has a valid one.
     pub(super) fn is_segment_older(&self, mut id: SegmentId, now_ms: i64, age_ms: u64) -> bool {
         while let Some(newest) = self.last_append_ms(id) {
             if newest <= now_ms {
@@ -243,9 +245,12 @@ impl PartitionLog {
         let index = self.file(id, FileKind::Index);
         let last = view.indexed.checked_sub(1);
         let last = last.and_then(|n| index::entry(&self.shared.files, index, n).ok());
-        // The final index entry has the segment's last append time. If that entry is missing, use the first append time
-        // of the next segment as an upper bound. Do the same if a lost segment follows this one. The lost records are
-        // newer, and must not expire together with this segment.
+        // Take the segment's last append time from the index entry that marks the segment's end. In two cases, use the
+        // first append time of the next existing segment instead, as an upper bound:
+        //
+        // * The index lacks that entry.
+        // * The file of the directly following segment is lost. Its offsets then count as part of this segment, but its
+        //   records are newer, and retention must not delete them too early.
         let closing = last.filter(|last| (last.position, last.offset) == (view.end.0, end));
         let last_append_ms = closing.map(|last| last.append_ms).or_else(|| self.append_ms(end));
         let last_append_ms = last_append_ms.unwrap_or(UNKNOWN_TIME);

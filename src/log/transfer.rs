@@ -41,8 +41,8 @@ impl PartitionLog {
         state.rewrites != mark.rewrites && state.purged_end > mark.compacted_end
     }
 
-    /// Compaction may have dropped expired tombstones only below this offset. From this offset on, a tombstone is
-    /// missing only if a newer record of its key has replaced it.
+    /// The offset below which compaction may have removed expired tombstones. From this offset on, the log still has
+    /// every tombstone that is the newest record of its key.
     pub fn purged_end(&self) -> Offset {
         let state = self.state.lock();
         state.purged_end.max(state.inherited_end)

@@ -14,8 +14,7 @@ use storage::fs::{File, is_full};
 /// Maximal number of buffers per write: the limit of one system call.
 const RUN_SLICES: usize = 1024;
 
-/// Maximum bytes per write to a segment file. With this limit, reads and trims of the log see the writer's progress in
-/// small steps.
+/// Maximum bytes per write to a segment file.
 ///
 /// Larger writes save nothing, and are slow in a virtual machine. Linux allocates page cache in blocks as large as the
 /// write, up to 2 MiB. A virtual machine returns free blocks of 2 MiB to its host, so using one again causes page

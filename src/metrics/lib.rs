@@ -352,7 +352,7 @@ impl CloseReason {
     }
 }
 
-/// A guard that keeps an amount added to a gauge, and subtracts the amount when dropped.
+/// A guard that increases a gauge when it is created, and undoes the increase when it is dropped.
 #[derive(Debug)]
 pub struct InProgress(Gauge, i64);
 

@@ -161,9 +161,9 @@ struct AclTrial<'r> {
     state: CatalogState,
     names: &'r TopicNames,
     database: Scope,
-    /// The full names of the existing topics to which a migrated ACL could give access by accident: the topics of the
-    /// destination database, and those that are still being restored. Topics from the Kafka cluster that is being
-    /// migrated are left out.
+    /// The full names of the store's topics that do not come from this Kafka cluster, but that a converted ACL could
+    /// match by accident. These are the other topics of the destination database, and the topics that are being
+    /// restored.
     other_topics: Vec<String>,
 }
 

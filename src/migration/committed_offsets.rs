@@ -21,11 +21,11 @@ impl MigrationService {
         let group_scope = review.group_scope.key();
         let wanted = self.wanted_offsets(review, topics)?;
         let present = self.present_offsets(group_scope, topics).await?;
-        // Check that the topics are still hidden from clients. If so, none of the offsets just read was committed by a
-        // client, and they may be overwritten.
+        // Check that the topics are still hidden from clients. If so, no client has committed the offsets that were
+        // just read from the store, and it is safe to overwrite them.
         //
-        // A change below may be delayed until clients use the topics. It can't undo a client's commit, because it
-        // applies only if the stored offset is still the one that was read.
+        // The writes below may be delayed until after the topics have become visible. Even then they can't undo a
+        // client's commit, because each write applies only if the stored offset is unchanged.
         let state = self.current_catalog().await?;
         if topics.iter().any(|topic| state.migrating_topic(topic.id).is_none()) {
             return Err(ended());
@@ -115,8 +115,8 @@ fn changes(mut present: ReaderOffsets, wanted: ReaderOffsets) -> BTreeMap<String
             .push(ReaderChange::SetIf(id, seen, committed));
     }
     for ((reader, id), seen) in present {
-        // `Delete` has no condition of its own. So precede it with a `SetIf` that rewrites the same offset, and fails
-        // if the offset has changed.
+        // Delete the committed offset only if it is unchanged. `Delete` is unconditional, so put a `SetIf` before it as
+        // a guard: the `SetIf` writes the same value back, and fails if the stored offset differs.
         let condition = ReaderChange::SetIf(id, Some(Offset(seen.offset)), seen);
         changes
             .entry(reader)

@@ -90,8 +90,9 @@ impl MigrationService {
         if review.is_blocked() || review.topics.is_empty() {
             return Ok(review.findings);
         }
-        // `Finish` must not create topics, so check that they all exist before declaring them again. They are declared
-        // again because their settings and log starts in Kafka may have changed since the last round of copying.
+        // Update the topics in the catalog, because their settings and log starts in Kafka may have changed since the
+        // last round of copying. The update would also create missing topics, which `Finish` must not do. So first
+        // check that all topics exist.
         review.hidden_topics(&state)?;
         let topics = self.declare_topics(caller, &review).await?;
         self.check_complete(&review, &topics).await?;
@@ -99,8 +100,8 @@ impl MigrationService {
             self.store_offsets(&review, &topics).boxed().await?;
         }
 
-        // Declare the topics once more, atomically with finishing them: a delayed request of another migrator may have
-        // overwritten their settings with older ones.
+        // Write the topics' settings again, in the same catalog change that finishes the migration. Since the update
+        // above, a delayed request of another migrator process may have replaced them with older settings.
         let mut commands = review.declarations();
         let mut lines = review.audit_lines("finish");
         for topic in &topics {

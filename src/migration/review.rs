@@ -88,8 +88,8 @@ impl MigrationService {
     }
 }
 
-/// The group scope for the consumer groups that are migrated with the topics of `database`. With plain names, it is
-/// `database`. Otherwise it is the default database, or the store if there is none.
+/// The scope to which consumer groups belong after a migration into `database`. With `--kafka-plain-names`, the scope
+/// is `database`. Otherwise it is the default database of Kafka clients, or the whole store if they have none.
 pub(crate) fn group_scope_for(state: &CatalogState, names: &TopicNames, database: DatabaseId) -> Scope {
     match names.plain_database() {
         Some(_) => Scope::Database(database),

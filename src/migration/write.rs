@@ -16,7 +16,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use storage::ids::{PartitionId, TopicId};
 
-/// Maximum number of parts in one `Write` request.
+/// Maximum number of parts in one `Write` request. A part holds consecutive offsets of one partition.
 const MAX_PARTS: usize = 10_000;
 /// The lowest append time that a migrated batch can get. Append times never decrease within a partition, so a batch
 /// with this value is stored with the append time of the preceding batch.
@@ -80,9 +80,11 @@ impl MigrationService {
         try_join_all(steps).await.map(drop)
     }
 
-    /// Raises a partition's log start to `start` with a trim, the command that deletes records. It must be a trim,
-    /// because crash recovery finds deletions by looking for trims. A trim can't go beyond the log end `end`, so a
-    /// shorter log is first extended to `start` with fillers.
+    /// Raises a partition's log start to `start`. `end` is the current log end. If it is below `start`, the log is
+    /// first extended to `start` with fillers.
+    ///
+    /// The log start is raised with the ordinary command that deletes records (a trim), because crash recovery
+    /// recognises deletions only by that command.
     async fn raise_start(&self, topic: &Arc<Topic>, index: u32, mut end: Offset, start: Offset) -> Result<()> {
         // Append fillers until the log reaches `start`. This may take several attempts: if another migrator has moved
         // the log end meanwhile, the range skips these fillers and returns the new end.
@@ -156,9 +158,9 @@ fn stamp(
         stamped.push(StampedBatch::stored(&header, &batch, append_ms));
         next = end;
     }
-    // Append times never decrease, so `EARLIEST_MS` gives the trailing fillers the append time of the last batch. If
-    // the partition has no batch yet, use the current time: with `EARLIEST_MS`, retention would delete the fillers at
-    // once, and so raise the log start.
+    // Choose the append time of the fillers after the last batch. Normally pass the lowest time, `EARLIEST_MS`: the
+    // partition raises it to the time of the preceding batch. If the partition has no batch yet, pass the current time.
+    // Otherwise retention would delete the fillers at once, and so raise the log start.
     let append_ms = if next.0 <= declared.start { now_ms } else { EARLIEST_MS };
     stamped.extend(StampedBatch::fillers(next..Offset(to), append_ms));
     Ok(stamped)

@@ -99,8 +99,8 @@ pub struct SourceTopic {
     pub settings: BTreeMap<String, String>,
     /// The log start and the last stable offset of each partition.
     pub partitions: Vec<Bounds>,
-    /// The store's id of this topic, if the migrator has seen that a migration of it is under way. If that id no longer
-    /// exists, the request fails as stale.
+    /// The store's id of the partly copied topic, if the migrator knows of such a copy. If the store no longer has a
+    /// topic with this id, the request fails with `MigrationError::Stale`.
     pub known: Option<u64>,
     /// Whether to restart this topic's migration. If true, the `Declare` request replaces the partly copied topic
     /// (`known` is its id) with an empty topic that has a new id.

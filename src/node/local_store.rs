@@ -214,8 +214,8 @@ impl LocalStore {
         let Some(links) = &self.links else { return Ok(()) };
         tokio::select! {
             caught_up = while_writing(&self.host, catch_up(self.broker.catalog(), self.id, reason)) => caught_up,
-            // The catalog's leader does not respond to a dropped node, but the other members report that the node was
-            // dropped.
+            // If this node was dropped from its store, the catalog's leader never responds. So stop waiting when the
+            // other members report the drop.
             () = links.dropped() => Err(dropped(self.id)),
         }
     }

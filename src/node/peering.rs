@@ -20,8 +20,8 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
-/// How long this node waits for a request to join, after members of another store have begun to call it. If no request
-/// comes, the node concludes that it is already a member of that store, and has lost its data.
+/// When members of another store start to call this node, it waits this long for them to ask it to join. If they do not
+/// ask, the node concludes that it is already a member of their store, and has lost its data.
 const ADOPTION_GRACE: Duration = Duration::from_secs(1);
 
 /// A node with a damaged data directory reports the damage to the other members, and waits this long before it discards
@@ -240,8 +240,8 @@ impl ClusterLinks {
     /// Never resolves if this node's own store has declarations.
     async fn claimed(&self) -> Uuid {
         let store = wait_for_store(self.claimed.clone()).await;
-        // The other store may be adding this node as a new member. In that case, its request to join arrives shortly
-        // after its first calls, so wait for that request.
+        // The calls may only mean that the other store is adding this node as a new member. That store then soon asks
+        // the node to join, which `stop_reason` handles separately. Give that request time to arrive first.
         tokio::time::sleep(ADOPTION_GRACE).await;
         if has_declarations(&self.store.catalog.view(), self.store.peers.node()) {
             std::future::pending().await

@@ -31,8 +31,8 @@ pub async fn start_all(
             continue;
         }
         let how = if known.contains(&row.id) {
-            // The node has local state of this range, so continue from it. If the range was reassigned while this node
-            // was down, the range's leader reports that later.
+            // Continue from the range's local state. Do so even if the range was reassigned to other members while this
+            // node was down. The node then learns that from the range's leader, and removes its replica later.
             Start::Join
         } else {
             start_mode(row, node, broker.hosting.was_given_up(row.id)?)
@@ -153,8 +153,8 @@ impl ReassignedRanges {
             state.was_removed(*id) || term.is_some_and(|term| membership.has_settled_without_me(&state, *id, term))
         };
         let given_up: BTreeSet<RangeId> = local_ranges(host, broker)?.into_iter().filter(given_up).collect();
-        // Restart the removal delay of a range that has received a new entry: this node may be becoming a replica
-        // again.
+        // A reassigned range's replica is deleted only after `REMOVAL_DELAY`. Restart that delay if the replica has
+        // received a new Raft entry, because the range may be moving back to this node.
         self.settled
             .retain(|id, (_, last)| given_up.contains(id) && host.last(*id) == *last);
         self.needed.retain(|id| given_up.contains(id));
@@ -179,14 +179,15 @@ impl ReassignedRanges {
         self.remove(host, broker).await
     }
 
-    /// Stops the ranges in `due`, and marks them for removal. `due` also has the last Raft entry that was seen in each
-    /// range. If a range has received a newer entry, it keeps its data, because a leader may still count on this
-    /// replica.
+    /// Stops the ranges in `due`, and marks their local data for deletion. Each range comes with the last Raft entry
+    /// that it had when its deletion was scheduled. A range that has received a newer entry keeps its data, because a
+    /// leader may still count on this replica.
     async fn stop(&mut self, host: &RangeHost, due: Vec<(RangeId, LastEntry)>) {
         let stops = join_all(due.iter().map(|(id, _)| host.stop(*id))).await;
         for ((id, last), stopped) in due.into_iter().zip(stops) {
             if let Err(error) = stopped {
-                // The range is writing a checkpoint. Skip it, so that it does not delay the removal of other ranges.
+                // The range could not stop because it is writing a checkpoint. Retry it later, so that it does not
+                // delay the removal of other ranges.
                 tracing::warn!(range = %id, %error, "can't stop a reassigned range yet, will retry");
                 continue;
             }
@@ -218,8 +219,8 @@ impl ReassignedRanges {
 pub async fn finish_removals(host: &RangeHost, meta: &MetaStore) -> anyhow::Result<()> {
     for id in given_up(meta)? {
         host.forget(id).await?;
-        // Only the checkpoint is removed here. Opening the partition logs then deletes the files that have no
-        // checkpoint.
+        // Remove the range's checkpoint. Its segment files are deleted later in the startup, when `Logs::open` removes
+        // all files that no checkpoint covers.
         forget_range(meta, id)?;
     }
     Ok(())

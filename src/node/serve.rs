@@ -285,8 +285,9 @@ impl ClientPorts {
 impl Node {
     /// Returns once the store has a user. A node with a configured initial `owner` must not serve clients before that.
     ///
-    /// A single node creates `owner` itself. A member of a cluster does not, because the first user would lock out the
-    /// anonymous clients of the other members. It replicates, and waits for an operator to create a user.
+    /// A single node creates `owner` itself. A member of a cluster waits for an operator to create a user, and keeps
+    /// replicating meanwhile. The first user ends anonymous access, so creating `owner` automatically would lock out
+    /// the clients of the other members.
     async fn require_owner(&self, owner: &Credentials, reason: &NotReadyReason) -> anyhow::Result<()> {
         let catalog = self.broker.catalog();
         if catalog.view().members().nth(1).is_none() {

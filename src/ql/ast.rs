@@ -61,7 +61,7 @@ pub enum Statement {
     Read(Read),
     /// `RESET GROUP`.
     Reset(ResetGroup),
-    /// Declares a message group, or acknowledges its messages.
+    /// Defines, alters or drops a queue (a "message group" in TessariQL), or acknowledges its messages.
     Queue(QueueStatement),
     /// `INFO FOR`.
     Info(Info),
@@ -79,7 +79,7 @@ pub enum Statement {
     Cancel,
 }
 
-/// A statement about a message group.
+/// A statement about a queue, which TessariQL calls a message group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueStatement {
     pub group: String,
@@ -96,7 +96,7 @@ pub enum QueueAction {
     Define(QueueClauses),
     /// `ALTER GROUP .. START AT`: sets the position of the next message that the queue delivers.
     StartAt(MessagePosition),
-    /// `ALTER GROUP` with at least one clause of `DEFINE GROUP`.
+    /// `ALTER GROUP`: changes at least one of the queue's settings.
     Alter(QueueClauses),
     /// `DROP GROUP`.
     Drop,

@@ -79,8 +79,8 @@ pub const RESPONSE_BYTES: usize = 16 * 1024 * 1024;
 
 /// Approximate memory of one object in a response, including the temporary memory to build it.
 const OBJECT_BYTES: usize = 1024;
-/// When memory for a script's parsed statements is not available, a script that needs at most this many bytes waits for
-/// it. A larger script is refused.
+/// A script must reserve memory for its parsed statements. If too little is free, a script that needs at most this many
+/// bytes waits. A script that needs more is refused.
 const MAX_AWAITED_SCRIPT_MEMORY: usize = 4 << 20;
 /// Maximum number of partitions that all READs with WAIT may watch together. Each takes about 200 bytes on this node
 /// and on the partition's leader.
@@ -444,10 +444,11 @@ impl ScriptRun<'_> {
         }
     }
 
-    /// Proposes a command on behalf of the user `by`. Writes `audit_lines` unless nothing was changed.
+    /// Proposes a catalog command on behalf of the user `by`. Writes `audit_lines` to the audit log, unless nothing was
+    /// changed.
     ///
-    /// The user's account may change after the permission check, for example while a password is hashed. The catalog
-    /// then refuses the command.
+    /// The catalog refuses the command if that user was altered or dropped after the statement's permission check. This
+    /// can happen during a slow step, such as hashing a password.
     async fn propose(&self, by: Requester, command: CatalogCommand, audit_lines: Vec<String>) -> Result<(), ErrorKind> {
         let broker = &self.engine.broker;
         let dropped = match &command {

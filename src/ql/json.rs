@@ -37,9 +37,8 @@ pub(super) fn serialize_object<S: Serializer>(fields: &Object, serializer: S) ->
 /// The name of the record header that carries [`Document::types`].
 pub const TYPES_HEADER: &str = "tessari.types";
 
-/// Limits the size of a message's types header (`Document::types`) to this multiple of the size limit for the message's
-/// JSON. That is ample: the header lists the paths of some values, and a path is rarely more than twice as long as its
-/// value.
+/// The field paths in `Document::types` may together take this many times the size limit of the message's JSON. That is
+/// ample, because a value's path is rarely more than twice as long as the value.
 const TYPES_TO_JSON: usize = 8;
 
 /// The stored form of a message.
@@ -61,7 +60,7 @@ impl Document {
     /// together exceed `TYPES_TO_JSON` times `limit`, which can happen if many paths repeat the same long field name.
     pub fn encode(value: &Object, byte_names: &[String], limit: usize) -> Option<Self> {
         let mut json = Vec::new().limit(limit).writer();
-        // Strings, numbers and maps with string keys always serialize, so the only error is the limit.
+        // Serializing fails only if the JSON exceeds `limit` bytes.
         serialize_object(value, &mut serde_json::Serializer::new(&mut json)).ok()?;
         let mut types = TypePaths {
             kinds: Kinds::new(),
@@ -107,7 +106,8 @@ pub fn byte_name(name: &[u8]) -> String {
     format!("0x{:x}", Bytes::copy_from_slice(name))
 }
 
-/// The names of those top-level fields of a message that have a byte string as their value or as their name.
+/// Says which top-level fields of a stored message hold byte strings, and which have a byte string as their name. In
+/// the message's JSON, both appear as hex text.
 #[derive(Debug, Default)]
 pub struct ByteFields {
     values: BTreeSet<String>,

@@ -45,7 +45,7 @@ impl<'s> Lexer<'s> {
     /// The longest valid name of this kind that begins at `start`. A comment (`--`) ends the name.
     pub(super) fn name_at(&self, start: usize, kind: ObjectKind) -> &'s str {
         let text = &self.source[start..];
-        // Outside of backticks, a dot separates the parts of a topic's full name.
+        // A topic's name also ends at a dot, because outside of backticks a dot separates the parts of a full name.
         let end = text
             .find(|c| !kind.allows(c) || c == '.' && kind == ObjectKind::Topic)
             .unwrap_or(text.len());

@@ -51,8 +51,8 @@ pub fn parse(script: &str, parameters: &Parameters) -> Result<Vec<LocatedStateme
     parse_measured(script.as_bytes(), parameters).map(|(statements, _)| statements)
 }
 
-/// Parses a script from bytes. Also returns the approximate memory of the parsed statements, in bytes. The estimate
-/// includes room for the copies of their values that their results may contain.
+/// Parses a script from bytes. Also returns the approximate memory of the parsed statements, in bytes. A statement's
+/// result may repeat values from the script, so the estimate includes room for such copies.
 pub(crate) fn parse_measured(script: &[u8], parameters: &Parameters) -> Result<(Vec<LocatedStatement>, usize), Error> {
     let script = text(script)?;
     if script.len() > MAX_SCRIPT {
@@ -60,9 +60,8 @@ pub(crate) fn parse_measured(script: &[u8], parameters: &Parameters) -> Result<(
     }
     let mut parser = Parser::new(script, parameters);
     for value in parameters.values() {
-        // The values in each parameter count towards the script's limit on values: once here, and again wherever a
-        // statement uses the parameter. Its bytes are not counted here, because they were limited when the parameter
-        // was parsed.
+        // A script and its parameters may together contain at most `MAX_VALUES` values, so count the values in this
+        // parameter. The parameter's size in bytes was already checked when the parameter was parsed.
         let values = ScriptSize::of(value).values;
         let script_size = ScriptSize { values, copied: 0 };
         parser

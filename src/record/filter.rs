@@ -151,7 +151,7 @@ pub fn filter_batch(
 fn copy_record(out: &mut Vec<u8>, record: &RecordView<'_>, batch: &BatchHeader) {
     let time_delta = match batch.timestamp_type() {
         TimestampType::CreateTime => record.timestamp - batch.base_timestamp,
-        // With LogAppendTime, consumers take the timestamp from the batch header.
+        // With LogAppendTime, a record needs no timestamp delta: consumers take the timestamp from the batch header.
         TimestampType::LogAppendTime => 0,
     };
     let offset_delta = record.offset - batch.base_offset;

@@ -26,7 +26,7 @@ pub(super) enum HeaderKeys {
 
 /// Checks that offset deltas rise and stay within the batch. In a batch without gaps, they must count up from 0.
 struct OffsetDeltas {
-    /// The number of offsets without a record so far.
+    /// The number of offsets that the records checked so far have skipped, which is the total size of their gaps.
     skipped: i64,
     /// The number of offsets without a record in the whole batch.
     unused: i64,
@@ -173,7 +173,8 @@ fn within(len: i32, position: u64, end: u64) -> Result<usize, RecordFault> {
 
 /// Skips `left` bytes, which must be valid UTF-8.
 fn skip_utf8(input: &mut Decompressor<'_>, mut left: usize) -> Result<(), RecordFault> {
-    // The first bytes of a character that the previous read has cut off. The rest is read byte by byte.
+    // A chunk of decompressed data may end in the middle of a UTF-8 character. `split` then holds the character's first
+    // bytes, and the loop reads one byte at a time until the character is complete.
     let mut split = Vec::new();
     while left > 0 {
         let mut text = input.read(if split.is_empty() { left } else { 1 })?;

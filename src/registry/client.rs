@@ -108,10 +108,9 @@ impl RegistryClient {
                 let mut in_context = url.clone();
                 in_context.query_pairs_mut().append_pair("subject", subject);
                 match self.schema(with_deleted(in_context.clone())).await {
-                    // Request the schema by its id again, this time without a subject. The subject only selects the
-                    // registry context (a namespace of schema ids). The subject may not exist, for example if the
-                    // producer names subjects after record types. Confluent's registry then falls back to the default
-                    // context, but other registries may report the schema as unknown.
+                    // The lookup by id and subject found nothing, so try the id alone. The subject may not exist, for
+                    // example if the producer names subjects after record types. Some registries then report the schema
+                    // as unknown, although Confluent's still finds it.
                     Err(SchemaFailure::Unknown) => url,
                     found => return Ok((in_context.into(), found?)),
                 }

@@ -21,7 +21,8 @@ pub fn origin(url: &str) -> String {
 /// Builds a client for `url` that follows no redirects. The file `ca` replaces the system's certificate authorities,
 /// and `setting` is the name by which errors refer to that file. At most `connections` idle connections are kept.
 pub fn build(url: &Url, ca: Option<&Path>, setting: &str, connections: usize) -> Result<Client, ConfigError> {
-    // This fails if a crypto provider is installed already. That provider is then used.
+    // Install `ring` as the process's crypto provider for TLS. Ignore an error, which only means that a provider is
+    // already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let invalid = |e: &dyn std::fmt::Display| ConfigError(format!("{setting}: {e}"));
     let mut builder = Client::builder()

@@ -53,7 +53,8 @@ impl Budget {
 
     /// Charges the budget for one value with `len` bytes of text. Fails if the budget is used up.
     pub(crate) fn take(&mut self, len: usize) -> Result<(), String> {
-        // A JSON value takes 32 bytes, and its slot in a list or object takes about as much again.
+        // Charge 64 bytes in addition to the text: 32 for the JSON value, and about 32 for its slot in a list or
+        // object.
         let left = self.bytes.checked_sub(64).and_then(|left| left.checked_sub(len));
         self.bytes = left.ok_or_else(|| format!("decoded it takes more than {} MiB", self.given >> 20))?;
         Ok(())

@@ -34,8 +34,8 @@ pub enum CodecError {
 pub struct Timing {
     /// The timeout of one request.
     pub request: Duration,
-    /// How many times a schema is requested while the registry reports it as unknown. A follower of the registry may
-    /// not have a new schema yet.
+    /// How many times a schema is requested while the registry reports it as unknown. Retries help if the registry has
+    /// several servers, and a new schema has not reached all of them yet.
     pub attempts: u32,
     /// The pause before the registry is asked again for a schema that it did not know.
     pub pause: Duration,

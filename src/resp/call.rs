@@ -125,8 +125,8 @@ impl RespPeer {
     }
 
     /// Replaces the connection's response reservation with a new one, charged to the current user. This releases the
-    /// old reservation's memory. The caller must first write any large reply to the socket, because that reply would no
-    /// longer be accounted for.
+    /// old reservation's memory. The caller must first write any large buffered reply to the socket. Otherwise that
+    /// reply would occupy memory that no reservation covers.
     pub fn renew_reservation(&self) {
         *self.reservation.lock() = self.shared.new_reservation(&self.subject(), self.remote);
     }
@@ -152,8 +152,8 @@ impl RespPeer {
                 return;
             }
             if users.changed().await.is_err() {
-                // The channel that announces changes to users has closed, so the node is closing the port. Wait here
-                // until this connection is dropped with it.
+                // The channel that announces changes to users closes only when the node closes the RESP port. Never
+                // resolve in that case: the user has not changed, and closing the port ends this connection anyway.
                 std::future::pending::<()>().await;
             }
         }

@@ -309,9 +309,9 @@ impl RespConnection<'_> {
         if request.is_read() && peer.is_authenticated() {
             self.charge(QuotaKind::Read, self.out.len() - before);
         }
-        // A transaction is still open here only if this command was a refused MULTI, EXEC or DISCARD. Its queued
-        // commands hold memory. Report them as a partly received request, so that the stall timeout closes the
-        // connection if the client goes silent.
+        // A transaction may still be open after a refused MULTI, EXEC or DISCARD, and its queued commands may hold
+        // memory. Treat these commands as a partly received request, so that the connection times out and frees the
+        // memory if the client goes silent.
         if let Some(transaction) = self
             .session
             .transaction
@@ -372,8 +372,8 @@ impl RespConnection<'_> {
         Ok(())
     }
 
-    /// Queues a command for EXEC. The reply can be written at once: MULTI waited for all earlier commands, so no
-    /// earlier XADD still awaits its reply.
+    /// Queues a command for EXEC, and replies at once with `QUEUED` or an error. This reply can't overtake the reply to
+    /// an earlier XADD, because MULTI waited for all earlier commands.
     async fn queue(&mut self, start: &CommandStart, request: Request) -> io::Result<()> {
         let Some(transaction) = &mut self.session.transaction else {
             return Ok(());

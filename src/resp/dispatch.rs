@@ -127,8 +127,9 @@ pub(crate) async fn begin(peer: &RespPeer, request: &Request) -> BoxFuture<'stat
 /// Runs any command other than XADD.
 pub(crate) async fn execute(peer: &RespPeer, session: &mut RespSession, request: &Request) -> Result<Reply, RespError> {
     if let Err(lags) = peer.shared.auth.wait_for_permissions().await {
-        // A failed EXEC ends the transaction. If any other command fails after MULTI, the transaction lacks that
-        // command, so its EXEC must run nothing.
+        // This member's permissions are outdated, so refuse the command. If the command is EXEC, discard the
+        // transaction. Otherwise mark any open transaction as failed, so that EXEC does not run it with this command
+        // missing.
         session.transaction.take_if(|_| request.is_exec());
         session.transaction.iter_mut().for_each(Transaction::refuse);
         return Err(lags.into());

@@ -19,7 +19,7 @@ pub(crate) fn parse(text: &[u8]) -> Result<EntryId, RespError> {
     parse_with(text, 0)
 }
 
-/// Parses an entry id `N-M`. If the text is only `N`, then `M` is `missing`.
+/// Parses an entry id `<time>-<position>`. If the text has only a time, the position defaults to `missing`.
 fn parse_with(text: &[u8], missing: u64) -> Result<EntryId, RespError> {
     let wrong = || RespError::invalid("Invalid stream ID specified as stream command argument");
     let text = std::str::from_utf8(text).map_err(|_| wrong())?;

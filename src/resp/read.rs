@@ -167,7 +167,7 @@ pub(crate) async fn xinfo(call: &RespCall<'_>, command: &Command) -> Result<Repl
     let facts = [
         ("length", Reply::Int(end - start)),
         ("last-generated-id", last_id.into()),
-        // In Redis, only XDEL raises this id, and XDEL is not supported here.
+        // `max-deleted-entry-id` is always `0-0`: in Redis only XDEL changes it, and XDEL is not supported here.
         ("max-deleted-entry-id", id::MIN.into()),
         ("entries-added", Reply::Int(end.0)),
         ("recorded-first-entry-id", first.first_id.unwrap_or(id::MIN).into()),

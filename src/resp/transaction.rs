@@ -56,7 +56,8 @@ impl Transaction {
             *self = Self::default();
             self.refuse();
         })?;
-        // If EXEC will fail, the command is not stored.
+        // If an earlier command of the transaction was refused, EXEC will run nothing, so this command need not be
+        // kept.
         if !self.is_refused {
             let more = bytes.saturating_sub(READ_AHEAD_BYTES) - self.bytes.saturating_sub(READ_AHEAD_BYTES);
             peer.budget().arriving.grow(&mut self.permit, more).await;
@@ -113,8 +114,8 @@ pub(crate) async fn exec(peer: &RespPeer, session: &mut RespSession) -> Result<R
         return Err(RespError::new(ErrorWord::ExecAbort, why));
     }
     let Transaction { commands, permit, .. } = transaction;
-    // The queued commands were charged to the memory budget for partly received requests. Release that charge: for
-    // EXEC, the connection has already charged the same bytes to the budget for complete requests.
+    // Release the memory permit that the transaction took while it queued its commands. The connection has acquired
+    // another permit for the same bytes to run EXEC, so they would otherwise be counted twice.
     drop(permit);
     let Some(within) = locks::without_lock(&commands) else {
         return Err(RespError::new(

@@ -93,8 +93,8 @@ async fn prepare(call: &RespCall<'_>, command: &Command) -> Result<Option<Prepar
     };
     let partition = match trim {
         None => key.partition_of(&topic)?,
-        // A trim also needs the permission to delete. It needs a single partition, too, because entries of different
-        // partitions have no order.
+        // An XADD with a trim clause also needs the permission to delete. Its key must stand for a single partition: a
+        // trim removes the oldest entries, and entries are ordered only within a partition.
         Some(trim) => {
             call.topic(Action::Delete, raw)?;
             trim.check(&topic)?;
@@ -138,8 +138,8 @@ pub(crate) async fn append(
         let mut trims = Vec::new();
         let mut responses = Vec::with_capacity(targets.len());
         for ((stream, trim, audit), appended) in targets.into_iter().zip(appended.await) {
-            // Write the trim's audit entry even if the append failed. Of a connection's XADD commands with the same
-            // trim, only the first has an audit entry, so a successful retry would not be logged.
+            // Write the XADD's trim clause to the audit log even if the append failed. A connection logs each trim
+            // clause only at its first use, so the client's retry would otherwise trim without a trace in that log.
             if let Some(entry) = audit {
                 entry.finish(&appended, |_| true);
             }

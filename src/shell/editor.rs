@@ -82,8 +82,8 @@ impl Completer for Assistant {
         for next in self.expected(&line[..start]) {
             if next.starts_with('<') {
                 let names = self.names.of(next, typed, namespace(&script)).into_iter();
-                // Completions are printed without escaping, and a group can have any name. Skip names with control
-                // characters.
+                // Skip names with control characters, which a group's name may contain. The editor prints completions
+                // without escaping, so the terminal would interpret these characters.
                 let names = names.filter(|name| begins(name, typed) && escape_for_terminal(name) == name.as_str());
                 found.extend(names.map(|name| {
                     let space = if name.ends_with('.') { "" } else { " " };

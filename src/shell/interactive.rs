@@ -19,7 +19,7 @@ use std::path::PathBuf;
 pub(super) fn run(shell: &mut Shell) -> Result<ShellOutcome, String> {
     let greeting = shell.greeting().map_err(|error| shell.view.error("", &error))?;
     println!("{greeting}\nType \\? for help, \\q to leave.");
-    // See no-color.org.
+    // By convention, a non-empty `NO_COLOR` turns colours off (see no-color.org).
     let colors = std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     let config = Config::builder()
         .completion_type(CompletionType::List)
@@ -34,7 +34,7 @@ pub(super) fn run(shell: &mut Shell) -> Result<ShellOutcome, String> {
         .map_err(|error| format!("can't use the terminal: {error}"))?;
     let history = history_file();
     if let Some(history) = &history {
-        // The file does not exist on the first run.
+        // Ignore errors, because the history file does not exist on the first run.
         let _ = editor.load_history(history);
     }
     // The lines of an unfinished statement.
@@ -109,7 +109,7 @@ impl Shell {
     /// Contacts the store, and returns a greeting with its address, version and number of members.
     fn greeting(&mut self) -> Result<String, StoreError> {
         self.contact()?;
-        // Every user has the permission for `INFO FOR STORE`.
+        // Get the version from `INFO FOR STORE`, because every user may run that statement.
         let store = self.info("INFO FOR STORE")?;
         self.plain_database = store
             .field("kafka_plain_names")

@@ -126,7 +126,8 @@ impl Shell {
                 ended => ended,
             },
             None => self.execute(TEXT, script).map(|response| {
-                // Ignore write errors: the reader of the output may have exited, but the script was executed.
+                // Ignore write errors, such as a closed pipe. The script has succeeded, so it must not be reported as
+                // failed.
                 let _ = out
                     .write_all(self.view.show(&response).as_bytes())
                     .and_then(|()| out.flush());

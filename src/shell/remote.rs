@@ -27,7 +27,8 @@ pub struct Remote {
     address: String,
     scheme: &'static str,
     user: Mutex<Credentials>,
-    /// Whether the node has ever responded. Until then, the address may be wrong.
+    /// Whether the node has ever responded. If it has, a failed request is reported as a broken connection. If not, the
+    /// error suggests that the address or the TLS setting is wrong.
     responded: AtomicBool,
 }
 

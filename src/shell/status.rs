@@ -25,7 +25,7 @@ pub(super) struct Health {
 impl Shell {
     /// Prints the health of the store, and returns the exit status for scripts.
     pub fn status(self) -> u8 {
-        // `contact` runs outside the timeout, because it may wait for the user to type a password.
+        // Contact the store before `HEALTH_TIMEOUT` starts, because the user may have to type a password first.
         let health = self.contact().and_then(|()| {
             let late = || StoreError::Unusable(format!("no response within {} seconds", HEALTH_TIMEOUT.as_secs()));
             run_within(HEALTH_TIMEOUT, move || self.health()).ok_or_else(late)?
@@ -44,7 +44,8 @@ impl Shell {
 
     pub(super) fn health(&self) -> Result<Health, StoreError> {
         let health = self.info("INFO FOR HEALTH")?;
-        // Only users of the whole store may list the members, so an error here is ignored.
+        // If `INFO FOR NODE` fails, show the health without the list of members. Only users whose scope is the whole
+        // store may run that statement.
         let node = self.info("INFO FOR NODE");
         Ok(self.screen(&health, &node.unwrap_or_default()))
     }

@@ -83,8 +83,8 @@ impl ScriptTarget {
         };
         let parameters = ql::parse_parameters(parameters.clone())?;
         let script = script.to_owned();
-        // Spawn the script as a task instead of running it on this thread. The shell may close the store while this
-        // thread still waits, as after Ctrl-C. The task is then cancelled, and the wait ends with an error.
+        // Spawn the script as a task instead of running it on this thread, so that closing the store cancels it. After
+        // Ctrl-C, the shell may close the store while this thread still waits. The wait then ends with an error.
         let running = runtime.spawn(async move { scripts.execute(caller, script.into(), parameters).await });
         let ended = |error: JoinError| StoreError::Unusable(format!("the script ended early: {error}"));
         let results = runtime.block_on(running).map_err(ended)??;

@@ -57,7 +57,8 @@ impl Layout {
                 let (tables, fields): (Row, Row) = row(fields).into_iter().partition(|(_, value)| is_table(value));
                 list(out, &fields);
                 for (name, value) in tables {
-                    // The field `each` holds the partitions of a topic, and gets no heading.
+                    // Print the field's name as a heading above its table. Omit the heading for the field `each`, which
+                    // lists a topic's partitions.
                     if name != "each" {
                         line(out, &format!("\n{name}:"));
                     } else {

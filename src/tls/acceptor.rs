@@ -51,7 +51,8 @@ impl Acceptor {
         let Some(acceptor) = &self.0 else {
             return Ok(ClientStream::Plain(stream));
         };
-        // Read the first byte before anything is allocated: a silent connection costs a socket and a task only.
+        // Wait for the client's first byte before allocating the TLS state, so that a client that sends nothing costs
+        // only a socket and a task.
         match speaks_tls(&stream).await {
             None => Err(AcceptError::Closed),
             Some(true) => match Box::pin(acceptor.accept(stream)).await {

@@ -105,8 +105,8 @@ pub(super) struct Certificates<T> {
 struct FileHashes {
     /// The hash of the files in use.
     active: u64,
-    /// The hash of the files if the latest read was the first to find them unusable. An operator may be halfway through
-    /// replacing them, so the error is logged only if the next read finds the same contents.
+    /// The hash of unusable files that only the latest read has seen. An operator may be halfway through replacing the
+    /// files, so their error is logged only if the next read finds the same hash.
     suspect: Option<u64>,
     /// The hash of the unusable certificate files for which an error was already logged.
     reported: Option<u64>,
@@ -157,8 +157,7 @@ impl<T: FromFiles> Certificates<T> {
                 tracing::info!(certificate = %self.paths[0].display(), "a new certificate is in use");
                 Reload::Replaced
             }
-            // The error for these file contents is already logged. Don't log it again, even if another reload has since
-            // read a partly written file.
+            // The error for exactly these file contents is already logged, so don't log it again.
             Err(_) if seen.reported == Some(hash) => Reload::Unchanged,
             Err(error) if was_suspect => {
                 seen.reported = Some(hash);

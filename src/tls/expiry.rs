@@ -38,7 +38,8 @@ fn not_after(certificate: &[u8]) -> Option<i64> {
     const VERSION_TAG: u8 = 0xa0;
     let fields = |der: &[u8]| yasna::parse_der(der, |reader| reader.collect_sequence_of(|field| field.read_der())).ok();
     let signed = fields(fields(certificate)?.first()?)?;
-    // After the optional version come the serial number, signature, issuer and validity.
+    // Find the certificate's validity period. It follows the optional version, the serial number, the signature
+    // algorithm and the issuer.
     let validity = signed
         .iter()
         .skip_while(|field| field.first() == Some(&VERSION_TAG))

@@ -194,7 +194,7 @@ fn node_params(node: &str, also: &[String]) -> Result<CertificateParams, IssueEr
     Ok(params)
 }
 
-/// Makes the certificate valid for `years`, starting yesterday because clocks differ.
+/// Makes the certificate valid for `years`. It starts yesterday, so that machines whose clocks are behind accept it.
 fn set_validity(params: &mut CertificateParams, years: i16) {
     let today = jiff::Timestamp::now().to_zoned(jiff::tz::TimeZone::UTC).date();
     let from = today.yesterday().unwrap_or(today);

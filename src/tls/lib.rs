@@ -144,7 +144,7 @@ async fn watch(certificates: Arc<Certificates<impl FromFiles>>) {
     }
 }
 
-/// Checks the files once, on a blocking thread.
+/// Reads the certificate files on a blocking thread, and starts using them if they have changed and are valid.
 async fn reload(certificates: &Arc<Certificates<impl FromFiles>>) -> Reload {
     let certificates = certificates.clone();
     let looked = tokio::task::spawn_blocking(move || certificates.reload()).await;

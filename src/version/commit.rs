@@ -88,7 +88,8 @@ fn abbreviate(hash: &str) -> Option<String> {
 /// The output of git, or `None` if git is missing or fails.
 pub(crate) fn git(root: &Path, arguments: &[&str]) -> Option<String> {
     let mut command = Command::new("git");
-    // A git hook sets these variables for its own repository, which may not be the one at `root`.
+    // Clear the variables that point git at a repository. If the build runs in a git hook, they name the hook's
+    // repository, which may not be the one at `root`.
     for variable in ["GIT_DIR", "GIT_INDEX_FILE", "GIT_WORK_TREE"] {
         command.env_remove(variable);
     }

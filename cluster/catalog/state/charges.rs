@@ -11,8 +11,8 @@ use serde::Serialize;
 pub const MAX_DECLARED_BYTES: u64 = 128 << 20;
 /// The estimated bytes that one catalog row takes in the in-memory indexes.
 const ROW_BYTES: u64 = 64;
-/// The bytes of catalog capacity that a tenant is charged for each partition. They account for the space that the
-/// partition takes in responses that list its topic.
+/// Each partition counts as this many bytes against its tenant's share of the catalog's size limit. The charge covers
+/// the partition's entry in responses that list topics.
 const PARTITION_BYTES: u64 = 256;
 /// The bytes of catalog capacity that are charged for each namespace, database or user. The charge is far more than the
 /// size of a row. This keeps the number of these objects low, because some requests iterate over all of them.

@@ -6,8 +6,8 @@ use crate::reassignments::ReassignmentSettings;
 impl CatalogState {
     /// Whether a user has declared or configured anything in the catalog, not counting members.
     pub fn has_content(&self) -> bool {
-        // This pattern lists every field, so that adding one fails to compile until you decide whether it counts as
-        // content.
+        // This pattern lists every field, so that adding one fails to compile until you decide whether `has_content`
+        // must check it.
         let Self {
             namespaces,
             users,
@@ -18,8 +18,8 @@ impl CatalogState {
             is_version_held,
             reassignments,
             backup,
-            // These fields need no check of their own: they hold data only if a namespace exists, which already counts
-            // as content.
+            // These fields need no check: they hold data only if a namespace exists, and then the result is true
+            // anyway.
             databases: _,
             topics: _,
             ranges: _,

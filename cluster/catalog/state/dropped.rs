@@ -39,8 +39,8 @@ impl Dropped {
         let name = topic.full_name();
         let mut ranges = topic.partitions.clone();
         if let Some(at) = self.0.iter().position(|topic| topic.name == name) {
-            // An even older dropped topic with this name may have had more partitions. Keep the ranges of those
-            // partitions, too.
+            // A topic with the same name was dropped before, and this topic replaces its entry. If the earlier topic
+            // had more partitions, keep remembering the ranges of those extra partitions.
             let earlier = self.0.remove(at);
             ranges.extend(earlier.ranges.iter().skip(ranges.len()));
         }

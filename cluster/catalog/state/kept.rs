@@ -74,8 +74,8 @@ impl CatalogState {
             self.unplace(topic);
             return;
         };
-        // Make the topic's coordinator ranges count as in use. Otherwise dropping the namespace would remove its
-        // coordinator range before the backup has saved the committed offsets.
+        // Mark the coordinator ranges that hold the topic's committed offsets as in use. Otherwise, dropping the
+        // namespace would remove its coordinator range before the backup has saved those offsets.
         for range in &kept.coordinators {
             self.change_range(*range, |row| row.coordinated_namespaces += 1);
         }

@@ -86,7 +86,8 @@ impl CatalogState {
                 if member.broker != broker || member.phase == MemberPhase::Leaving {
                     return Err(unknown(ObjectKind::Replica, node));
                 }
-                // The member keeps its broker id, name, addresses and roles.
+                // Detach only the node. The member keeps its broker id, name, addresses and roles for the node that
+                // takes over.
                 member.node = None;
                 member.phase = MemberPhase::Declared;
                 member.is_lost = false;
@@ -306,9 +307,8 @@ impl CatalogState {
             ));
         }
         let row = self.find_range(range)?;
-        // Require only the newly added voters to be members. A node that lost its disk is no longer a member, but stays
-        // in the list of voters until the range is reassigned. Checking it too would block changes of the preferred
-        // leader until then.
+        // Check only that the newly added voters are members. An existing voter may be a node that lost its disk and is
+        // no longer a member. Refusing it would block changes of the preferred leader until the range is reassigned.
         let mut added = voters.iter().filter(|node| !row.voters.contains(node));
         if let Some(stranger) = added.find(|node| self.member(**node).is_none()) {
             return Err(unknown(ObjectKind::Replica, stranger));

@@ -85,7 +85,8 @@ impl CatalogState {
 
     fn add_migrating(&mut self, migrating: MigratingTopic) -> Result<(), CatalogError> {
         let [namespace, database, name] = &migrating.path;
-        // Keep Kafka's uuid if possible, because connectors recognise a topic by its uuid.
+        // Give the new topic the id that it has in Kafka if possible, so that connectors recognise it as the same
+        // topic.
         let mut uuid = migrating.source.uuid;
         if uuid.is_nil() || self.topics_by_uuid.contains_key(&uuid) {
             uuid = migrating.spare_uuid;

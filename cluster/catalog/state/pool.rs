@@ -225,9 +225,9 @@ impl CatalogState {
         let mut successors = BTreeSet::new();
         while (partitions.len() as u32) < wanted {
             let earlier = earlier.get(partitions.len());
-            // A recreated topic normally reuses the dropped topic's ranges, so that its leader epochs don't go down. A
-            // restored topic skips such a range if the range is unavailable: that outage may be the reason for the
-            // restore. Skipping is safe, because a restore raises the Raft terms, and thus the leader epochs, anyway.
+            // A recreated topic reuses the ranges of the dropped topic with the same name, so that its leader epochs
+            // don't fall. A restored topic does not reuse a range that is down, because that outage may be the reason
+            // for the restore. Its leader epochs can't fall, because a restore raises the terms of its ranges.
             let is_usable = |drawbacks: &Drawbacks| !topic.is_restoring || !drawbacks.is_down;
             let target = match load
                 .iter()

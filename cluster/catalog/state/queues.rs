@@ -21,7 +21,8 @@ const MAX_QUEUE_BYTES: u64 = 64 << 20;
 /// partition.
 const PARTITION_BYTES: u64 = 256;
 
-/// For each topic, the catalog remembers the names of at most this many dropped message groups, as 8-byte hashes.
+/// The maximum number of dropped message groups (groups of TessariQL or Redis clients) whose names the catalog
+/// remembers for each topic. Each name is stored as an 8-byte hash.
 const MAX_DROPPED_GROUPS: usize = 64;
 
 /// Identifies a queue by name: the group scope (only for a share group), the group's name, the topic, and the partition

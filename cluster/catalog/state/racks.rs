@@ -25,7 +25,8 @@ impl CatalogState {
         nodes.iter().filter(is_near).count()
     }
 
-    /// Finds a rack whose failure would cost the range its quorum. Only racks with at least two of `voters` count.
+    /// Finds a rack that holds at least half of a range's `voters`, so that its failure would cost the range its
+    /// quorum. A rack with only one voter is ignored.
     pub fn crowded_rack(&self, voters: &[NodeId]) -> Option<&str> {
         let is_crowded = |count: usize| count > 1 && count * 2 >= voters.len();
         self.rack(*voters.iter().find(|node| is_crowded(self.in_rack_of(**node, voters)))?)

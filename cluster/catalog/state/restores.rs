@@ -166,8 +166,8 @@ impl CatalogState {
             ..saved.clone()
         };
         self.next.topic += 1;
-        // Connectors recognise a topic by its uuid. A topic that is restored under another name therefore gets a new
-        // uuid, and the original keeps its own.
+        // A topic that is restored under another name gets a new uuid. Connectors identify a topic by its uuid, and
+        // must not mistake the copy for the original.
         let is_copy = spec
             .topic
             .as_ref()

@@ -32,8 +32,8 @@ pub struct SavedRows {
     pub next_producer_id: i64,
 }
 
-/// Clears the fields that have a meaning only in the store that was backed up, such as range ids. A change of only
-/// those fields, as in a range split, then leaves the backed-up catalog unchanged.
+/// Builds the catalog for the backup, and clears the fields that a restore has no use for, such as range ids. As a
+/// result, an event such as a range split does not change the backed-up catalog.
 impl From<SavedRows> for SavedCatalog {
     fn from(rows: SavedRows) -> Self {
         let mut state = CatalogState {
@@ -68,7 +68,7 @@ impl From<SavedRows> for SavedCatalog {
         for row in rows.users {
             state.users.insert(row.name.clone(), Arc::new(row));
         }
-        // The conversion through `Rows` builds the indexes.
+        // Only the rows were filled in above. Convert the state to `Rows` and back, which builds its lookup indexes.
         Rows::from(&state).into()
     }
 }

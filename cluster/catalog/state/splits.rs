@@ -84,7 +84,7 @@ impl CatalogState {
         };
         let mut count = 0;
         for partitions in split.partitions.chunk_by(|one, next| one.topic == next.topic) {
-            // The topic may have been dropped meanwhile.
+            // Skip a topic that was deleted after the split began.
             let Some(topic) = self.stored_topic(partitions[0].topic) else {
                 continue;
             };

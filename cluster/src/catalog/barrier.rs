@@ -51,8 +51,8 @@ impl Catalog {
         Err(ProposeError::NotLeader { range, leader }.into())
     }
 
-    /// Waits for a read barrier, and returns the up-to-date state of the catalog. A response that the client takes as
-    /// final must be based on this state or a later one.
+    /// Waits for a read barrier, and returns the up-to-date state of the catalog. Use this state for a response that
+    /// the client will not retry, so that an outdated catalog can't cause such a response.
     ///
     /// # Errors
     /// See [`Self::read_barrier`].

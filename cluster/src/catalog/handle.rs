@@ -142,7 +142,7 @@ impl Catalog {
     /// Resolves once [`Catalog::view`] contains the entry at `index` of the catalog's log.
     pub async fn wait_applied(&self, index: LogIndex) {
         let mut applied = self.shared.applied.subscribe();
-        // The wait can't fail, because this handle keeps the sender alive.
+        // Ignore the result: the wait fails only if the channel's sender is dropped, and `self` keeps it alive.
         let _ = applied.wait_for(|applied| *applied >= index.0).await;
     }
 
@@ -153,7 +153,7 @@ impl Catalog {
             if let Some(found) = find(&self.view()) {
                 return found;
             }
-            // The wait can't fail, because this handle keeps the sender alive.
+            // Ignore the result: the wait fails only if the channel's sender is dropped, and `self` keeps it alive.
             let _ = changed.changed().await;
         }
     }

@@ -15,7 +15,7 @@ use storage::version::check_supported;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// The metadata store's table with the catalog's last checkpoint.
+/// The table in `meta.redb` that holds the catalog's last checkpoint.
 const TABLE: &str = "catalog";
 const STATE: &[u8] = b"state";
 const MARKER: &[u8] = b"marker";
@@ -108,8 +108,8 @@ impl Machine for CatalogMachine {
         if outcome.is_ok() {
             self.shared.view.store(Arc::new(self.state.clone()));
         }
-        // Encoding strings and numbers does not fail. If it did, the empty result would give the proposer the outcome
-        // `Unknown`.
+        // The command's result has only strings and numbers, so encoding it can't fail. If it did, the proposer would
+        // get an empty response, and treat the outcome as `Unknown`.
         Ok(serde_json::to_vec(&outcome).unwrap_or_default().into())
     }
 

@@ -26,7 +26,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError, mpsc, onesho
 use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// The bytes of a stream's capacity that each command uses in addition to its own size.
+/// Each command counts this many bytes, in addition to its own size, against a stream's limit on bytes in flight.
 const COMMAND_OVERHEAD: usize = 1 << 10;
 /// The maximum number of commands that wait in the gRPC connection's send queue. These commands count as sent, so their
 /// outcome is `Unknown` if the connection breaks.
@@ -191,8 +191,8 @@ async fn drive(
         message: Some(message),
         ticket,
     };
-    // Send only the `Open` message now, which can't fail because the channel is empty. Commands follow once the leader
-    // has accepted the stream, because a command sent before that might get lost.
+    // Send only the `Open` message now. Commands follow once the leader has accepted the stream, because they might get
+    // lost before that. `try_send` can't fail, because the channel is still empty.
     let _ = outgoing.try_send(request(Request::Open(open), None));
     let mut responses = client.propose(ReceiverStream::new(requests)).await?.into_inner();
     let mut more = true;
@@ -215,7 +215,8 @@ async fn drive(
                     Some(Response::NotLeader(_)) => Err(ProposeError::NotLeader { range, leader: None }),
                     Some(Response::NoSpace(_)) => Err(ProposeError::NoSpace),
                     Some(Response::Revoked(_)) => Err(ProposeError::Late),
-                    // `None` is a kind of response that this build can't decode, sent by a newer member.
+                    // `None` means that the leader runs a newer build, and sent a response that this build can't
+                    // decode. Treat the command's outcome as unknown.
                     Some(Response::Unknown(_)) | None => {
                         Err(ProposeError::Unknown("the leader lost track of the command"))
                     }

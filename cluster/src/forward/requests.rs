@@ -200,8 +200,8 @@ impl Forward {
             _ => None,
         };
         let lease_expiry = match request {
-            // Don't cancel a backup upload when the lease from the uploading member expires. No client waits for the
-            // upload, and it would be costly to repeat.
+            // Unlike other requests, a backup request is not cancelled when this node's lease at `to` expires. No
+            // client waits for it, and its upload would be costly to repeat.
             Request::Backup(_) => CancellationToken::new(),
             _ => self.inner.leases.expiry(to),
         };
@@ -261,7 +261,7 @@ impl Forward {
             tokio::select! {
                 () = sender.closed() => {}
                 result = responding => if let Err(status) = result {
-                    // Ignore the error: the caller may have disconnected.
+                    // Sending fails only if the requesting member has disconnected, and then it needs no response.
                     let _ = sender.send(Err(status)).await;
                 }
             }

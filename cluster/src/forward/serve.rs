@@ -136,9 +136,9 @@ impl Forward {
             .scope(self.submit_local(local, command))
             .await
         {
-            // The sender's lease has expired, so refuse the command. Use an error that also ends the stream, because
-            // the sender may still want this command and retry it. If the stream went on, later commands with tickets
-            // of a new lease would be applied before that retry.
+            // The sender's lease has expired. Return `NotLeader`, which ends the forwarding stream. The sender may
+            // retry this command under a new lease, and if the stream stayed open, later commands could overtake that
+            // retry.
             Err(ProposeError::Late) if leases.ticket_state(from, ticket) == TicketState::Expired => Err(refused()),
             submitted => submitted,
         }
@@ -168,8 +168,9 @@ impl Forward {
     }
 }
 
-/// Proposes commands in order until a command is refused, the session is stopped, or the caller ends the stream. Then
-/// sends `None` to `responses`.
+/// Proposes the commands of one forwarding stream in order, and queues their pending outcomes in `responses`. Stops
+/// when a command is refused, the session is stopped, or the sender ends the stream. Then queues `None`, which tells
+/// the sender that the stream is closed.
 async fn propose(
     forward: Forward,
     from: NodeId,
@@ -179,7 +180,7 @@ async fn propose(
     responses: mpsc::Sender<Option<PendingOutcome>>,
 ) {
     let proposing = async {
-        // Waits until the previous stream has proposed its last command.
+        // To keep commands in order, wait until the sender's previous stream for this range has stopped proposing.
         let _guard = session.propose_lock.lock().await;
         // The sender may learn that this node has won an election before this node is ready to accept commands. So wait
         // until this node is ready, or another member leads.
@@ -209,14 +210,14 @@ async fn propose(
             }
         }
     };
-    // Cancelling `proposing` is safe: each command is either proposed with its outcome queued for the caller, or not
-    // proposed at all.
+    // Propose commands until the session is stopped. Stopping at any point is safe: a command is either not proposed at
+    // all, or its outcome is already queued in `responses`.
     tokio::select! {
         biased;
         () = session.stop.cancelled() => {}
         () = proposing => {}
     }
-    // Ignore the error: the caller may have disconnected.
+    // Tell the forwarding member that the stream is closed. This fails only if that member has disconnected.
     let _ = responses.send(None).await;
 }
 

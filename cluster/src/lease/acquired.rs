@@ -72,8 +72,8 @@ impl AcquiredLease {
         origin.note_receiver(&self, None);
         let mut state = self.state.lock();
         let last = state.last.filter(|last| last.sent.elapsed() < self.duration)?;
-        // Check under the lock whether the requester has given up. Without the lock, a request could pass the check,
-        // stall while its requester gives up, and then still get a valid ticket from a newer lease.
+        // Issue no ticket if the client may have given up. Hold the lease's lock during this check. Otherwise the
+        // thread could stall after the check, and later issue a valid ticket for a client that has given up meanwhile.
         if origin.is_late() {
             return None;
         }

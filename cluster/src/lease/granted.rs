@@ -23,7 +23,7 @@ pub(crate) enum TicketState {
 struct GrantedLease {
     id: u64,
     expires: Instant,
-    /// The holder's latest renewal.
+    /// The latest renewal request from the member that holds the lease. It lists the tickets that are still open.
     renewal: RenewRequest,
 }
 

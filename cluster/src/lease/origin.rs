@@ -25,8 +25,9 @@ pub struct Origin(Option<Arc<OriginState>>);
 struct OriginState {
     source: RequestSource,
     is_abandoned: AtomicBool,
-    /// One entry for each member to which changes were forwarded for this requester: the lease from that member, and a
-    /// fence if one of the changes was abandoned. The client's next response waits until the fence has passed.
+    /// One entry for each member to which this origin's changes were forwarded. It has this node's lease at that
+    /// member, and a fence if this node gave up waiting for one of the changes. The next response to the client is
+    /// delayed until that fence has passed.
     receivers: Mutex<Vec<(Arc<AcquiredLease>, Option<Fence>)>>,
 }
 

@@ -115,9 +115,9 @@ impl TenureKeeper {
                 self.lacks_majority = false;
                 self.extend_from(at);
             }
-            // This node has not reached a majority since the tenure began, so it has no majority to lose. Keep
-            // extending the tenure. It then ends only if this node freezes, or when another member becomes reachable
-            // again.
+            // This node has been without a majority since the tenure began. Extend the tenure anyway, so that the node
+            // can keep serving the ranges that still have a quorum. The tenure then ends only if this node freezes, or
+            // when another member becomes reachable again.
             None if self.lacks_majority => self.extend_from(Instant::now()),
             None => {}
         }
@@ -139,11 +139,11 @@ impl TenureKeeper {
         }
     }
 
-    /// Extends the tenure until one lease duration after `renewed`, but never shortens it.
+    /// Extends the tenure until one lease duration after `renewed`, which is normally the time of the last lease
+    /// renewal that a majority of the catalog's voters confirmed.
     ///
-    /// `renewed` is normally the time of the last renewal that a majority of the catalog's voters confirmed. That time
-    /// can go backwards when a voter is added. The tenure then keeps its end, which gives the new voter time to confirm
-    /// a renewal.
+    /// Never shortens the tenure. This matters when a voter is added: until it confirms its first renewal, `renewed`
+    /// can be earlier than in the previous call.
     fn extend_from(&self, renewed: Instant) {
         let tenure = self.tenures.current();
         let lease = self.lease;

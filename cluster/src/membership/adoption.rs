@@ -61,9 +61,9 @@ enum Finding {
     Unbind(NodeId),
 }
 
-/// Decides what to do with the node that sent `greeting`, or returns why it can't be adopted. `was_member` is true if
-/// the node in the member's row has taken part in the store. `may_replace` checks whether the store can do without a
-/// node.
+/// Decides what to do with the node that sent `greeting` from `member`'s address, or returns why it can't be adopted.
+/// `was_member` is true if `member.node` has already joined the store, or was found at that address before.
+/// `may_replace` checks whether the store can do without the replicas of the member's previous node.
 fn judge(
     member: &Member,
     was_member: bool,
@@ -72,9 +72,9 @@ fn judge(
     may_replace: impl Fn(NodeId, Loss) -> Result<(), String>,
 ) -> Result<Finding, String> {
     let node = greeting.node;
-    // A banned node is normally told to empty its data directory. Don't tell it so if it belongs to another store,
-    // because its data may still be in use. This happens when an operator rehearses a forced recovery on a copy of a
-    // store: the copy then bans the original store's nodes.
+    // The error for a banned node advises the operator to empty its data directory. Don't give that advice for a node
+    // that is in use by another store. Such a node can be banned here if this store is a copy of that store, on which
+    // an operator has rehearsed a forced recovery.
     let is_in_other_store = greeting.data_dir == DataDirState::Occupied && greeting.store != state.incarnation();
     if state.is_banned(node) && !is_in_other_store {
         return Err(format!(
@@ -156,12 +156,11 @@ fn check_owner(member: &Member, ids: FormerIds, state: &CatalogState) -> Result<
     ))
 }
 
-/// After a forced recovery, checks that the store may adopt the node at `member`'s address. An address needs this check
-/// only if it was inherited from the original store.
+/// Keeps a store from taking over another store's node after a forced recovery.
 ///
-/// The recovery may be only a drill on a copy of the data. The original store then still runs at that address, and must
-/// not lose its node. This function assumes a drill if the member that was recovered now runs at another address than
-/// before. It then fails until the operator declares `member`'s address again.
+/// An operator may rehearse the recovery on a copy of the data, while the original store still runs at the addresses in
+/// the catalog. This store is assumed to be such a copy if the recovered member no longer runs at its old address. The
+/// check then fails until the operator declares `member`'s address again.
 async fn check_inherited_address(store: &StoreHandles, state: &CatalogState, member: &Member) -> Result<(), String> {
     if member.inherited_at != member.at {
         return Ok(());
@@ -207,8 +206,8 @@ impl Adoptions {
             let Some(at) = member.at.clone() else { continue };
             let known = &mut *self.known.lock();
             let joined = |node| member.phase == MemberPhase::Joined || seen.replica(SYSTEM_RANGE, node).is_some();
-            // A node counts as part of the store as soon as it was found at its member's address. This lets a new node
-            // take over the member even if the old node lost its disk before it had finished joining.
+            // The member's current node, which a new node at the same address would replace. This includes a node that
+            // was found there but has not finished joining, because it too may lose its disk.
             let former = member.node.filter(|node| joined(*node) || member.was_found);
             let is_there =
                 |node| (former.is_none() || seen.live.contains(&node)) && (joined(node) || known.met.contains(&node));

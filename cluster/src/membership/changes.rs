@@ -19,8 +19,8 @@ pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(2);
 /// The pause before a range's leader transfer is tried again after a failure. Each failed transfer costs an election.
 ///
-/// `HoldDowns` already bars the target of a failed transfer from leading for a while. This pause is needed too, because
-/// a leader that must step down picks even a barred member if no other voter is ready.
+/// `HoldDowns` makes leaders avoid the target of a failed transfer, but that is not enough. A leader that must step
+/// down picks the same target again if no other voter is ready.
 const TRANSFER_BACKOFF: Duration = Duration::from_secs(15);
 
 #[derive(Default)]
@@ -70,7 +70,8 @@ async fn execute(host: RangeHost, range: RangeId, step: Step, failed_transfers: 
     };
     match timeout(CHANGE_TIMEOUT, change).await {
         Ok(Ok(())) => tracing::info!(%range, ?step, "changed the {subject} of a range"),
-        // Not an error: the new leader continues the work, or this leader retries once it can.
+        // This node has lost the leadership, or another change is in progress. Neither needs a warning: the range's
+        // leader tries again in a later round of its control loop.
         Ok(Err(ChangeError::NotLeader { .. } | ChangeError::Busy)) => {}
         Ok(Err(error)) => {
             tracing::warn!(%range, ?step, %error, "cannot change the {subject} of a range");

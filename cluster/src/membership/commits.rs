@@ -12,8 +12,8 @@ use tokio::time::Instant;
 /// A replica is out of sync if it lacks an entry that was committed this long ago.
 const MAX_LAG_TIME: Duration = Duration::from_secs(5);
 
-/// The commit indexes that a range had at two past moments. They show how long a replica has lagged. A field is `None`
-/// if no committed entry is known for its moment.
+/// A range's commit index at two earlier times. A replica that has not reached one of these indexes has been behind at
+/// least since that time. A field is `None` if no commit index is known for its time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EarlierCommits {
     /// The commit index at the previous status report.

@@ -19,8 +19,8 @@ pub(super) fn are_connected(seen: &ClusterView, one: NodeId, other: NodeId) -> b
 /// Whether `me` is cut off from a majority of `voters`, which may then continue without it. That is the case if `me`
 /// can't call a majority, or if a majority can't call `me`.
 ///
-/// The two directions can be counted separately, because members relay calls for each other. If `me` can call one
-/// member of a connected majority, it can call them all. The same holds for calls to `me`.
+/// There is no need to check that both majorities consist of the same voters, because members relay calls for each
+/// other. If `me` can call one member of a connected majority, it can call them all. The same holds for calls to `me`.
 pub(super) fn is_isolated(seen: &ClusterView, me: NodeId, voters: &[NodeId]) -> bool {
     let outgoing = voters.iter().filter(|voter| lacks_path(seen, me, **voter));
     let incoming = voters.iter().filter(|voter| lacks_path(seen, **voter, me));

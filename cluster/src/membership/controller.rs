@@ -20,8 +20,8 @@ const PLACEMENT_INTERVAL: Duration = Duration::from_secs(3);
 /// The state of the controller, for as long as this node leads the catalog.
 pub struct Controller {
     since: Instant,
-    /// Set if the last computation of the placement found nothing to change: its time and its inputs. While the inputs
-    /// stay the same, the computation is skipped for `PLACEMENT_INTERVAL`.
+    /// The time and the inputs of the last planning of range placement, if it found nothing to change. While the inputs
+    /// stay the same, the controller does not plan again for `PLACEMENT_INTERVAL`.
     idle: Option<(Instant, PlacementInputs)>,
 }
 
@@ -106,9 +106,8 @@ pub fn system_goal(state: &CatalogState, known: &BTreeSet<NodeId>, seen: &Cluste
         }
     }
     let chosen = state.choose(candidates, MAX_CATALOG_VOTERS);
-    // A majority of the voters should survive the failure of any one rack. If that is not true of `chosen`, use the
-    // longest prefix of `chosen` for which it is true, but at least three voters. If there is no such prefix, use all
-    // of `chosen`.
+    // Use fewer voters if that lets the catalog survive the failure of any one rack. Leave out the worst candidates
+    // until no rack has half of the voters, but keep at least three. If that does not succeed, keep all candidates.
     let mut counts = (3..=chosen.len()).rev();
     let count = counts.find(|count| state.crowded_rack(&chosen[..*count]).is_none());
     goal.voters = chosen[..count.unwrap_or(chosen.len())].iter().copied().collect();
@@ -148,9 +147,8 @@ fn commands(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
             if member.reported != addresses {
                 commands.push(MemberCommand::ReportAddresses { node, addresses });
             }
-            // Mark a member as joined only once it has caught up with the catalog, and has become a voter of the
-            // catalog if it is meant to be one. A joined member can get data ranges, so this replicates the catalog
-            // before the data.
+            // Mark a member as joined only once its replica of the catalog has caught up, and votes if it is meant to.
+            // Only joined members get data ranges, so the catalog is always replicated before the data.
             let holds_catalog = |replica: &ReplicaReport| {
                 replica.is_caught_up() && (replica.voter || !is_due_to_vote(state, seen, node))
             };
@@ -184,7 +182,8 @@ fn lost(state: &CatalogState, seen: &ClusterView) -> impl Iterator<Item = RangeI
         let row = state.member(*node);
         !seen.live.contains(node) && row.is_none_or(|member| member.phase == MemberPhase::Leaving)
     };
-    // Until every member has reported, a range may have a leader that is not known yet.
+    // Mark no range as lost until every joined member has sent a status report. A member that has not reported yet
+    // might be the range's leader.
     let mut stay = state.members().filter(|member| member.phase == MemberPhase::Joined);
     let all_reported = stay.all(|member| member.node.is_some_and(|node| seen.reports.contains_key(&node)));
     let lost = move |row: &&Arc<RangeRow>| {
@@ -197,8 +196,9 @@ fn lost(state: &CatalogState, seen: &ClusterView) -> impl Iterator<Item = RangeI
 /// their disks.
 fn useless(state: &CatalogState, seen: &ClusterView) -> impl Iterator<Item = RangeId> {
     let may_return = |node| !state.is_banned(node) || seen.live.contains(&node);
-    // Check whether any dropped member is gone for good. Such a member may still be a voter of a range that was being
-    // reassigned, even if the range's catalog row no longer names it.
+    // Check whether any dropped member is gone for good. If so, a range that was reassigned and has no leader is
+    // assumed to have lost its majority. The member may still be one of its voters, although the catalog no longer
+    // lists it as one.
     let mut leaving = state.members().filter(|member| member.phase == MemberPhase::Leaving);
     let one_is_gone = leaving.any(|member| member.node.is_some_and(|node| !may_return(node)));
     let is_stranded = move |row: &RangeRow| match seen.range(row.id) {

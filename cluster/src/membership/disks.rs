@@ -26,8 +26,8 @@ pub(super) fn successor(
     let candidates = ready.map(|(node, _)| *node).filter(may_lead);
     let (held_down, others): (Vec<NodeId>, _) = candidates.partition(|node| replicas[node].is_held_down);
     let candidates = if others.is_empty() { held_down } else { others };
-    // The leaderships of all ranges are transferred at the same time. Choose by range id, so that they don't all go to
-    // the same candidate.
+    // A member with an unhealthy disk gives up all its leaderships at once. Pick the successor by range id, so that the
+    // leaderships don't all go to the same member.
     let spread = || candidates.get(range.0 as usize % candidates.len().max(1)).copied();
     preferred.filter(|node| candidates.contains(node)).or_else(spread)
 }
@@ -42,8 +42,8 @@ pub(super) fn lacks_space(seen: &ClusterView, range: RangeId) -> bool {
     report.voters().any(|node| is_full(&node)) && writable.count() * 2 <= report.voters().count()
 }
 
-/// The free disk space, in bytes, that a majority of the range's voters still has. Among the voters with the most space
-/// that together form a majority, this is the space of the fullest one.
+/// The largest number of bytes that a majority of the range's voters each have free on disk. With three voters, this is
+/// the second largest free space.
 ///
 /// Returns `None` unless full disks leave the range without a writable majority ([`lacks_space`]).
 pub(super) fn shortage(seen: &ClusterView, range: RangeId) -> Option<u64> {
@@ -52,8 +52,8 @@ pub(super) fn shortage(seen: &ClusterView, range: RangeId) -> Option<u64> {
     }
     let report = seen.range(range)?;
     let heard = report.voters().filter(|node| report.members[node].heard);
-    // A member that has not reported its free disk space yet counts as having unlimited space. Until that member
-    // reports, only the free space on the leader's own disk limits writes.
+    // Treat a voter that has not reported its free disk space yet as having unlimited space, so that a missing report
+    // does not block writes.
     let mut free: Vec<u64> = heard
         .map(|node| seen.load(node).map_or(u64::MAX, |load| load.disk_free))
         .collect();
@@ -62,13 +62,13 @@ pub(super) fn shortage(seen: &ClusterView, range: RangeId) -> Option<u64> {
     Some(free.into_iter().rev().take(majority).min().unwrap_or(0))
 }
 
-/// Like [`shortage`], but for a range on which no leader reports. Among the live `voters` whose disks are full, returns
-/// the free bytes of the one with the least space. `None` if there is no such voter, if a leader reports, or if a
-/// majority can write.
+/// Like [`shortage`], but for a range without a status report from a leader. Returns the fewest free bytes among the
+/// live `voters` whose disks are full. `None` if there is no such voter, if a leader reports, or if a majority can
+/// write.
 ///
-/// A member with a full disk accepts more log entries than usual if it knows that full disks keep a majority of the
-/// range from writing. It normally learns that from the leader's report. But a new leader reports only after its first
-/// commit, and that commit may need the member with the full disk.
+/// This prevents a deadlock. A new leader reports only after its first commit, which may need a follower with a full
+/// disk. But that follower accepts more entries only once it knows that the range lacks a writable majority, and it
+/// normally learns that from the leader's report.
 pub(super) fn shortage_without_leader(seen: &ClusterView, range: RangeId, voters: &[NodeId]) -> Option<u64> {
     let live = voters.iter().filter(|node| seen.live.contains(node));
     let (full, writable): (Vec<NodeId>, _) = live.partition(|node| seen.disk(**node) == DiskState::Full);

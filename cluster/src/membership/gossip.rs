@@ -293,7 +293,7 @@ impl ClusterView {
         heard.chain(self.live.iter().copied()).collect()
     }
 
-    /// The members that have not started their ranges yet. Until then, a member sends an empty report.
+    /// The members that have not started their ranges yet. They are recognised by their empty status reports.
     pub fn starting(&self) -> BTreeSet<NodeId> {
         let empty = self
             .reports

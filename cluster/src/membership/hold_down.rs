@@ -17,8 +17,8 @@ use tokio::time::Instant;
 
 const FIRST_PERIOD: Duration = Duration::from_secs(15);
 const MAX_PERIOD: Duration = Duration::from_secs(8 * 60);
-/// A member that unexpectedly loses a leadership gets no leaderships for a while, and that pause doubles with each
-/// loss. Once the member has had no fault for this long, the doubling starts over.
+/// A member's earlier losses of leadership are forgotten after this long without a fault. Until then, each unexpected
+/// loss doubles the time for which the member gets no leaderships.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(30 * 60);
 
 /// Tracks hold-downs: a member that has unexpectedly lost the leadership of a range is given no leaderships for a
@@ -108,8 +108,8 @@ impl HoldDowns {
         let period = match self.members.get(&node) {
             None => FIRST_PERIOD,
             Some(hold_down) if leader.since > hold_down.last_loss => MAX_PERIOD.min(2 * hold_down.period),
-            // The member is already barred from leaderships for a period, so don't double that period again. One fault
-            // can cost a member several leaderships, and must count only once.
+            // The member already had this leadership at its previous loss, so do not double the hold-down period. One
+            // fault can cost a member several leaderships, and must count only once.
             Some(hold_down) => hold_down.period,
         };
         tracing::debug!(%range, %node, ?period, "a member has lost a leadership, and is held down");

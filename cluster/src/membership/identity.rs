@@ -159,9 +159,9 @@ impl Identity {
 
     /// Publishes this node's status and the members' addresses from the catalog `state`.
     ///
-    /// After a restart, log entries that are not applied yet may give some members new addresses. Returns those members
-    /// and addresses. The caller tries each address, and passes the ones that respond as `found` in its next call. A
-    /// new address is published only once it is in `found`.
+    /// Returns the address changes that are in this node's log but not applied yet, as can happen after a restart. Such
+    /// an address is published only once the member has responded there. The caller must therefore try the returned
+    /// addresses, and pass those that respond as `found` in its next call.
     fn publish(&self, state: &CatalogState, found: &BTreeMap<NodeId, String>) -> BTreeMap<NodeId, String> {
         let mut now = node_status(state, self.node, self.adopted);
         let mut addresses = addresses(state, self.node);
@@ -185,7 +185,8 @@ impl Identity {
         }
         let before = std::mem::replace(&mut *self.declared.lock(), addresses.clone());
         self.moved.send_if_modified(|moved| {
-            // Forget the address at which a member was discovered once the catalog declares a new address for it.
+            // `moved` has the members that were found at another address than the catalog declares. Remove a member
+            // from it when its declared address changes, so that the new declaration takes effect.
             moved.retain(|node, at| {
                 addresses
                     .get(node)
@@ -234,8 +235,7 @@ fn addresses(state: &CatalogState, node: NodeId) -> BTreeMap<NodeId, String> {
 }
 
 /// Whether anything is declared in the store of `node`. If so, the node must not leave its store to join another. The
-/// initial owner account does not count. A new node creates that account from its settings, and may have been given the
-/// same settings as the members that it is meant to join.
+/// initial owner account does not count, because a new node creates it automatically from its configuration.
 pub fn has_declarations(state: &CatalogState, node: NodeId) -> bool {
     let others = state.members().any(|member| member.node != Some(node));
     let named = state.member(node).is_some_and(|member| member.name.is_some());

@@ -30,11 +30,9 @@ pub(super) struct SyncWatch {
     /// member stays in sync during elections, while it copies new replicas, and when other members lag as well. Such
     /// events affect many members, and could otherwise make all of them unready at once.
     has_caught_up: bool,
-    /// Whether the member started without replicas, for example after losing its disk. Such a member is in sync only
-    /// once all ranges have caught up, not just its own.
-    ///
-    /// The reason is that its old replicas may have been assigned to other members, which still count as in sync while
-    /// they copy them. A rolling restart must not continue until those copies are complete.
+    /// Whether this member started without replicas, for example after losing its disk. Its lost replicas may then be
+    /// rebuilt on other members, and a rolling restart must wait for that. So this member counts as in sync only once
+    /// all ranges have enough voters again, even those that it does not hold.
     began_empty: bool,
 }
 

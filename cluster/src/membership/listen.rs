@@ -21,7 +21,7 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(300);
 /// this node was dropped from the store.
 pub(super) async fn listen(store: StoreHandles, identity: Identity, dropped: watch::Sender<bool>) {
     let mut addresses = identity.addresses();
-    // The tasks of a former member end when their `JoinSet` is dropped.
+    // The tasks that receive each member's reports. Removing a member's entry aborts its tasks.
     let mut subscriptions: BTreeMap<NodeId, JoinSet<()>> = BTreeMap::new();
     loop {
         let members = addresses.borrow_and_update().clone();
@@ -81,8 +81,8 @@ async fn follow_leaders(store: StoreHandles, gossip: Gossip, node: NodeId) {
                 }
                 Ok::<_, PeerError>(())
             };
-            // Run both concurrently: `member_responds` may wait for elections, and the member's reports must still be
-            // received meanwhile.
+            // Tell the local ranges that the member is up, and receive its reports at the same time. The first step may
+            // wait for elections, which must not delay the reports.
             let ((), heard) = tokio::join!(host.member_responds(node), hear);
             heard
         };
@@ -109,7 +109,7 @@ async fn follow_lease(store: StoreHandles, node: NodeId) {
     while silent.wait_for(|silent| silent.contains(&node)).await.is_ok() {
         store.routes.member_is_down(node);
         let returned = async {
-            // The wait can't fail, because `store` keeps the sender alive.
+            // Ignore the result: the wait fails only if the channel's sender is dropped, and `store` keeps it alive.
             let _ = silent.wait_for(|silent| !silent.contains(&node)).await;
             store.routes.member_responds(node);
             store.host.member_responds(node).await;

@@ -119,7 +119,7 @@ fn member_state(state: &CatalogState, member: &Member, me: NodeId, seen: &Cluste
     {
         MemberState::Voting
     } else if member.coordinates() {
-        // The member is about to become a voter of the catalog.
+        // The member has the role `coordinating`, but does not vote on the catalog yet. Show it as catching up.
         catching_up()
     } else {
         MemberState::Following

@@ -56,8 +56,8 @@ fn operations(state: &CatalogState, me: NodeId, seen: &ClusterView) -> BTreeMap<
     let mut handed_over: BTreeMap<NodeId, u64> = BTreeMap::new();
     for row in state.ranges() {
         if let Some(split) = &row.split {
-            // Use the child range's id as the progress counter. If the same range is split again, the id rises, so the
-            // new split is not mistaken for the old one being stuck.
+            // A split has no measurable progress, so use the child range's id in its place. A second split of the same
+            // range then counts as progress, and does not look like one long, stuck split.
             let done = split.child.0.into();
             operations.insert(Operation::Split(row.id), Progress { done, left: 0 });
         }

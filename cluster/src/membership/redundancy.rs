@@ -54,7 +54,7 @@ pub enum Loss {
     DataDir {
         /// Whether the member is still serving from the damaged data directory.
         is_serving: bool,
-        /// Whether replicas can be created now to replace the discarded ones.
+        /// Whether the store can create new replicas now, to replace those in the discarded data directory.
         can_replicate: bool,
     },
 }
@@ -90,8 +90,8 @@ pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>
         .collect();
     let needed = match loss {
         Loss::Vote => others.len() / 2 + 1,
-        // Count this node's own vote when computing the majority, because it remains a voter until the other voters
-        // have removed it.
+        // Include `node` in the number of voters from which the size of the majority is computed. It remains a voter
+        // until the other voters have removed it.
         Loss::Id | Loss::DataDir { .. } => (others.len() + usize::from(own.voter)) / 2 + 1,
         // Before this replica's files are deleted, all remaining voters must have all the data. A majority would be
         // enough, but the only cost of waiting for all is that the disk space is freed later.
@@ -110,9 +110,8 @@ pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>
     if let Some((other, _)) = others.iter().find(|(_, replica)| replica.has_damaged_records) {
         return Err(Obstacle::Damaged(**other));
     }
-    // Whether this node's damaged data directory still works well enough to be a fallback. If it does, other members
-    // with damaged directories count as unhealthy, so the node keeps its directory while the majority depends on them.
-    // A directory that the node can't even open is no fallback: keeping it would only delay the repair.
+    // Whether the replica of `node` is worth keeping while the remaining majority depends on members with damaged data
+    // directories. It is not if `node` can't open its own data directory: waiting would then only delay its repair.
     let can_stand_in = !matches!(loss, Loss::DataDir { is_serving: false, .. });
     let mut unhealthy = complete.iter().filter_map(|(other, replica)| {
         if replica.is_ineligible {

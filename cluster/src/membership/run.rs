@@ -115,7 +115,7 @@ impl Membership {
         self.inner.identity.node
     }
 
-    /// Watches for a store that asks this empty node to join it, and gives that store's id. To join, the node must be
+    /// A channel that receives a store's id when that store asks this empty node to join it. To join, the node must be
     /// closed, emptied and restarted.
     pub fn wanted(&self) -> watch::Receiver<Option<Uuid>> {
         self.inner.wanted.subscribe()
@@ -260,8 +260,8 @@ impl Membership {
         }
     }
 
-    /// Publishes this node's status report to the other members. `of_store` is an incomplete report, to which this adds
-    /// the node's own state, such as its addresses, clock and load.
+    /// Publishes this node's status report to the other members. `of_store` is the part of the report that describes
+    /// the ranges, the catalog and the disk. This function adds the rest, such as the node's addresses, clock and load.
     fn publish_status(&self, of_store: StatusReport) {
         let inner = &*self.inner;
         let status_report = StatusReport {

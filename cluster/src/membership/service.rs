@@ -55,8 +55,8 @@ impl Gossip for Membership {
             // removal.
             node_status.borrow().admits(caller)?;
             let status = proto::StatusReport {
-                // Stamp the report with the current time. It may have been built before this stream began, and an old
-                // time would make this node's clock look slow.
+                // Put the current time into the status report. The report may have been built before this stream began,
+                // and its old timestamp would make this node's clock look slow.
                 clock_ms: clock::own_ms(),
                 ..encode(&reports.borrow_and_update())
             };

@@ -70,8 +70,8 @@ pub fn next_step(me: NodeId, goal: &Goal, members: &BTreeMap<NodeId, Replica>) -
     // This node goes last, because it must first transfer its leadership.
     let mut unwanted: Vec<_> = voters.difference(&goal.voters).collect();
     unwanted.sort_by_key(|node| (**node == me, heard(node)));
-    // Whether an unwanted voter has been replaced, so that it may be removed. `fewer` is the set of voters without it.
-    // That set must include all desired voters, or be at least as large as the desired set.
+    // An unwanted voter may be removed only once its replacement votes. So the remaining voters (`fewer`) must include
+    // all desired voters, or be at least as many.
     let replaced = |fewer: &BTreeSet<NodeId>| goal.voters.is_subset(fewer) || fewer.len() >= goal.voters.len();
     if let Some(fewer) = unwanted.into_iter().find_map(without).filter(replaced) {
         if fewer.contains(&me) {

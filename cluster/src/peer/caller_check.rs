@@ -23,7 +23,8 @@ pub(crate) struct CallerCheck {
     /// The id of another store whose members have called this node's address, because they expect one of their own
     /// members there.
     pub(super) claimed: watch::Sender<Option<Uuid>>,
-    /// Whether a call from this node's store has arrived.
+    /// Whether a call from this node's store has arrived. Such a call proves that the node's address in the catalog
+    /// leads to this process.
     pub(super) reached: watch::Sender<bool>,
 }
 
@@ -69,9 +70,9 @@ impl CallerCheck {
         if !self.allow_other_stores {
             node_status.admits_process(caller, field(metadata, PROCESS_KEY)?)?;
         }
-        // `reached` means that the node's address in the catalog is known to lead to this process. A node that looks
-        // for members at its seed addresses may call itself. That call proves nothing about the address in the catalog,
-        // so it must not set `reached`.
+        // An incoming call from this store normally proves that this node's address in the catalog leads to this
+        // process. The exception is a call that the node makes to itself while it searches its seed addresses for
+        // members, because a seed address may differ from the address in the catalog.
         let is_own_search = caller == self.node && to.is_none();
         if store == node_status.store && !is_own_search && !*self.reached.borrow() {
             self.reached.send_replace(true);

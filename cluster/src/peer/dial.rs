@@ -183,8 +183,8 @@ impl Peers {
         self.inner.node
     }
 
-    /// The address that the catalog lists for this node, while it is unproven that calls to it reach this process.
-    /// `None` once a call from a member of this store has arrived. See [`NodeStatus::unconfirmed_address`].
+    /// This node's address in the catalog, or `None` once an incoming call has confirmed that the address leads to this
+    /// process. See [`NodeStatus::unconfirmed_address`].
     pub(crate) fn unconfirmed_address(&self) -> Option<String> {
         self.inner.node_status.borrow().unconfirmed_address.clone()
     }

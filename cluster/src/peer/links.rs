@@ -15,8 +15,8 @@ use storage::planted::{self, Bug};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// After a broken link has recovered, calls stay on their relayed path until the link has proved stable. This is the
-/// longest such wait.
+/// The longest time for which a recovered direct link must stay up before calls use it again. Until then, other members
+/// keep relaying the calls.
 const MAX_TRIAL_TIME: Duration = Duration::from_secs(10);
 
 /// The relays in order, followed by the member that is called. A path is never empty.
@@ -34,8 +34,8 @@ pub struct BrokenLinks {
 /// What the probes of a link have shown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum LinkState {
-    /// No probe has completed yet, or the member refuses the probes. Calls still go to the member directly. If it
-    /// refuses them too, the caller gets its error message.
+    /// No probe has completed yet, or the member responds to probes with a refusal. Calls use the direct link, so that
+    /// a caller sees the member's reason if it is refused, too.
     #[default]
     Untested,
     /// The member responds to the probes. The field lists the paths on which that member offers to relay calls to other
@@ -124,7 +124,7 @@ impl LinkTable {
         })
     }
 
-    /// The state that decides how large the probes between this node and a member are.
+    /// The `Padding` of the link to `node`. It decides the size of the probes that test this link.
     pub fn padding(&mut self, node: NodeId) -> Padding {
         self.links.entry(node).or_default().padding.clone()
     }

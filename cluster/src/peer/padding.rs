@@ -56,8 +56,8 @@ impl Padding {
         } else if number.is_multiple_of(ETHERNET_EVERY) {
             &FULL[..ETHERNET_BYTES]
         } else {
-            // Pad with one byte instead of none, because empty padding has a special meaning. It marks a probe that
-            // only tests a non-urgent connection, and the receiver never pads its response to such a probe.
+            // Use one byte of padding rather than none. The receiver never pads its response to an unpadded probe, so
+            // it could not test whether its large packets reach this node.
             &FULL[..1]
         }
     }

@@ -46,7 +46,7 @@ impl Peers {
     /// targets.
     pub(crate) async fn probe_links(&self) {
         let mut addresses = self.addresses();
-        // The tasks of a former member end when their `JoinSet` is dropped.
+        // The tasks that probe the link to each member. Removing a member's entry aborts its tasks.
         let mut probes: BTreeMap<NodeId, JoinSet<()>> = BTreeMap::new();
         loop {
             let members = addresses.borrow_and_update().clone();
@@ -140,8 +140,9 @@ impl Peers {
                 continue;
             };
             let fails = |class| self.probe(node, class, &[]).map(|response| response.is_err());
-            // The connection counts as blocked only if its probe fails both before and after a successful probe of the
-            // member's connection for urgent traffic. A single failure could mean that the member has merely restarted.
+            // Test whether only the connection of `class` is broken: its probe must fail, a probe of the `Urgent`
+            // connection must succeed, and the first probe must fail again. The repetition rules out that the member
+            // was merely restarting.
             let test = async { fails(class).await && !fails(Class::Urgent).await && fails(class).await };
             if let Some(is_blocked) = route.ended.run_until_cancelled(test).await
                 && self.change_links(|links| links.set_blocked(node, class, is_blocked))

@@ -29,9 +29,9 @@ pub(crate) struct RoutedConnection {
     /// The URI prefix that tells the first relay which members to pass the call through. Empty for a direct call.
     prefix: String,
     ended: CancellationToken,
-    /// Pads the link's health probes to a large size while this connection carries large messages. That detects a link
-    /// that drops large packets. `None` for urgent calls: they share their connection with the probes, so a lost packet
-    /// stalls the probes anyway.
+    /// Watches this connection for large messages, and then enlarges the link's probes to test whether the link drops
+    /// large packets. `None` for `Class::Urgent`: the probes use that connection themselves, so they notice its lost
+    /// packets anyway.
     padding: Option<Padding>,
 }
 

@@ -103,7 +103,8 @@ impl PeerServer {
         self.caller_check.claimed.subscribe()
     }
 
-    /// Whether a call from this node's store has arrived.
+    /// Watches whether a call from this node's store has arrived. Such a call proves that the node's address in the
+    /// catalog leads to this process.
     pub fn reached(&self) -> watch::Receiver<bool> {
         self.caller_check.reached.subscribe()
     }

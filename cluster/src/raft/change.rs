@@ -100,8 +100,8 @@ impl RangeHost {
             && has_whole_log
             && self.group(range).bytes_from(0) > MAX_UNTHROTTLED_BYTES
         {
-            // Ignore the result. The purge fails only if the range has stopped, and the membership change below reports
-            // that.
+            // Purge the start of the Raft log, so that the learner gets a snapshot, whose transfer is throttled. The
+            // purge fails only if the range has stopped, which the membership change below reports.
             purge_start(local.raft(), local.state(), &self.inner.log).await;
         }
         let add = ChangeMembers::AddNodes(BTreeMap::from([(node, EmptyNode::default())]));
@@ -233,8 +233,8 @@ impl RangeHost {
     }
 }
 
-/// Returns the voters of a Raft membership configuration. During a joint configuration, the first set has only the
-/// nodes that are both old and new voters, and the second set has the new voters. Otherwise the second set is `None`.
+/// Returns the voters of a Raft membership configuration, and `None`. For a joint configuration, returns the nodes that
+/// are both old and new voters, and `Some` with all new voters.
 fn voters(configuration: &[BTreeSet<NodeId>]) -> (BTreeSet<NodeId>, Option<BTreeSet<NodeId>>) {
     let parts = configuration.iter().cloned();
     let joint = configuration.last().filter(|_| configuration.len() > 1);

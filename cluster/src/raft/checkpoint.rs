@@ -19,9 +19,10 @@ use tokio_util::sync::CancellationToken;
 /// needed because entries can be purged only once they are applied.
 const DAMAGE_RETRY: Duration = Duration::from_secs(1);
 
-/// The state of a range on this node that its state machine and its tasks share.
+/// The state of this node's replica of a range. The range's state machine and its background tasks share it.
 pub(super) struct ReplicaState {
-    /// The metadata of the last checkpoint. The lock is held while the state machine's data is written.
+    /// The last log id and the membership of the last checkpoint. The lock is held while a checkpoint is written or a
+    /// snapshot is installed.
     pub durable: tokio::sync::Mutex<Option<SnapshotMeta>>,
     /// The index after the last applied entry. Raft's metrics can lag far behind it, because they are updated only
     /// after a whole batch of entries is applied.
@@ -111,9 +112,9 @@ impl ReplicaState {
         let _ = self.unsaved.subscribe().wait_for(|unsaved| *unsaved >= level).await;
     }
 
-    /// Cancels the token `self.stop`, and returns once the state machine no longer writes to the disk. If a write is
-    /// running, waits for it to finish before cancelling the token. A write that is waiting for a snapshot's records
-    /// from another member is cancelled at once.
+    /// Ends the range's checkpoints and snapshot installations, by cancelling `self.stop`. If one of them is writing to
+    /// the disk, first waits for that write to finish. An installation that is only waiting for records from another
+    /// member is cancelled at once.
     ///
     /// # Errors
     /// The write takes longer than `limit`. The token is then not cancelled.
@@ -168,8 +169,9 @@ impl NodeLog {
         self.config.log_span + self.config.keep_bytes
     }
 
-    /// The index of the first entry that a range keeps in its Raft log for lagging members. Each range may keep an
-    /// equal share of the node's `keep_bytes` setting, and nothing while the disk is full.
+    /// The index of the oldest Raft log entry that a range keeps for lagging members. The node's budget for such
+    /// entries, `HostConfig::keep_bytes`, is divided equally among its ranges. No entries are kept while the disk is
+    /// full.
     fn first_kept(&self, group: &GroupLog) -> u64 {
         let keep = self.config.keep_bytes;
         let share = if self.wal.admits_records() {
@@ -177,9 +179,9 @@ impl NodeLog {
         } else {
             0
         };
-        // The range keeps at most `share` bytes of entries. In addition, a kept entry may lie at most `keep` bytes back
-        // in the write-ahead log, which all ranges share. Otherwise a range with few writes could keep a very old
-        // entry, and nothing written after that entry could be freed.
+        // Limit both the total size of the kept entries (`share`) and their distance from the end of the write-ahead
+        // log (`keep`). All ranges share that log. Without the second limit, a range with few writes could keep a very
+        // old entry, and nothing written after that entry could be freed.
         group.first_index_to_keep(share, keep)
     }
 }
@@ -249,7 +251,8 @@ pub(super) async fn purge_damaged(
     let mut damaged = log.wal.damaged_segments();
     loop {
         let newest = *damaged.wait_for(|all| !all.is_empty()).await.ok()?.last()?;
-        // Write to the write-ahead log once. If its current file is damaged, the write makes it switch to a new file.
+        // Force a write to the write-ahead log. If the log's current file is damaged, the log switches to a new file at
+        // its next write.
         let written = durable(|done| {
             group.sync_committed(done);
             Ok(())
@@ -269,8 +272,8 @@ pub(super) async fn purge_damaged(
     }
 }
 
-/// Purges the first entries of the log. A member with an empty log can then only begin with a snapshot. Returns `None`
-/// if the range has stopped.
+/// Takes a checkpoint and purges the first entries of the Raft log. A new replica then can't replay the log from its
+/// beginning, and must be sent a snapshot. Returns `None` if the range has stopped.
 pub(super) async fn purge_start(raft: &Raft, state: &ReplicaState, log: &NodeLog) -> Option<()> {
     checkpoint(raft, state, log.config.checkpoint_interval).await?;
     raft.trigger().purge_log(1).await.ok()

@@ -18,8 +18,8 @@ use storage::machine::{Payload, SpaceNeed, SpaceUse};
 pub use proto::DiskState;
 
 impl RangeHost {
-    /// Adds a timer to the detection of slow disks. The timer measures writes outside the write-ahead log, which may go
-    /// to a different disk.
+    /// Includes the writes that `timer` measures when deciding whether this node's disk is slow. Use it for files
+    /// outside the write-ahead log, which may be on a different disk.
     pub fn watch_writes(&self, timer: Arc<WriteTimer>) {
         self.inner.write_timers.lock().push(timer);
     }
@@ -51,8 +51,8 @@ impl RangeHost {
     pub(super) fn admit_as_follower<'a>(&self, id: RangeId, commands: impl Iterator<Item = &'a Payload>) -> bool {
         let log = &self.inner.log;
         let Some(space) = log.wal.full_space() else { return true };
-        // Even a full disk accepts the catalog's commands. A member that falls behind in its data ranges then still
-        // learns from the catalog which data it may delete.
+        // Accept the catalog's commands even on a full disk. The member must keep learning from the catalog which data
+        // it may delete, even while its data ranges fall behind.
         if id == SYSTEM_RANGE {
             return true;
         }

@@ -32,8 +32,8 @@ use tokio::time::Instant;
 const BUDGETS: u64 = 32;
 
 /// On a full disk, commands share a budget of bytes that refills over time. This is the minimum time for a complete
-/// refill. Members' reports of their free space arrive much faster than that. So the budget refills only a little while
-/// a leader relies on an outdated report.
+/// refill. It is much longer than the interval at which members report their free space. A leader thus learns that a
+/// follower's space has shrunk before the budget admits many more commands.
 const MIN_REFILL_TIME: Duration = Duration::from_secs(30);
 
 /// Each applied command reserves the disk space that it may need in the next checkpoint. Once a range has reserved this
@@ -51,7 +51,7 @@ pub(super) fn checkpoint_space(command: &Payload) -> u64 {
     }
 }
 
-/// Decides which commands may still use the reserved space while a disk is full. All ranges of a node share it.
+/// Decides which commands may still use the headroom of a full disk. All ranges of a node share one instance.
 pub(super) struct Headroom {
     bytes: u64,
     refill_time: Duration,
@@ -82,11 +82,11 @@ impl Headroom {
         }
     }
 
-    /// A looser form of [`Self::admit`], for a follower with a full disk. It applies to commands that are already in
-    /// the leader's log and can't commit without this node.
+    /// Whether a follower with a full disk and `free` bytes left accepts commands that are already in the leader's log,
+    /// and can't commit without this follower. This is looser than [`Self::admit`].
     ///
-    /// A full disk has a budget for commands without records, which refills over time. So such a command is admitted
-    /// eventually, however large it is.
+    /// While half of the headroom is free, every command is accepted. Below that, records are refused, and other
+    /// commands are rate-limited. The rate limit only delays a command, however large the command is.
     pub fn admit_backlog(&self, need: SpaceNeed, free: u64) -> bool {
         let bytes = need.bytes.min(self.bytes / BUDGETS / 4);
         free >= self.bytes / 2 || need.purpose < SpaceUse::Records && self.charge(bytes)

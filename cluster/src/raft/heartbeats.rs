@@ -26,8 +26,8 @@ pub(super) async fn run(raft: Raft, origin: Instant, interval: Duration) {
         let has_stopped = match (leads, has_peers) {
             (true, false) => server.changed().await.is_err(),
             (true, true) => raft.trigger().heartbeat().await.is_err(),
-            // A node that does not lead checks its role again at the next tick. Waiting for a change of its metrics
-            // instead would wake this task at every append.
+            // This node is not the leader, so it sends no heartbeat, and checks its role again at the next tick. That
+            // is cheaper than watching openraft's metrics, which would wake this task at every append.
             (false, _) => false,
         };
         if has_stopped {

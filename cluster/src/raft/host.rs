@@ -225,7 +225,7 @@ impl RangeHost {
         running.values().map(|running| running.range.clone()).collect()
     }
 
-    /// The source of the record data that a range's snapshots leave out.
+    /// The reader from which other members fetch a range's records while they install its snapshot.
     pub(crate) fn bulk(&self, id: RangeId) -> Option<Arc<dyn BulkSource>> {
         self.inner.running.lock().get(&id)?.bulk.clone()
     }

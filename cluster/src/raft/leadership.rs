@@ -21,7 +21,8 @@ pub(super) async fn follow(range: Range, feed: LeadershipFeed, state: Arc<Replic
         let metrics = server.borrow_and_update().clone();
         let (leader, term) = leader(&metrics);
         let applied = data.borrow_and_update().last_applied.map(from_raft);
-        // Once a leader has applied an entry of its own term, it has applied all entries of earlier terms, too.
+        // A new leader may serve requests only after it has applied all entries of earlier terms. That is certain once
+        // it has applied an entry of its own term.
         let serves_here = leader == Some(me)
             && applied.is_some_and(|last| last.term == term)
             && !(term > 3 && planted::has(Bug::NeverReady));

@@ -98,7 +98,7 @@ pub(super) struct ReplySender<T> {
 
 impl<T: OptionalSend + 'static> Responder<Types, T> for ReplySender<T> {
     fn on_complete(self, result: T) {
-        // The proposer may be gone; the command is applied nevertheless.
+        // Sending fails if the proposer has stopped waiting. That is harmless, and does not cancel the command.
         let _ = self.to.send(result);
     }
 }
@@ -119,8 +119,8 @@ struct Inner {
     /// Limits the bytes of commands in flight. Each command's `ReplySender` holds its permits.
     free_capacity: Arc<Semaphore>,
     capacity: usize,
-    /// The value of `applied()` when the range was last found stalled. The range counts as stalled until that value
-    /// changes.
+    /// The index of the next entry to apply when the range was last found stalled, that is, applying nothing while
+    /// commands wait. The range counts as stalled until it applies another entry.
     stalled_at: AtomicU64,
     /// The free disk space, in bytes, that a majority of the range's voters still has. `None` unless full disks leave
     /// the range without a writable majority. See [`Range::set_shortage`].
@@ -227,14 +227,14 @@ impl Range {
         {
             tracing::warn!(range = %self.id(), term, "this node is cut off from most voters of a range, and resigns");
             let raft = raft.clone();
-            // `skip_to_term` fails only if the range has stopped.
+            // Resign by becoming a follower in the next term. The result is ignored, because the call fails only if the
+            // range has stopped.
             tasks::spawn("skip-term", async move { skip_to_term(&raft, term + 1).await });
         }
     }
 
-    /// Records whether the range is short of disk space. It is short if the voters whose disks have room are not a
-    /// majority. `free` is then the number of bytes that are still free on each voter of some majority. `None` means no
-    /// shortage.
+    /// Records whether full disks leave the range without a majority of voters that can store records. If so, `free` is
+    /// the number of bytes that each voter of some majority still has free. Otherwise it is `None`.
     pub(crate) fn set_shortage(&self, free: Option<u64>) {
         *self.inner.shortage.lock() = free;
     }
@@ -303,7 +303,7 @@ impl Range {
             _permit: permit,
         };
         if let Err(fatal) = inner.raft.client_write_ff(command, Some(reply)).await {
-            // openraft refuses a command only if its core has stopped. The command was not taken.
+            // This call fails only if openraft has stopped, so the error is fatal. The command has not entered the log.
             return Err(ProposeError::Fatal(fatal.to_string()));
         }
         Ok(wait(
@@ -320,14 +320,14 @@ impl Range {
 
     /// Asks for a checkpoint of this replica, and does not wait for it. Does nothing while one is being written.
     pub async fn request_checkpoint(&self) {
-        // The trigger fails only if the range has stopped.
+        // The error is ignored: it only means that the range has stopped.
         let _ = self.raft().trigger().snapshot().await;
     }
 
     /// Purges the first entries of this replica's Raft log, if a checkpoint covers them. If this node is the leader, it
     /// must then send new replicas a snapshot, because they can no longer replay the whole log.
     pub async fn purge_first_entries(&self) {
-        // The trigger fails only if the range has stopped.
+        // The error is ignored: it only means that the range has stopped.
         let _ = self.raft().trigger().purge_log(1).await;
     }
 
@@ -515,7 +515,7 @@ async fn wait(
             index: LogIndex(written.log_id.index),
             response: written.data,
         }),
-        // openraft refused the command before it appended it to the log.
+        // openraft refused the command without appending it to the log, so a retry at the leader is safe.
         Ok(Err(ClientWriteError::ForwardToLeader(to))) => Err(inner.not_leader(to.leader_id)),
         Ok(Err(ClientWriteError::LogEntryDiscarded(_))) => Err(ProposeError::Unknown("leadership was lost")),
         Ok(Err(_)) => Err(ProposeError::Unknown("unexpected response from Raft")),

@@ -29,8 +29,9 @@ pub fn child_marker(term: u64, voters: BTreeSet<NodeId>) -> Vec<u8> {
     })
 }
 
-/// Makes a replica without a saved vote, such as the new child of a split, start in the term of its checkpoint. Saves a
-/// vote in that term, so that the replica's elections use later terms.
+/// If a replica has no saved vote, saves one in the term of its checkpoint's last entry. The replica's elections then
+/// use later terms than that entry. The new child of a split needs this, because it begins with a checkpoint but no
+/// vote.
 pub(super) async fn inherit_term(group: &GroupLog, checkpoint: &SnapshotMeta) -> io::Result<()> {
     let Some(last) = checkpoint.last_log_id.filter(|_| group.state().vote.is_none()) else {
         return Ok(());
@@ -53,7 +54,7 @@ impl RangeHost {
     /// timer takes over.
     pub async fn elect(&self, range: RangeId) {
         if let Some(range) = self.range(range) {
-            // An error means that the range is stopping.
+            // The error is ignored: it means that the range is stopping, and needs no leader.
             let _ = self.campaign(&range, ElectionOrder::ALONE).await;
         }
     }

@@ -97,7 +97,7 @@ enum Requester {
 
 /// A range's state machine, and the position in the log up to which it has applied entries.
 pub(super) struct StateMachine {
-    /// The range's state machine. It is accessed only through `Mutex::get_mut`, so the lock is never taken.
+    /// The range's state machine. The mutex only makes this struct `Sync`, and is never locked.
     machine: Mutex<Box<dyn Machine>>,
     group: GroupLog,
     position: SnapshotMeta,
@@ -210,8 +210,8 @@ impl StateMachine {
                 self.raft_applied = Some(entry.log_id);
             }
             if entry.log_id.index < self.next_index() {
-                // `apply_ahead` has applied this entry already. If its proposer still waits, the outcome is reported as
-                // unknown.
+                // Skip this entry: it was already applied when another member reported its commit (see `apply_ahead`).
+                // Its result was not kept, so a proposer that still waits gets an unknown outcome.
                 continue;
             }
             if let EntryPayload::Normal(command) = &mut entry.payload {

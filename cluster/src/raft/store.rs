@@ -32,7 +32,7 @@ impl LogStore {
 pub(super) async fn durable(call: impl FnOnce(wal::OnDurable) -> Result<(), WalError>) -> io::Result<()> {
     let (done, written) = oneshot::channel();
     call(Box::new(move |result| {
-        // The receiver is gone if the caller's future was dropped.
+        // Sending fails if the caller has stopped waiting. The result is then not needed.
         let _ = done.send(result);
     }))?;
     Ok(written.await.unwrap_or(Err(WalError::Closed))?)

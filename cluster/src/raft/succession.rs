@@ -93,7 +93,7 @@ impl RangeHost {
     pub async fn member_responds(&self, node: NodeId) {
         self.inner.down.remove(node);
         join_all(self.running_ranges().into_iter().map(|range| async move {
-            // An error means that the range is stopping.
+            // The error is ignored: it means that the range is stopping, so there is nothing to resume.
             let _ = self.resume_replication(&range, node).await;
         }))
         .await;
@@ -158,8 +158,8 @@ impl RangeHost {
                         break;
                     }
                 } else if now == seen || now.leader_id.voted_for == *range.raft().node_id() {
-                    // Start an election only if this node has not voted for another candidate since its previous
-                    // attempt. Otherwise skip one attempt, to give that candidate time to win.
+                    // This node stands for election, because it has voted for no other candidate since its previous
+                    // turn. After such a vote, it skips one turn to give that candidate time to win.
                     let pre_vote = true;
                     range.raft().trigger().elect(pre_vote).await?;
                 }

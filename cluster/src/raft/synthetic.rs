@@ -86,8 +86,8 @@ pub(super) async fn vote_despite_lease(
     raft: &Raft,
     mut request: VoteRequest<Types>,
 ) -> Result<VoteResponse<Types>, Fatal<Types>> {
-    // The loop repeats only while this node's vote keeps changing. It ends at the latest when that vote reaches the
-    // candidate's term.
+    // openraft ignores the lease only if the request names this node's current vote. A refusal reveals that vote, so
+    // retry with it. The loop ends once the vote stays the same between two attempts, or reaches the candidate's term.
     loop {
         let response = match raft.vote(request.clone()).await {
             Ok(response) => response,
@@ -131,7 +131,7 @@ pub(super) async fn learn_commit(raft: Raft, committed: LogId) {
     let leader = now.vote.leader_id;
     let follows = now.vote.committed && leader.voted_for != now.id && leader.term == committed.leader_id.term;
     if follows && now.local_committed < Some(committed) && now.last_log_index >= Some(committed.index) {
-        // The call fails only if the range is stopping.
+        // The error is ignored: it only means that the range is stopping.
         let _ = raft.append_entries(commit_notice(now.vote, Some(committed))).await;
     }
 }

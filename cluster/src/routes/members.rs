@@ -27,13 +27,14 @@ pub struct MemberStatus {
     pub avoids_clients: bool,
     /// The replicas whose state differs from that of the other replicas at the same index.
     pub diverged: BTreeSet<(NodeId, RangeId)>,
-    /// The members that this node has found at another address than the declared one.
+    /// The current address of each member that this node has found at a different address than the catalog lists.
     pub moved: BTreeMap<NodeId, String>,
     /// Members whose disks are full.
     pub full: BTreeSet<NodeId>,
     /// The members that vote on the catalog.
     pub catalog_voters: Vec<NodeId>,
-    /// The version of each member's catalog, and the time of that report in milliseconds since the epoch.
+    /// For each member, the catalog version that it last reported, and the time of the report in milliseconds since the
+    /// epoch.
     pub catalog_versions: BTreeMap<NodeId, (u64, i64)>,
     /// The ranges whose replicas are being reassigned to other members.
     pub reassignments: BTreeMap<RangeId, Reassignment>,
@@ -114,7 +115,8 @@ impl MemberStatus {
         voters.iter().chain(leaving).copied().collect()
     }
 
-    /// The members that vote in a range now. They differ from the declared `voters` during a reassignment.
+    /// The members that vote in a range now. `voters` are the members that the catalog assigns to the range. The two
+    /// differ during a reassignment.
     pub fn actual_voters(&self, range: RangeId, voters: &[NodeId]) -> Vec<NodeId> {
         let mut actual = self.replicas(range, voters);
         if let Some(reassignment) = self.reassignments.get(&range) {

@@ -290,7 +290,8 @@ impl File for DiskFile {
             match preadv2(&self.file, bufs, offset, ReadWriteFlags::NOWAIT) {
                 Err(Errno::AGAIN) => return Ok(false),
                 Ok(n @ 1..) => (buf, offset) = (&mut buf[n..], offset + n as u64),
-                // The file system may not support `NOWAIT` reads. The plain read below reports any real error.
+                // Fall back to a plain read, because the file system may not support `NOWAIT` reads. If the error is
+                // real, the plain read reports it.
                 Ok(0) | Err(_) => break,
             }
         }
@@ -309,7 +310,8 @@ impl File for DiskFile {
     #[cfg(target_os = "linux")]
     fn preload(&self, offset: u64, len: u64) {
         self.prefetch(offset, len);
-        // The prefetch reads sequentially, so once the last byte is cached, all bytes are.
+        // Read the last byte, to wait for the prefetch. The prefetch is sequential, so all earlier bytes are then
+        // cached, too.
         let _ = self.read_at(&mut [0], offset.saturating_add(len.max(1)) - 1);
     }
 

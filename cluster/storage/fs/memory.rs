@@ -153,8 +153,8 @@ impl MemoryFs {
         }
     }
 
-    /// One entry for each read that had to wait for the disk since [`Self::forget_pages`]: the thread that made the
-    /// read.
+    /// The threads whose reads have missed the simulated page cache since [`Self::forget_pages`]. A thread is listed
+    /// once for each such read.
     pub fn waited(&self) -> Vec<ThreadId> {
         self.state.lock().waited.clone()
     }

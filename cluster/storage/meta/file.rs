@@ -69,7 +69,7 @@ pub(super) fn verify(files: &Arc<dyn FileSystem>, path: &Path) -> Result<Option<
             .create_with_backend(Backend(file))?;
         rows::verify_all(&db)
     };
-    // No checksum covers redb's header, and redb may panic if the header is damaged.
+    // Report a panic as damage: no checksum covers redb's header, and redb may panic if the header is damaged.
     match catch_unwind(AssertUnwindSafe(verify)) {
         Ok(Err(MetaError::Io(error))) if error.raw_os_error().is_none() => Err(MetaError::corrupt(error)),
         Ok(verified) => verified,
@@ -98,7 +98,7 @@ pub(super) fn copy(
 ) -> Result<Database, MetaError> {
     fs::remove_if_exists(files, draft)?;
     let db = builder().create_with_backend(Backend(files.create(draft)?))?;
-    // redb may panic if a page is damaged.
+    // redb may panic if a page is damaged, so turn a panic into an error.
     let copied = catch_unwind(AssertUnwindSafe(|| rows::copy_all(damaged, &db)));
     copied.map_err(|_| MetaError::corrupt("a page can't be read"))??;
     Summary::anchored(rows::verify_all(&db)?, anchor)?;

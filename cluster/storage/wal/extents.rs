@@ -56,7 +56,7 @@ pub struct Extents {
     wal_dir: PathBuf,
     dir: PathBuf,
     min_bytes: usize,
-    /// This lock is never held during file access.
+    /// What is known in memory about the files that hold extents. The lock is never held during file access.
     state: Mutex<ExtentState>,
     /// Wakes the sweeper, the thread that frees the space of extents that are no longer needed.
     changed: WakeSignal,
@@ -164,7 +164,8 @@ impl Extents {
         }
         *extents.state.lock() = state;
         if !entries.is_empty() {
-            // A killed process may have left directory entries that are not durable yet.
+            // Sync the directory: the node's previous process may have been killed before its changes there were
+            // durable.
             extents.fs.sync_dir(&extents.dir)?;
         }
         Ok(extents)
@@ -189,8 +190,8 @@ impl Extents {
             match listed {
                 Ok((sum, mut claims)) => {
                     file.sum = Some(sum);
-                    // Only the first `sum.rows` rows of the extent list are known to be durable. Any further rows may
-                    // not have been synced, so queue them to be written again.
+                    // The extent list's stored row count, `sum.rows`, says how many rows are known to be durable. Any
+                    // further rows may not have been synced, so queue them to be written again.
                     let later = claims.split_off(sum.rows as usize);
                     state.unlisted.extend((!later.is_empty()).then_some((*seq, later)));
                 }
@@ -305,8 +306,10 @@ impl Extents {
         Ok(())
     }
 
-    /// The file of a WAL segment, if it is open. No holes are punched into the file while the caller holds the handle,
-    /// so the extents that are in use at this moment stay readable.
+    /// Returns this process's existing file handle for a WAL segment, or `None` if there is none. Does no I/O.
+    ///
+    /// No holes are punched into the file while the caller holds the handle. An extent therefore stays readable even if
+    /// its records are deleted meanwhile.
     pub fn opened(&self, segment: u64) -> Option<Arc<dyn File>> {
         self.state.lock().files.get(&segment)?.handle()
     }

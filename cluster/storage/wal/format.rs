@@ -16,7 +16,8 @@ use std::sync::Arc;
 pub(super) const PAGE: u64 = fs::PAGE as u64;
 const SEGMENT_MAGIC: &[u8; 8] = b"TSDB-WAL";
 pub(super) const RECORD_HEADER_LEN: usize = 40;
-/// The size in bytes of the fixed fields that begin an encoded entry. The lengths of the payload's parts follow them.
+/// The size in bytes of the fixed fields that begin an encoded Raft entry. The lengths of the entry's record batches
+/// follow them.
 const ENTRY_FIXED: usize = 28;
 pub(super) const STATE_LEN: usize = 96;
 

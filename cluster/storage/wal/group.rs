@@ -157,8 +157,8 @@ impl GroupLog {
             let record = self.log.lock().records_from(index).next().copied();
             let record = record.filter(|record| record.id.index == index)?;
             if record.is_written() {
-                // The payload's parts come last in the WAL record's body, so subtracting their size gives the position
-                // of the first part.
+                // The command's record batches come last in the WAL record's body. Subtracting their total size from
+                // the body's length thus gives the position of the first batch.
                 let before = record.len.checked_sub((command.size() - command.head.len()) as u32)?;
                 return Some(StoredParts {
                     segment: record.seq,
@@ -192,7 +192,7 @@ impl GroupLog {
         last.map(|record| record.id.index)
     }
 
-    /// Whether the entry at `index` was reported by [`Self::applied`].
+    /// Whether the entry at `index` has been applied, according to the calls of [`Self::applied`].
     pub fn is_applied(&self, index: u64) -> bool {
         index < self.log.lock().applied
     }

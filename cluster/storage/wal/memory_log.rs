@@ -170,7 +170,7 @@ impl MemoryLog {
         let mut cached = Vec::new();
         let mut bytes = 0;
         for record in self.records_from(from).take_while(|record| record.id.index < to) {
-            // An entry that was not written yet is always cached.
+            // An entry that is not cached can be read from disk, because entries stay cached until they are written.
             match record.id.index.checked_sub(self.first_cached()) {
                 Some(at) => cached.push(Entry {
                     id: record.id,

@@ -38,8 +38,8 @@ pub(super) struct Recovered {
 #[derive(Default)]
 struct Replay {
     state: GroupLogState,
-    /// The entries that were replayed so far, by index. During replay, the log's first entries may be absent: a later
-    /// WAL record will either purge them or supply a copy of them.
+    /// The entries that were replayed so far, by index. The Raft log's first entries may be absent for now, because
+    /// their WAL segment was released. A later WAL record then either purges them or supplies copies of them.
     entries: BTreeMap<u64, EntryRecord>,
 }
 
@@ -62,9 +62,9 @@ pub(super) fn recover(files: Arc<dyn FileSystem>, dir: &Path, config: &WalConfig
     }
     let mut replays: BTreeMap<RangeId, Replay> = BTreeMap::new();
     let mut tail: Option<WalTail> = None;
-    // The description of an invalid record in a segment other than the newest, if one is found. Such a record need not
-    // be damage: the segment may have been released, and the power may have failed while it was being overwritten for
-    // reuse. So this is reported only if needed data turns out to be missing.
+    // If replay finds an invalid record in a segment other than the newest, this holds the error message. It is
+    // reported only if needed data turns out to be missing, because such a record can be harmless: the power may have
+    // failed while a released segment was being overwritten for reuse.
     let mut bad: Option<String> = None;
     for (seq, (header, segment)) in used.range(begin..) {
         if let Some(before) = &tail
@@ -77,9 +77,9 @@ pub(super) fn recover(files: Arc<dyn FileSystem>, dir: &Path, config: &WalConfig
         let durable = if *seq == anchored.sequence { anchored.offset } else { 0 };
         tail = Some(read_segment(*header, segment, *seq == newest, durable, &mut replays)?);
     }
-    // The anchor file names the last segment that is known to be durable. Replay must begin at or before that segment.
-    // Each segment begins with the states of all ranges, but in a segment after that one, these states may be only
-    // partly written. A replay that began in such a segment could miss whole ranges.
+    // Fail if replay began after the last segment that the anchor file records as durable. Replay learns which ranges
+    // exist from the states at the start of its first segment. In a segment that is not known to be durable, these
+    // states may be only partly written, so whole ranges could be missing.
     if begin > anchored.sequence.max(1) {
         let why = bad.unwrap_or_else(|| format!("it is missing, or {} is outdated", Anchor::path(dir).display()));
         return Err(OpenError::Corrupt(format!("segment {}: {why}", anchored.sequence)));
@@ -96,8 +96,8 @@ pub(super) fn recover(files: Arc<dyn FileSystem>, dir: &Path, config: &WalConfig
     // segments at once.
     let used = used.into_iter().map(|(seq, (_, segment))| (seq, segment)).collect();
     let segments = Segments::new(files.clone(), dir, config, used, begin, spare)?;
-    // A killed process may have left directory entries and data that are not durable yet. The directory is synced even
-    // if the log is empty, because the first segment may reuse an existing empty file.
+    // Sync what recovery has read, because the node's previous process may have been killed before it synced. The
+    // directory is synced even if the log is empty: the first segment may reuse a file whose name is not durable yet.
     files.sync_dir(dir)?;
     if let Some(tail) = &tail {
         tail.segment.file.sync_data()?;
@@ -261,8 +261,9 @@ fn read_segment(
         end = at + RECORD_HEADER_LEN + head.len as usize;
     }
     let at = format::align(end as u64) as usize;
-    // Each record's header says how far the segment was synced when the record was written. A value beyond `end` proves
-    // that the invalid bytes at `end` were once durable, so they are damage and not a torn write.
+    // The valid records stop at `end`, because of either a torn write or damage. Each record's header says how far the
+    // segment was synced when the record was written. If a later record says that it was synced beyond `end`, the
+    // invalid bytes were once durable, which proves damage.
     let is_proof = |head: &RecordHeader| head.seq == seq && head.synced as usize > end;
     if end < durable as usize || is_newest && has_record(&bytes, at..at + LOOK_AHEAD, Some(salt), is_proof) {
         return Err(OpenError::Corrupt(format!("{} at {at}: a bad record", segment.name)));
@@ -350,8 +351,8 @@ impl Replay {
             RecordKind::Truncate => {
                 let from = u64::from_le_bytes(body.try_into().ok()?);
                 self.entries.split_off(&from);
-                // The term of the new last entry may be wrong here. `finish` later takes the correct term from the
-                // entry itself.
+                // Move the log's last index back to before the truncation. The term stays unchanged, and may be wrong
+                // for now. When replay ends, `finish` takes the correct term from the last entry.
                 self.state.last = match self.state.last {
                     Some(last) if from > self.state.first => Some(LogId {
                         index: last.index.min(from - 1),

@@ -45,8 +45,8 @@ const MIN_PERIOD: Duration = Duration::from_secs(1);
 /// The minimum number of samples in one period of a [`RecentMinimum`], which forgets old samples a whole period at a
 /// time.
 const MIN_SAMPLES: u32 = 16;
-/// How long a large command's permit to be in flight lasts, as a multiple of the average duration of a large write.
-/// Permits expire so that slow or stalled followers can't block other large commands for ever.
+/// A large command needs a permit before it is proposed. The permit expires after this many times the average duration
+/// of a large write, so that slow or stalled followers can't block other large commands for ever.
 const PERMIT_WRITES: u32 = 8;
 
 /// Schedules the writes of one node's write-ahead log: when large commands are proposed, and when and in which order
@@ -211,9 +211,9 @@ impl RecentMinimum {
         }
     }
 
-    /// Lowers the minimum to `duration` if that is shorter. Unlike a regular sample, this never makes older samples
-    /// expire. It is used for large writes: the minimum estimates the fixed cost of a write, and a large write would
-    /// overstate that cost.
+    /// Lowers the minimum to `duration` if that is shorter, but never makes older samples expire. This is used for the
+    /// durations of large writes. The minimum estimates the fixed cost of a write, and would become too high if a
+    /// series of large writes displaced the samples of small ones.
     fn lower(&mut self, duration: Duration) {
         self.of_period = self.of_period.min(duration);
         self.value = Some(self.value.unwrap_or(duration).min(duration));

@@ -83,9 +83,9 @@ pub(super) struct Writer {
     /// Whether a job since the last fdatasync, such as a purge, may have made old segments unneeded. If so, the writer
     /// tries to release segments after the next sync.
     may_release: bool,
-    /// How many bytes of the current segment belong to batches that are large enough to become extents. If there are
-    /// any, the segment is written through the page cache instead of with direct I/O. After a restart, all bytes
-    /// already in the segment count as large.
+    /// The total size of the record batches in the current segment that are large enough to become extents. If it is
+    /// not 0, the segment is written through the page cache instead of with direct I/O. After a restart, the segment
+    /// may already contain extents, so the count starts with all bytes that were written to it.
     large_bytes: u64,
     /// When the writer began the current segment.
     segment_begun: Instant,
@@ -210,8 +210,8 @@ impl Writer {
             }
         }
         // Update the Raft group's state only after the job's WAL record was added. Adding the record can trigger a
-        // flush, which releases the segments that the states no longer need. With the new state, that flush could
-        // release a segment before the job is durable.
+        // flush, which uses the groups' states to decide which segments to release. If the state already showed a
+        // purge, for example, that flush could release a segment before the purge is durable.
         self.group(id, &log).set_state(state);
         Ok(())
     }

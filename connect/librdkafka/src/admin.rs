@@ -44,7 +44,8 @@ pub struct Pending<'c, T> {
     decode: Decode<T>,
 }
 
-/// Copies the result out of the event of a successful request. The event must be for the right kind of request.
+/// A function that copies the result of a successful admin request out of librdkafka's response event. The caller must
+/// pass an event for the kind of request that the function expects.
 type Decode<T> = unsafe fn(*const rd_kafka_event_t) -> T;
 
 impl<'c> Admin<'c> {
@@ -113,7 +114,8 @@ impl<T> Pending<'_, T> {
     }
 }
 
-/// Checks the result of setting an option. That fails only if the kind of request has no such option.
+/// Panics if setting an option of an admin request has returned an error. That happens only if this kind of request has
+/// no such option.
 fn check_option(error: *mut rd_kafka_error_t) {
     assert!(error.is_null(), "the request has no such option");
 }

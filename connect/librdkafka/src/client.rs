@@ -12,7 +12,7 @@ use std::ptr::null_mut;
 /// because the `rdkafka` crate's own asynchronous commit never reports its result.
 pub fn commit_in_background(consumer: &Client<impl ClientContext>, offsets: &TopicPartitionList) -> KafkaResult<()> {
     let client = consumer.native_ptr();
-    // SAFETY: the client outlives the reference to its queue, and the call copies the list.
+    // SAFETY: `consumer` outlives the queue handle that this block creates, and librdkafka copies `offsets`.
     let code = unsafe {
         let queue = Owned::new(rd_kafka_queue_get_consumer(client), rd_kafka_queue_destroy);
         let queue = queue.ok_or(KafkaError::ConsumerCommit(RDKafkaErrorCode::UnknownGroup))?;
@@ -29,7 +29,8 @@ pub fn commit_in_background(consumer: &Client<impl ClientContext>, offsets: &Top
 pub fn position(consumer: &Client<impl ClientContext>, topic: &str, partition: i32) -> Option<i64> {
     let mut list = TopicPartitionList::with_capacity(1);
     list.add_partition(topic, partition);
-    // SAFETY: the client and the list outlive the call. If it fails, the offset in the list stays invalid.
+    // SAFETY: `consumer` and the partition list outlive the call. An error needs no handling: the offset in the list
+    // then stays invalid, so this function returns `None`.
     unsafe { rd_kafka_position(consumer.native_ptr(), list.ptr()) };
     match list.find_partition(topic, partition)?.offset() {
         Offset::Offset(offset) => Some(offset),

@@ -19,7 +19,7 @@ impl FetchedMessage<'_> {
     }
 
     pub(crate) fn fields(&self) -> &rd_kafka_message_t {
-        // SAFETY: the message lives as long as its owner.
+        // SAFETY: `self` owns the message, so the pointer is valid while `self` is borrowed.
         unsafe { &*self.0.as_ptr() }
     }
 
@@ -37,7 +37,8 @@ impl FetchedMessage<'_> {
     pub fn record(&self) -> Option<CopiedRecord<'_>> {
         let fields = self.fields();
         let mut clock = RD_KAFKA_TIMESTAMP_NOT_AVAILABLE;
-        // SAFETY: the message owns all these bytes, and the record borrows the message.
+        // SAFETY: the message owns the bytes of the key, value and headers, and the returned record borrows the
+        // message.
         unsafe {
             let timestamp = rd_kafka_message_timestamp(self.0.as_ptr(), &raw mut clock);
             Some(CopiedRecord {
@@ -77,7 +78,7 @@ pub fn may_be_persisted(message: &BorrowedMessage<'_>) -> bool {
 /// `message` lives for `'a`.
 unsafe fn headers_of<'a>(message: *const rd_kafka_message_t) -> Option<Vec<HeaderView<'a>>> {
     let mut list = null_mut();
-    // SAFETY: the message owns the list.
+    // SAFETY: the message owns its list of headers, and the caller promises that the message lives for `'a`.
     unsafe {
         match rd_kafka_message_headers(message, &raw mut list) {
             RD_KAFKA_RESP_ERR_NO_ERROR => Some(read_headers(list)),
@@ -94,8 +95,9 @@ unsafe fn read_headers<'a>(list: *const rd_kafka_headers_t) -> Vec<HeaderView<'a
     let mut name = null();
     let mut value = null();
     let mut size = 0;
-    // SAFETY: a name may contain NUL, and no function returns its length. In `rd_kafka_header_t` of the statically
-    // linked librdkafka, the length lies two words before the name. The test below fails if that changes.
+    // SAFETY: this reads the length of a header's name from librdkafka's private struct `rd_kafka_header_t`, where it
+    // lies two words before the name. The library is linked statically, and the test below fails if that layout
+    // changes. There is no other way: a name may contain NUL, and no function returns its length.
     unsafe {
         while rd_kafka_header_get_all(list, found.len(), &mut name, &mut value, &mut size) == RD_KAFKA_RESP_ERR_NO_ERROR
         {

@@ -45,14 +45,14 @@ pub(crate) unsafe fn text(text: *const c_char) -> String {
     if text.is_null() {
         return String::new();
     }
-    // SAFETY: as the caller promises.
+    // SAFETY: `text` is not null, so the caller promises that it is a C string.
     unsafe { CStr::from_ptr(text) }.to_string_lossy().into_owned()
 }
 
 /// # Safety
 /// `first` is null, or points to `count` items that live for `'a`.
 pub(crate) unsafe fn nullable_slice<'a, T>(first: *const T, count: usize) -> Option<&'a [T]> {
-    // SAFETY: as the caller promises.
+    // SAFETY: the caller promises that a non-null `first` points to `count` items that live for `'a`.
     (!first.is_null()).then(|| unsafe { std::slice::from_raw_parts(first, count) })
 }
 
@@ -65,7 +65,7 @@ pub(crate) unsafe fn list<'a, O, T>(
     owner: *const O,
 ) -> &'a [*const T] {
     let mut count = 0;
-    // SAFETY: as the caller promises.
+    // SAFETY: the caller promises that `owner` is a valid argument for `get`, and lives for `'a`.
     unsafe {
         let first = get(owner, &raw mut count);
         nullable_slice(first, count).unwrap_or_default()
@@ -75,7 +75,7 @@ pub(crate) unsafe fn list<'a, O, T>(
 /// # Safety
 /// `list` is null, or lives for `'a`.
 pub(crate) unsafe fn partitions<'a>(list: *const rd_kafka_topic_partition_list_t) -> &'a [rd_kafka_topic_partition_t] {
-    // SAFETY: as the caller promises.
+    // SAFETY: the caller promises that `list` is null, or lives for `'a`.
     let entries = unsafe {
         list.as_ref()
             .and_then(|list| nullable_slice(list.elems, list.cnt as usize))

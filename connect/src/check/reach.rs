@@ -70,7 +70,7 @@ fn script(command: &[String]) -> Option<&str> {
         .rsplit('/')
         .next()?
         .trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
-    // These options are followed by inline code or a module name, not by a script.
+    // Stop looking for a script at an option such as `-c` or `-m`, because inline code or a module name follows it.
     let mut arguments = arguments
         .iter()
         .take_while(|argument| !is_in("-c -e -m -r -cp", argument));

@@ -171,7 +171,7 @@ impl KafkaProperties {
     /// properties override both.
     pub fn client(&self, purpose: Purpose) -> ClientConfig {
         let mut config = ClientConfig::new();
-        // With this refresh interval, a topic that is created later is found within 30 seconds.
+        // Refresh the metadata every 30 seconds, so that the client soon finds topics that are created after its start.
         config
             .set("client.id", "tessaridb-connect")
             .set("topic.metadata.refresh.interval.ms", "30000");
@@ -191,7 +191,8 @@ impl KafkaProperties {
                     // The fetch size per partition is kept small to bound memory use. It counts compressed bytes, and
                     // librdkafka decompresses everything that it fetches.
                     .set("fetch.message.max.bytes", "131072");
-                // With KIP-848, the broker assigns the partitions, and librdkafka refuses this property.
+                // Only the classic protocol takes an assignment strategy. With KIP-848, the broker assigns the
+                // partitions, and librdkafka refuses the property.
                 if !self.uses_consumer_protocol() {
                     config.set("partition.assignment.strategy", "cooperative-sticky");
                 }

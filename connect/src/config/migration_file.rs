@@ -8,7 +8,7 @@ use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-/// A migration from Kafka, as its file describes it.
+/// The settings of a migration from Kafka, as read from its configuration file.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MigrationConfig {
@@ -37,10 +37,10 @@ pub struct MigrationSection {
     /// The topics to migrate.
     #[serde(default)]
     pub topics: TopicSelection,
-    /// Whether ACLs become grants.
+    /// Whether to migrate Kafka's ACLs, by turning them into grants in the store.
     #[serde(default = "default_acls")]
     pub acls: bool,
-    /// The maximum rate at which `copy` and `verify` read, in uncompressed record bytes per second.
+    /// The maximum rate at which `move copy` and `move verify` read, in uncompressed record bytes per second.
     pub rate: Option<ByteSize>,
 }
 

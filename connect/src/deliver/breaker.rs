@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 /// The circuit breaker opens after this many failed deliveries in a row.
 const FAILURE_THRESHOLD: u32 = 5;
-/// When the circuit breaker opens, a few bad records may have caused the failures, rather than a broken handler. If
-/// that is possible, the usual pause before the first trial delivery is divided by this number.
+/// Shortens the first pause after the circuit breaker opens: the usual pause is divided by this number. This applies
+/// only if the failures may come from a few bad records, in which case the handler may still be working.
 const FIRST_PAUSE_DIVISOR: u32 = 64;
 
 /// A circuit breaker for the handler. While it is open, only one delivery at a time is admitted, as a probe. It reads
@@ -23,8 +23,8 @@ pub struct Breaker {
 pub enum Outage {
     /// The handler is down or overloaded.
     Unavailable,
-    /// Either the handler is broken, or the delivered records are bad. The first probes (trial deliveries) follow each
-    /// other quickly, to find a good record soon.
+    /// It is unknown whether the handler is broken or the delivered records are bad. The first trial deliveries
+    /// therefore use short pauses, so that a good record can soon show that the handler works.
     Unclear,
 }
 

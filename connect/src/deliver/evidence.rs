@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-/// The handler counts as working only if its first-try successes are more than this many times its successes after a
-/// retry. A failed delivery is blamed on the record only while the handler is working.
+/// A handler that often needs retries is unreliable, so its failures are not blamed on the records. To count as
+/// reliable, it must accept more than this many records at the first try for each record that needed a retry.
 const DIRECT_PER_RECOVERED: u64 = 4;
 
 /// Statistics of the records that the handler has accepted. It reads no clock: the caller passes the time.
@@ -19,10 +19,10 @@ pub struct Evidence {
     direct: u64,
     /// Records that the handler accepted after it had failed on them. Those failures were the handler's fault.
     recovered: u64,
-    /// The time at which the most recently started of the accepted deliveries began.
+    /// The latest start time of any successful delivery.
     latest_start: Option<Instant>,
-    /// A flag that is shared by all failures since the last accepted record: each `FailureMark` holds a clone. It is
-    /// set if these failures turn out to be an outage of the handler. They then do not count against their records.
+    /// Set to true if the failures since the last successful delivery turn out to be an outage of the handler. The
+    /// `FailureMark` of each such failure shares this flag, so setting it clears all the failed records of blame.
     in_outage: Option<Arc<AtomicBool>>,
 }
 
@@ -67,8 +67,8 @@ impl Evidence {
         }
     }
 
-    /// Whether the handler has accepted a delivery that began after the marked failure. An earlier delivery proves
-    /// nothing: it may have succeeded just before a token expired.
+    /// Whether the handler has accepted a delivery that began after the failure `mark`. A delivery that began earlier
+    /// does not show that the handler still works: for example, the credentials may have expired in between.
     pub fn has_accepted_since(&self, mark: &FailureMark) -> bool {
         self.latest_start > Some(mark.at)
     }

@@ -90,10 +90,10 @@ impl ExecRun {
         }
         drop(permit);
         let _alone = self.permits.acquire_many(ALL_PERMITS).await;
-        // Deliver the event again, now with no other event in flight. The loop runs at most twice. In the first
-        // iteration, the command's process may already have handled other events, so this event can't be blamed if the
-        // process dies. The second iteration uses a new process that gets only this event, and so always gives a
-        // verdict.
+        // The command's process died, and it is unknown which event caused that. Retry this event with no other event
+        // in flight. An event is blamed only if it is the only one that the dead process ever received. The first retry
+        // may go to a process that has had other events. If that dies too, the second retry gets a new process, and is
+        // final.
         loop {
             if let Ok(verdict) = self.send(event).await {
                 return verdict;
@@ -160,9 +160,9 @@ async fn supervise(
             continue;
         };
         let waiting = Mutex::new(PendingEvents::default());
-        // Completes when the delivery of an event in flight is cancelled. It watches only the events that are in flight
-        // when it is polled. So `select!` must poll it last, after `write` has sent new events to the handler's
-        // process.
+        // This future completes when any delivery in flight is cancelled. Each poll registers a waker only with the
+        // deliveries that are in flight at that moment. `select!` must therefore poll it after `write`, which starts
+        // new deliveries.
         let cancelled = poll_fn(|context| waiting.lock().poll_cancelled(context));
         let reason = tokio::select! {
             biased;

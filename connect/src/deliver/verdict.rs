@@ -16,7 +16,7 @@ const MAX_REASON_CHARS: usize = 300;
 pub enum Verdict {
     /// The handler has accepted the record.
     Accepted {
-        /// The handler's own label for the work that it started.
+        /// The optional `run` field of the handler's response: a label for the job that the record has started.
         run: Option<String>,
     },
     /// The handler will never accept this record.

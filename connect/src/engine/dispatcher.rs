@@ -162,8 +162,8 @@ impl Dispatcher {
         self.in_flight.remove(&item.queue);
         item.waits_for_registry = matches!(outcome, StepOutcome::RegistryTrouble(_));
         if !matches!(outcome, StepOutcome::Delivered(..)) {
-            // This attempt never reached the handler. Tell the circuit breaker, which may have admitted it as its trial
-            // delivery.
+            // This attempt never reached the handler, so it does not show whether the handler works. If it was the open
+            // circuit breaker's trial delivery, let the breaker start another trial.
             self.breaker.abandoned();
         }
         match outcome {
@@ -219,9 +219,9 @@ impl Dispatcher {
                 if matches!(verdict, Verdict::Misconfigured(_)) && partition.ledger.attempts(item.record.offset) == 0 {
                     self.report_misconfigured(&item, failure);
                 }
-                // A repeated failure of the same record says nothing new about the handler, so it does not count
-                // towards opening the circuit breaker. If the breaker is already open, every failure is reported,
-                // because it may end a trial delivery.
+                // Only a record's first failure counts towards opening the circuit breaker, because its repeated
+                // failures say nothing new about the handler. An open breaker is told of every failure, because it
+                // waits for the outcome of its trial delivery.
                 if item.failed_at.is_none() || self.breaker.open().is_some() {
                     self.run_failed(failure, Outage::Unclear);
                 }
@@ -275,9 +275,9 @@ impl Dispatcher {
         }
     }
 
-    /// Gives up on the records in `undecided`. The handler refused them, but it was not clear whether the records or
-    /// the handler were at fault. Called when the handler accepts a record, which shows that it works, or when no other
-    /// record is left to try.
+    /// Treats all refused records in `self.undecided` as bad records, and gives up on them. They were waiting for
+    /// evidence of whether they or the handler are at fault. Call this when the handler has accepted another record, or
+    /// when no other record is left to try.
     fn blame_undecided(&mut self) {
         for item in std::mem::take(&mut self.undecided) {
             self.give_up(item, Stage::Deliver);
@@ -312,9 +312,9 @@ impl Dispatcher {
     /// that the handler works since this record's last failure (see `Evidence::has_worked_since`).
     fn retry_or_give_up(&mut self, mut item: Item, failure: &Failure, partition: &mut Partition) {
         let is_outage = self.breaker.open().is_some();
-        // A failure counts against this record only if the handler has accepted another record since `failed_at`. So
-        // keep the old `failed_at` until that has happened, or until the handler has an outage. If every retry reset
-        // `failed_at`, a slow handler might never accept a record between two retries, and no failure would count.
+        // Do not update the record's failure time (`failed_at`) on every retry. The record can be blamed only once the
+        // handler has accepted another record since that time, and a slow handler may never do so between two retries.
+        // So update the time only after such a success, or during an outage of the handler.
         if item.failed_at.is_none() || item.was_overtaken || is_outage {
             item.failed_at = Some(self.evidence.fail(Instant::now()));
         }

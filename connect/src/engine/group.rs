@@ -86,7 +86,7 @@ impl Callbacks {
     }
 
     fn signal(&self, signal: Signal) {
-        // Fails only when the driver has ended.
+        // Ignore a send error: it means that the engine's event loop has ended, and needs no more signals.
         let _ = self.signals.send(signal);
     }
 }

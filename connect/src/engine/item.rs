@@ -32,18 +32,18 @@ pub struct Item {
     pub failures: Option<Failures>,
     /// The record's key as it appears in the event. `None` until decoded, or if the record has no key.
     pub key: Option<Box<RawValue>>,
-    /// The number of delivery attempts started for this record. After a rebalance or restart, the count starts again at
-    /// the number of earlier failures that were blamed on the record.
+    /// The number of delivery attempts started for this record. After a rebalance or restart, it continues from the
+    /// count in the offset commit's metadata, which includes only the failures that were blamed on the record.
     pub attempts: u32,
     /// How many times the pause between the record's retries has been doubled.
     pub retries: u8,
     /// When the record's latest delivery or dead-letter write began. Before the first one, when the record was read.
     pub started: Instant,
-    /// The time of a failure that this record may have caused, with the handler's counts of successful deliveries at
-    /// that time. Comparing them with the current counts shows whether the handler has accepted other records since.
+    /// A snapshot of the time and of the handler's success counts, taken when a delivery of this record failed. It is
+    /// used to tell whether the handler has accepted other records since, which suggests that this record is bad.
     ///
-    /// A later failure replaces this value in only two cases: the handler has accepted another record in between, or
-    /// the handler has an outage.
+    /// A later failure takes a new snapshot only if the handler has accepted another record in between, or has an
+    /// outage.
     pub failed_at: Option<FailureMark>,
     /// Whether the handler accepted another record between this record's failure (`failed_at`) and the start of its
     /// current attempt.
@@ -53,7 +53,7 @@ pub struct Item {
     pub is_suspect: bool,
     /// The total number of records that the handler had accepted at the time when it last refused this record.
     pub refused_at: Option<u64>,
-    /// Whether the warning that this record blocks its key has been logged.
+    /// Whether the connector has already warned that this failing record holds up later records with the same key.
     pub is_reported: bool,
     /// Whether the record's last attempt failed because of the Schema Registry.
     pub waits_for_registry: bool,

@@ -38,7 +38,7 @@ struct Leaving {
     /// The partitions that the rebalance revokes, possibly none. They are unassigned in librdkafka once their
     /// deliveries have ended. `None` if the connector is stopping: the consumer then leaves the group by itself.
     revoked: Option<TopicPartitionList>,
-    /// All deliveries have ended.
+    /// Whether all deliveries from these partitions have ended, so that only their offsets remain to be committed.
     drained: bool,
     /// The deadline after which deliveries that still run are aborted.
     until: Instant,
@@ -99,9 +99,9 @@ impl Membership {
         self.rebalances.push_back(rebalance);
     }
 
-    /// Uses librdkafka's statistics to detect that this member has joined the group, but got no partitions. With
-    /// KIP-848, librdkafka does not report an empty assignment. So a member without partitions counts as having its
-    /// assignment while it is connected to the coordinator.
+    /// Detects that this consumer has joined the group, but got no partitions. With KIP-848, librdkafka does not report
+    /// an empty assignment. The assignment is therefore assumed to be empty if the consumer has no partitions, and
+    /// `statistics` shows that it is connected to the group coordinator.
     pub fn on_statistics(&mut self, statistics: &Statistics, partitions: &Partitions) {
         let is_idle = self.subscribed && self.is_settled() && partitions.is_empty();
         if self.environment.uses_consumer_protocol

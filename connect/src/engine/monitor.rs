@@ -78,7 +78,8 @@ impl Monitor {
 struct Poller {
     cluster: ClusterInspector,
     cluster_id: String,
-    /// All ids that each topic has had, oldest first. A broker that is behind may report a former one again.
+    /// All ids that each topic has had, oldest first. A lagging broker may still report an old id, which must not be
+    /// mistaken for another recreation of the topic.
     ids: HashMap<String, Vec<TopicId>>,
     signals: Sender<Signal>,
 }
@@ -96,8 +97,8 @@ impl Poller {
                 if end.is_ok_and(|end| self.signals.send(Signal::EndOffset(backlog.assignment, end)).is_err()) {
                     return;
                 }
-                // Check the topic ids between the queries. Otherwise, with many partitions, a recreated topic would be
-                // noticed late.
+                // Querying the end offsets of many partitions takes long. Keep checking the topic ids meanwhile, so
+                // that a recreated topic is noticed promptly.
                 if reported.elapsed() >= POLL_INTERVAL {
                     self.report_topics();
                     reported = Instant::now();

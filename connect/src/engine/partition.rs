@@ -29,8 +29,9 @@ pub(super) struct Partition {
     pub queue: PartitionQueue<Callbacks>,
     /// Memory of the records that were read and are not finished, in bytes.
     pub bytes: usize,
-    /// The keys whose oldest unfinished record has failed at the handler. They do not count towards [`MAX_KEYS`], so
-    /// they cannot stop the partition from reading other keys.
+    /// The record keys whose oldest unfinished record has failed at the handler. Reading normally pauses once
+    /// [`MAX_KEYS`] keys have unfinished records. Failed keys do not count towards that limit, so that they can't hold
+    /// up the other keys.
     pub failed_keys: HashSet<QueueId>,
     /// Whether the partition may exceed its share of `source.buffer` to find a record of a key that has not failed.
     ///

@@ -212,8 +212,8 @@ impl Partitions {
                     let next = partition.ledger.next();
                     observer.cluster_trouble(&format!("{topic} {number}: the records at offset {next} are damaged"));
                     self.readable.remove(&assignment);
-                    // Seek back. Otherwise librdkafka would continue inside the damaged batch, and interpret its bytes
-                    // as offsets.
+                    // Seek back to the first unread offset, so that the damaged batch is fetched again. Otherwise
+                    // librdkafka would continue parsing in the middle of the batch, and report garbage as offsets.
                     return seek(&self.consumer, partition, next);
                 }
                 Some(Err(e)) => {
@@ -221,9 +221,9 @@ impl Partitions {
                     continue;
                 }
                 None => {
-                    // No fetched record is left. Advance to the consumer's position, which also skips trailing
-                    // transaction markers. After a seek, librdkafka reports the old position for a while, so the
-                    // position is used only if it has changed during this call.
+                    // All fetched records have been read. Transaction markers may follow the last one, so advance the
+                    // ledger to librdkafka's position, which is past them. Trust that position only if it has changed
+                    // during this call, because it stays outdated for a while after a seek.
                     if let Some(position) =
                         librdkafka::position(self.consumer.client(), &partition.topic, partition.number)
                         && Some(position) != first_position
@@ -255,15 +255,15 @@ impl Partitions {
                 observer.metrics.skipped.inc();
             }
         }
-        // This call has read its maximum number of records, and more may be waiting, so signal the event loop to
-        // continue. The end of a delivery would also wake the loop, but there may be no delivery: the partition's
-        // former owner may have finished all the records that were just read.
+        // The limit of records per call is reached, and more may be waiting. Wake the event loop, so that it reads this
+        // partition again. A completed delivery would wake it too, but none starts if all the records were skipped as
+        // already finished.
         let _ = self.environment.signals.send(Signal::Readable(assignment));
         Ok(())
     }
 
-    /// Records the topic's current id in the progress of its partitions. A partition whose progress belongs to a
-    /// deleted topic of the same name restarts at offset 0.
+    /// Handles the cluster's report of a topic's current id, and stores that id in the ledgers of the topic's
+    /// partitions. If a ledger has the id of a deleted topic of the same name, its partition restarts at offset 0.
     pub fn take_topic(
         &mut self,
         name: String,
@@ -276,15 +276,16 @@ impl Partitions {
         let mut void = Vec::new();
         for (assignment, partition) in self.owned.iter_mut().filter(|(_, p)| *p.topic == *name) {
             partition.absent = status.recreated && partition.number as usize >= status.partitions;
-            // Restart the partitions whose progress belongs to a deleted topic of this name. Skip the partitions that
-            // this consumer is giving up. Their next owner will see the old topic id in the commit metadata, and
-            // restart them.
+            // If the topic was deleted and recreated, the partition must restart at offset 0. Leave that to the next
+            // owner if this consumer is giving the partition up. That owner will find the old topic id in the commit
+            // metadata.
             if !partition.ledger.bind(status.tag) && !partition.leaving {
                 void.push((*assignment, partition.number));
             }
         }
         for (assignment, number) in void {
-            // A seek fails until the partition's fetches have begun. The next poll then tries again.
+            // The seek fails if librdkafka has not begun to fetch the partition yet. In that case, it is retried when
+            // the monitor next reports this topic's id.
             if self
                 .consumer
                 .seek(&name, number, Offset::Offset(0), SEEK_TIMEOUT)
@@ -293,8 +294,8 @@ impl Partitions {
                 self.read_again(assignment, 0, dispatcher)?;
             }
         }
-        // Restarting a partition at offset 0 has cleared the topic id in its progress. Set the new id now, so that the
-        // partition's first commit already includes it.
+        // The partitions that were just restarted have new ledgers without a topic id. Set the id now, so that their
+        // first offset commit already includes it.
         for partition in self.owned.values_mut().filter(|p| *p.topic == *name) {
             partition.ledger.bind(status.tag);
         }

@@ -37,8 +37,8 @@ impl Starts {
             // loop does not poll, and can take long if there are many topics.
             consumer.context().watchdog.heartbeat();
         }
-        // For a time after the last record, the cluster returns "end" instead of an offset. A second query resolves
-        // that to an offset.
+        // Look up the offsets by timestamp, in at most two queries. If the timestamp is later than a partition's last
+        // record, the first query returns only the marker `End`. The second query gets that partition's end offset.
         for _ in 0..2 {
             if open.count() == 0 {
                 break;

@@ -28,8 +28,8 @@ pub(crate) struct KafkaGroup {
     pub is_rebalancing: bool,
     /// The group's committed offsets, sorted by topic and partition.
     pub committed_offsets: Vec<SourceOffset>,
-    /// The topics in which an open transaction changes a committed offset. `committed_offsets` omits the affected
-    /// offsets.
+    /// The topics for which an open transaction has a pending offset commit of this group. `committed_offsets` omits
+    /// the affected partitions.
     pub unstable: BTreeSet<String>,
 }
 
@@ -37,8 +37,9 @@ impl ClusterInspector {
     /// All groups, with only their ids and protocols.
     pub fn list_groups(&self) -> Result<Vec<KafkaGroup>, EngineError> {
         let client = self.client.client();
-        // Two listings are merged. `fetch_group_list` includes all kinds of groups, but only ListConsumerGroups reports
-        // every broker's error.
+        // List the groups with two librdkafka calls, and merge the results. `fetch_group_list` returns all kinds of
+        // groups, but may hide that a broker failed. ListConsumerGroups returns only consumer groups, but reports every
+        // broker's error.
         let mut protocols = BTreeMap::new();
         for group in client.fetch_group_list(None, QUERY_TIMEOUT)?.groups() {
             protocols.insert(group.name().to_owned(), Some(group.protocol_type().to_owned()));

@@ -86,7 +86,7 @@ fn undecodable(error: impl std::fmt::Display) -> StepError {
 struct StoreCursor<'a> {
     store: &'a StoreClient,
     topic: u64,
-    /// The span to read. Its `from` advances to the offset after the batches decoded so far.
+    /// The offsets that remain to be read. `span.from` advances as batches are decoded.
     span: Span<'a>,
     /// The partition's start and end offsets, as of the last response.
     bounds: Bounds,
@@ -157,8 +157,8 @@ pub(super) struct Comparison {
     pub equal: usize,
     /// The first difference of each partition that has one.
     pub differences: Vec<String>,
-    /// The number of keys that have a value in Kafka, but none in the store, and yet are not reported as differences.
-    /// Clients of the store may have deleted them since the cut-over.
+    /// The number of keys that have a value in Kafka, but are missing in the store for a possibly valid reason: clients
+    /// may have deleted them after switching to the store. They are not reported as differences.
     pub undecided_keys: usize,
 }
 
@@ -241,9 +241,9 @@ impl Pass {
         let (true, Some(mut keys)) = (self.has_unpaired, self.keys.take()) else {
             return Ok(None);
         };
-        // Read the records that clients wrote to the store after the cut-over, and exclude their keys from the
-        // comparison. Also count the offsets after the cut-over whose records compaction has removed. Each of them may
-        // have held a tombstone, which would explain one key that is missing in the store.
+        // Clients may have changed keys in the store since the cut-over, so exclude the keys of all later records from
+        // the comparison. Compaction may already have removed some of those records, so count them in `removed`. Each
+        // may have been a tombstone, so up to that many keys may be missing in the store without being an error.
         let end = cursor.bounds.end;
         let mut removed = end - cursor.span.to;
         while let Some(later) = cursor.next_below(end)? {
@@ -262,8 +262,9 @@ impl Pass {
 }
 
 impl Migrator {
-    /// Compares a topic in Kafka with its copy in the store. Each partition is compared from the later of the two start
-    /// offsets, up to Kafka's end offset as the migrator last reported it to the store.
+    /// Compares a topic in Kafka with its copy in the store. In each partition, the comparison starts at the first
+    /// offset that both sides still have. It ends at the Kafka end offset that the migration last recorded in the
+    /// store.
     pub(super) fn compare(&self, reader: &SpanReader, topic: &SurveyedTopic) -> Result<Comparison, StepError> {
         let mut result = Comparison::default();
         let Some(copy) = &topic.copy else {

@@ -30,7 +30,7 @@ const RECORD_OVERHEAD_BYTES: usize = 400;
 
 /// A Kafka consumer that fetches spans of offsets from a fixed set of topics.
 pub(super) struct SpanFetcher {
-    /// When the client's logs and statistics were last taken from their queue.
+    /// When the consumer was last polled for its log messages and statistics.
     polled: Cell<Instant>,
     consumer: SimpleConsumer<ReceivedBytes>,
 }
@@ -158,8 +158,8 @@ impl SpanFetcher {
         })
     }
 
-    /// Waits for the next message from Kafka. On a timeout, the error names the partition of `oldest`, the span of
-    /// offsets whose fetch began first.
+    /// Waits for the next message from Kafka, and fails if fetching stalls for `STALL_TIME`. `oldest` is the span with
+    /// the longest-running fetch. It is used only to name a partition in the error.
     fn receive(&self, oldest: &Span<'_>) -> Result<FetchedMessage<'_>, StepError> {
         let received = || self.consumer.client().context().0.load(Ordering::Relaxed);
         let mut since = Instant::now();
@@ -172,7 +172,8 @@ impl SpanFetcher {
             if let Some(message) = self.consumer.receive(Duration::from_millis(100)) {
                 return Ok(message);
             }
-            // Count received bytes as progress, because a long sequence of aborted records yields no message.
+            // Restart the timeout if data keeps arriving. The client drops the records of aborted transactions, so a
+            // healthy fetch may return no message for a long time.
             if received() > before + STALL_BYTES {
                 since = Instant::now();
                 before = received();

@@ -20,7 +20,7 @@ const NO_VALUE: i64 = -1;
 pub(super) struct KeyTable {
     hashes: RangeInclusive<u64>,
     max_keys: usize,
-    /// For each key hash, two offsets of the key's last value: the one in Kafka and the one in the store.
+    /// Maps a key's hash to the offset of the key's last value on each side: `[in Kafka, in the store]`.
     values: BTreeMap<u64, [i64; 2]>,
 }
 

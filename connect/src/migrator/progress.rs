@@ -19,8 +19,7 @@ pub(super) struct Progress {
     bytes: u64,
     /// The rate limit, in bytes per second.
     rate: Option<ByteSize>,
-    /// The time until which reading must pause, so that the bytes counted so far (`throttled_bytes`) stay within the
-    /// rate limit.
+    /// The time until which reading must pause to stay within the rate limit.
     due: Instant,
     throttled_bytes: u64,
     started: Instant,

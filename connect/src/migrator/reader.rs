@@ -21,8 +21,8 @@ const QUEUED_RECORDS: usize = 2000;
 /// the topic is read with small fetches only. They are fast enough for such a topic, and one large fetch could
 /// decompress to 100 MB.
 const EXPANDED_BYTES: usize = 1536 << 10;
-/// The reader chooses a topic's fetch size by first reading a sample with small fetches. An offset range must have more
-/// than this many offsets to serve as the sample.
+/// A span with at most this many offsets is too short to measure its topic's compression ratio, which decides the fetch
+/// size.
 const SHORT_SPAN: i64 = 4;
 
 /// The offsets `from..to` of a partition.

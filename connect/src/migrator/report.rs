@@ -6,7 +6,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::io::Write;
 
-/// Prints each finding once, however many rounds find it.
+/// Prints the notes, warnings and problems of a migration command. Each distinct line is printed only once.
 #[derive(Default)]
 pub(super) struct Report {
     printed: RefCell<BTreeSet<String>>,
@@ -14,10 +14,10 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// Prints a line that begins with `word`.
+    /// Prints `text` after the label `word`, such as `note`, unless the same line was printed before.
     pub fn line(&self, word: &str, text: String) {
-        // Remove control characters: Kafka's clients choose some of the names, and must not be able to control the
-        // terminal.
+        // Replace control characters. The text may contain names that Kafka's clients chose, such as group ids, and
+        // these must not inject escape sequences into the terminal.
         let line = format!("{word:<8}{text}").replace(char::is_control, " ");
         if self.printed.borrow_mut().insert(line.clone()) {
             // Ignore write errors: a closed pipe must not abort a cut-over.
@@ -40,7 +40,7 @@ impl Report {
         self.line("note", text);
     }
 
-    /// Prints the findings that the store has returned.
+    /// Prints the problems and warnings from the store's response to a migration request.
     pub fn add(&self, findings: Findings) {
         findings.differs.into_iter().for_each(|text| self.differs(text));
         findings.blocks.into_iter().for_each(|text| self.blocks(text));

@@ -173,10 +173,9 @@ impl Migrator {
                 .any(|(declared, now)| declared.end > now.end)
             {
                 TRUNCATED
-            // If tombstones may have been missed, copy the topic again from its start. Do so only once per `move`
-            // command, or the restarts would never end if each round of copying takes longer than
-            // `delete.retention.ms`. Once is enough, because `move finish` finds missed tombstones by comparing the
-            // keys.
+            // The copy may have missed tombstones, so copy the topic again from scratch. Do this only once per `move`
+            // command: if copying takes longer than `delete.retention.ms`, it would restart forever. `move finish`
+            // detects any tombstones that are still missing, by comparing the keys.
             } else if topic.may_lack_tombstones() && !self.renewed.contains(&kafka.name) {
                 "its last round is older than delete.retention.ms, so a tombstone may be missing"
             } else {
@@ -227,8 +226,8 @@ impl Migrator {
         span.from = span.from.max(stored.start);
         let last = fingerprints(batches)?.pop().filter(|last| last.offset >= span.from);
         span.from = last.map_or(span.from, |last| last.offset);
-        // Ignore a record beyond the span. A migrator that runs concurrently has just copied it, and that migrator has
-        // done its own check for truncation in Kafka.
+        // The caller uses this record to check that Kafka has not truncated its log. A record beyond `span` needs no
+        // such check: another migrator process has just copied it, after making the same check.
         Ok((span, last.filter(|last| last.offset < span.to)))
     }
 }

@@ -70,9 +70,8 @@ impl Migrator {
         let looked = Instant::now();
         self.warn_of_groups(&first, &groups);
         repeat(|| self.warn_of_expired(&first, &self.reader(&first)?))?;
-        // Let `QUIET_TIME` pass between two queries of Kafka's state, so that comparing them shows whether clients are
-        // still active. Wait before the last round of copying, so that active clients are reported at once instead of
-        // after a long copy.
+        // To detect active clients, Kafka's offsets are read twice, at least `QUIET_TIME` apart. Wait for the second
+        // read now, before the remaining records are copied, so that the operator learns of active clients early.
         std::thread::sleep(QUIET_TIME.saturating_sub(looked.elapsed()));
         let mut first_request = None;
         let migrated = repeat(|| {
@@ -82,8 +81,9 @@ impl Migrator {
             self.check_keys(&mut survey)?;
             let (_, mut source) = self.resurvey(&first, &groups)?;
             self.report.check()?;
-            // The cut-over request names each topic's copy by the id that was just checked. Another migrator may since
-            // have restarted the copying under a new id, and such an unchecked copy must not become visible.
+            // Request the cut-over with the store's topic ids from `survey`, because those are the copies that were
+            // verified above. Another migrator process may since have replaced a copy, which gives it a new id. Such an
+            // unverified copy must not become visible to clients.
             for topic in &mut source.topics {
                 topic.known = survey.topics.get(&topic.name).and_then(|checked| checked.kafka.known);
             }

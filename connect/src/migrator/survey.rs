@@ -34,11 +34,10 @@ pub(super) struct SurveyedTopic {
     pub kafka: SourceTopic,
     /// The end offset of each partition in Kafka, including the records of open transactions.
     pub high_watermarks: Vec<i64>,
-    /// The topic's copy in the store. It includes the end offsets that a migrator last saw in Kafka.
+    /// The state of the topic's copy in the store. It includes the Kafka end offsets that a migrator last recorded.
     ///
-    /// This field is read from the store before Kafka is queried. Its end offsets are therefore older than
-    /// `high_watermarks`, even if another migrator is running. If one of them is nevertheless higher, Kafka has lost
-    /// records.
+    /// The store is queried before Kafka, so those offsets can exceed `high_watermarks` only if Kafka has lost records.
+    /// This holds even while another migrator is running.
     pub copy: Option<MigratedTopic>,
 }
 
@@ -69,7 +68,7 @@ impl SurveyedTopic {
             .is_some_and(|policy| policy.contains(name))
     }
 
-    /// The value of a setting that is a number.
+    /// The value of the Kafka topic's `setting`, parsed as a number.
     pub fn number(&self, setting: &str) -> Option<i64> {
         self.kafka.settings.get(setting)?.parse().ok()
     }

@@ -14,13 +14,14 @@ use tokio::task::JoinHandle;
 
 /// The maximum uncompressed bytes in a batch, unless the batch has only one record.
 const BATCH_BYTES: usize = 128 << 10;
-/// A request is sent once it has this many uncompressed bytes.
+/// A write request to the store is sent once it has this many uncompressed bytes.
 const REQUEST_BYTES: usize = 2 << 20;
 /// A write request to the store is sent once it has this many batches.
 const REQUEST_BATCHES: usize = 1000;
 /// A write request to the store is sent once this much time has passed since the previous one, even if it is not full.
 const REQUEST_AGE: Duration = Duration::from_secs(1);
-/// The number of concurrent write requests. Each partition uses one uploader, so its batches stay in order.
+/// The number of uploaders, each of which has at most one write request to the store in flight. A partition always uses
+/// the same uploader, so its batches stay in order.
 const UPLOADERS: usize = 4;
 
 /// Copies spans of offsets from Kafka into the store. `work` pairs each span with the id of its target topic in the
@@ -61,7 +62,7 @@ pub(super) fn transfer(
 
 /// Collects the records of one partition into the next batch.
 struct Batcher {
-    /// The offsets that `batch` covers, including the gaps before and after its records.
+    /// The partition and the offsets that `batch` covers. This includes adjacent offsets that have no record to copy.
     part: WritePart,
     batch: Option<CopiedBatch>,
 }
@@ -130,7 +131,8 @@ impl<'a> Uploader<'a> {
 
     fn add(&mut self, next: WritePart, batch: Option<CopiedBatch>) -> Result<(), StepError> {
         let size = batch.as_ref().map_or(0, CopiedBatch::uncompressed_len);
-        // A large record is sent in its own request, which is awaited at once so that only one is in memory.
+        // Send a large record in its own request, and wait for the response. This keeps several large records from
+        // piling up in memory.
         let is_large = size > 2 * REQUEST_BYTES;
         if is_large {
             self.send()?;

@@ -68,7 +68,8 @@ impl OidcProvider {
     }
 }
 
-/// The token of a response, and when it expires: by `expires_in` or by the claim `exp` of a JWT, whichever is earlier.
+/// Extracts the access token and its expiry time from the provider's response. The expiry comes from the response's
+/// `expires_in` or from the JWT's `exp` claim, whichever is earlier.
 fn parse(response: &[u8], requested: Timestamp) -> Option<(String, Timestamp)> {
     let response = json_tree::parse(response).ok()?;
     let token = response["access_token"].as_str()?;

@@ -268,7 +268,7 @@ impl ProducerContext for Callbacks {
                 })
             }
         };
-        // The send fails only if the caller no longer waits for the outcome.
+        // Ignore a send error: it means that the record's submitter no longer waits for the outcome.
         let _ = sender.send(outcome);
     }
 }

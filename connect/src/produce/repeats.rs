@@ -102,8 +102,8 @@ impl RecentRequests {
             && (since.elapsed() > KEY_LIFETIME || self.by_age.len() >= MAX_KEYS)
             && let Some((since, key)) = self.by_age.pop_front()
         {
-            // The expired request may have failed, and a retry may have stored a newer entry under the same idempotency
-            // key. Remove the entry only if its time is that of the expired request.
+            // Compare the times, so that only the expired request is removed. If that request failed, its idempotency
+            // key may now belong to a newer retry, which must stay cached.
             if self.requests.get(&key).is_some_and(|request| request.since == since) {
                 self.requests.remove(&key);
             }

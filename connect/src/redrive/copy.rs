@@ -11,7 +11,8 @@ pub(super) struct PendingCopy<'a> {
     pub topic: String,
     publisher: &'a FittingPublisher,
     copy: OutgoingRecord,
-    /// The number of headers of the original record. In `copy`, an added timestamp header may follow them.
+    /// The number of headers before the redrive added its timestamp header. If the record is too large for its topic,
+    /// it is sent again with only these headers.
     own_headers: usize,
     submitted: Result<Receipt, PublishError>,
 }

@@ -67,7 +67,7 @@ impl DeadLetterReader {
             Some(Err(e)) => {
                 return match EngineError::from(e) {
                     denied @ EngineError::Denied(_) => Err(denied),
-                    // The client recovers from these errors by itself.
+                    // Only log errors other than a denial, because the Kafka client recovers from them by itself.
                     EngineError::Client(reason) | EngineError::Uncommitted(reason) => {
                         tracing::warn!("{}: {reason}", self.topic);
                         Ok(None)

@@ -16,9 +16,9 @@ impl Permissions<'_> {
     pub fn may_group(&self, action: Action, group_scope: Scope, group: &str, names: &TopicNames) -> bool {
         let Some(user) = self.user else { return true };
         let view = self.view;
-        // Example: a grant names the group `billing` without a group scope. It then applies only to the group that this
-        // user reaches as `billing`, not to groups with that id in other group scopes. Likewise, a grant on Kafka's
-        // wildcard `*` does not cover the groups of other teams.
+        // Groups in different group scopes can have the same id. A grant on a bare id such as `billing`, or on `*`,
+        // applies only in the user's default group scope. `is_own(scope)` tests whether `group_scope` is that default
+        // for the users of `scope`.
         let is_own = |scope| names.group_scope_for(view, scope) == group_scope;
         let in_full = || full_name(view, group_scope, group);
         let is_granted = |operation| {
@@ -47,8 +47,8 @@ impl Permissions<'_> {
                 || self.has_grant(action.operation(), ResourceKind::Group, group))
     }
 
-    /// Whether the user's role allows `action` on a group. The role `viewer` is not enough for a closed group. A group
-    /// is closed if any user has a `read` grant that names it. `is_closed_by(scope)` returns whether a user of `scope`
+    /// Whether the user's role alone allows `action` on a group. Once any user has a `read` grant that names the group,
+    /// the role `viewer` no longer suffices. The callback `is_closed_by(scope)` must return whether a user of `scope`
     /// has such a grant.
     fn role_allows(&self, action: Action, group_scope: Scope, is_closed_by: impl Fn(Scope) -> bool) -> bool {
         self.role() >= action.role()

@@ -73,8 +73,8 @@ impl RestorePoint {
         };
         let own = declarations::decode(&closed.declarations)?.saved_rows();
         let rows = self.declarations.saved_rows();
-        // Put the catalog rows that were saved with the dropped topic (`own`) last. If the restore point has a row of
-        // the same name, the later row replaces it.
+        // Merge the restore point's catalog rows with the rows that were saved with the dropped topic (`own`). The
+        // topic's rows come last, so that they win if two rows have the same name.
         let rows = SavedRows {
             namespaces: [rows.namespaces, own.namespaces].concat(),
             databases: [rows.databases, own.databases].concat(),

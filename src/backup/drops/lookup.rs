@@ -22,7 +22,7 @@ impl Backup {
     /// respond cause no error. That range may be lost for good, and its loss may be the reason for the restore.
     pub(crate) async fn history_for(&self, request: &RestoreRequest) -> Result<History> {
         let bucket = self.bucket()?;
-        // This member may not know of the drop yet.
+        // Bring this member's catalog up to date, because the requested topic may have just been dropped.
         within(SAVE_WAIT, "the catalog", self.broker.catalog().read_barrier()).await?;
         let unsaved = match &request.topic {
             Some(names) if request.at_ms.is_none() => self.wait_until_saved(&names.from.join(".")).await,

@@ -25,8 +25,8 @@ use tokio::time::Instant;
 const PLAN_ROUNDS: u32 = 8;
 /// How many times per retention period the backup deletes expired objects from the bucket.
 const CLEAN_UPS: u64 = 8;
-/// After a background re-upload of backup runs fails, the next one waits this many times as long as the failed attempt
-/// took, up to `MAX_PAUSE`.
+/// After a background re-upload of backup runs fails, re-uploads pause for the duration of the failed attempt times
+/// this factor, but at most for `MAX_PAUSE`.
 const PAUSE_FACTOR: u32 = 8;
 const MAX_PAUSE: Duration = Duration::from_secs(600);
 
@@ -40,12 +40,12 @@ pub(super) struct Maintenance {
     rounds_since_plan: u32,
     paused_until: Option<Instant>,
     rewrite: JoinSet<(Uploaded, Duration)>,
-    /// The number in the object names of the background re-upload that is running: `data/<rewrite_number>-<random>`. It
-    /// is the number that the next manifest had when the re-upload began.
+    /// The number of the next manifest at the time when the running background re-upload began. The re-upload names its
+    /// objects `data/<rewrite_number>-<random>`.
     rewrite_number: u64,
-    /// The backup counts how often it has replaced each partition as a whole. This map has those counts for the
-    /// partitions in the running background re-upload, as of the time when it was planned. If a count has grown since,
-    /// the re-upload's result for that partition is outdated.
+    /// For each partition in the running background re-upload, its `SavedPartition::replacements` when the re-upload
+    /// began. If that counter has changed by the end, another upload has replaced the whole partition in the backup.
+    /// The re-upload's result for that partition is then discarded.
     planned: BTreeMap<PartitionId, u64>,
     clean_up: JoinSet<Result<Losses>>,
     cleaned_up: Option<Instant>,

@@ -38,9 +38,9 @@ struct Unplanned {
 }
 
 impl Unplanned {
-    /// The sort key for choosing the object to download next, lowest first. An object comes first if none of its backup
-    /// runs must wait for an earlier run, because it then needs no second download. Ties go to the object with more
-    /// runs that can be restored now.
+    /// The sort key for choosing the object to download next, lowest first. It prefers objects whose backup runs can
+    /// all be restored now, because any other object must be read again later. Ties go to the object with more runs
+    /// that can be restored now.
     fn rank(&self) -> (bool, Reverse<usize>) {
         (self.blocked > 0, Reverse(self.ready.len()))
     }

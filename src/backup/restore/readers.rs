@@ -291,8 +291,9 @@ impl<'r> Mapping<'r> {
         if saved == present {
             return Some(group_scope);
         }
-        // Whether the group scope has existed in this store ever since the restore point. If so, the group's settings
-        // were not lost by a drop of the scope, so any difference from the backup is a user's deliberate change.
+        // Whether the group's scope is still the one that was backed up, and was not dropped and recreated. If so, a
+        // user has deliberately changed the group's settings since the backup, and restoring a topic must not undo
+        // that.
         let has_lived_on = group_scope == saved_group_scope && self.catalog.store() == self.point.declarations.store();
         if !present.is_empty() || (has_lived_on && !self.is_whole_store) {
             self.note(format!(

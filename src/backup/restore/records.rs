@@ -103,8 +103,9 @@ impl Target<'_> {
     fn continuation(&self, run: Run, mut batches: Vec<StampedBatch>) -> Vec<StampedBatch> {
         let from = self.saved.start.max(self.end.unwrap_or(0));
         batches.retain(|batch| batch.last_offset.0 >= from);
-        // Find where the missing offsets end, and an append time for the fillers that replace them. Retention and
-        // lookups by timestamp need a time on every batch.
+        // Fillers must cover any offsets between `from` and the first batch, or the end of the run if it has no
+        // batches. Choose an append time for them too, because retention and lookups by timestamp need one on every
+        // batch.
         let (gap_end, append_ms) = match (batches.first(), run.last) {
             (Some(first), _) => (first.base_offset, first.append_ms),
             (None, Some(last)) => (Offset(run.to), last.append_ms),
@@ -136,9 +137,9 @@ struct Copier<'r> {
 
 impl Copier<'_> {
     async fn copy_rest(&mut self) -> Result<()> {
-        // Query the partitions' end offsets, but check the disks before returning the query's error. On a full disk,
-        // the query's Raft commands fail with a transient error, which the restore would retry forever. The error of
-        // the disk check ends the restore instead.
+        // Check for full disks even if the query for the end offsets fails. A full disk makes the query fail with a
+        // transient error, which would be retried forever. The disk check returns a permanent error, which ends the
+        // restore.
         let queried = self.query_ends().await;
         space::check_disks(self.backup, self.missing_bytes()).await?;
         queried?;
@@ -246,9 +247,9 @@ impl Copier<'_> {
         let saved = target.saved;
         let bytes = batches.iter().map(batch_bytes).sum();
         let end = batches.last().map(|last| last.last_offset.0 + 1);
-        // Choose the log start offset to send. A command without batches only queries the partition's end, so it sends
-        // 0 if batches will follow. Sending the saved log start would move the empty log's end to that offset. The
-        // first saved batch may begin before it, and could then no longer be appended.
+        // Each command carries a log start offset, and an empty log skips ahead to that offset. This must not happen
+        // before the first batch is appended, because that batch may begin below the saved log start. So a command
+        // without batches sends 0, unless the backup has no batches for the partition.
         let start = if batches.is_empty() && !saved.runs.is_empty() {
             0
         } else {

@@ -20,13 +20,13 @@ const SPACE_WAIT: Duration = Duration::from_secs(3);
 /// How long a restore waits for a member to report its free disk space. A member that takes longer is not checked,
 /// because a restore must also work while members are down.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long the storage quota check waits for partitions to have a leader that can report their size. Leaders may be
-/// missing briefly, because each restore triggers an election in the ranges that it writes to.
+/// The storage quota check asks each partition's leader for the partition's size. It retries failed queries for this
+/// long. A leader may be missing briefly, for example during an election that an earlier restore has triggered.
 const LEADER_WAIT: Duration = Duration::from_secs(10);
 /// Maximum number of partitions in one query for their sizes.
 const MAX_QUERIES: usize = 1000;
-/// How many writes the migrator is assumed to send at once. The check for free disk space multiplies the size of one
-/// write by this number.
+/// How many writes a migration from Kafka is assumed to have in flight at once. Before one write is accepted, the disks
+/// must have space for this many writes of its size.
 const PARALLEL_WRITES: u64 = 8;
 
 impl Backup {
@@ -162,7 +162,8 @@ pub(super) async fn check_quotas(backup: &Backup, restore: &Restore, point: &Res
     Ok(())
 }
 
-/// A size query for each partition that is served in `scope`, or is being migrated into it.
+/// Builds a size query for each partition in the database or namespace `scope`, including the topics that are still
+/// being migrated from Kafka.
 fn size_queries(catalog: &CatalogState, scope: Scope) -> Vec<PartitionQuery> {
     let mut queries = Vec::new();
     let migrated = catalog.migrated_topics().map(|(topic, _)| topic);

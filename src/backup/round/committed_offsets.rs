@@ -40,9 +40,9 @@ impl RoundOffsets {
     ) -> Result<(Self, Arc<CatalogState>)> {
         let last_done = |catalog: &CatalogState| {
             let done = catalog.restores().filter(|restore| restore.state == RestoreState::Done);
-            // Return two values, of which at least one changes whenever a restore or a migration finishes. The first is
-            // the id of the last finished restore from the bucket. The second lists the migrated topics. One id is not
-            // enough for migrations: they finish in any order, and some of their topics may go live earlier.
+            // To detect that a restore or a migration has finished, the loop below compares two values: the id of the
+            // last finished restore, and the list of migrated topics. Migrations need a whole list, because their
+            // topics go live in any order.
             let migrated = catalog.topics().filter(|topic| topic.migrated_from.is_some());
             let last = done.filter(|restore| restore.spec.cluster.is_none()).last();
             (
@@ -113,8 +113,8 @@ impl RoundOffsets {
         Ok(())
     }
 
-    /// Adds the offsets in `restored` for the group scopes whose readers could not be read in this backup round.
-    /// `restored` holds the committed offsets that topics got when they were restored.
+    /// For each group scope that this backup round could not read, falls back to the committed offsets in `restored`.
+    /// These are the offsets that newly restored topics got from the backup.
     pub fn adopt(&mut self, point: &RestorePoint, restored: Vec<((ScopeKey, String), ConsumerOffsets)>) {
         for (key, restored) in restored {
             if self.failed_group_scopes.contains(&key.0.0) {
@@ -204,8 +204,8 @@ fn brings_offsets(topic: &Topic, point: &RestorePoint) -> bool {
         return topic.restored_from.is_some() || topic.migrated_from.is_some();
     }
     // The topic is already in the restore point, but its committed offsets may be missing because a coordinator did not
-    // respond. Keep trying to read them if the topic was migrated from Kafka. A restored topic needs no retry: the
-    // backup has copied its committed offsets from the restore point that the topic was restored from.
+    // respond. That can happen only to a migrated topic. For a restored topic, the backup falls back to the offsets
+    // that the topic was restored with.
     topic.migrated_from.is_some() && point.may_lack_all_offsets(topic.id)
 }
 

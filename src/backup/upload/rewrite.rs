@@ -20,8 +20,8 @@ const WRITES: WriteLimits = WriteLimits {
     parallel: 1,
     attempts: 3,
 };
-/// Once a member has worked on a request for this long, it starts no further re-upload of backup runs. It responds
-/// instead, so that the finished re-uploads get into a manifest.
+/// How long a member works on one request to upload backup runs again. After this time it starts no further upload and
+/// responds, so that the finished uploads get into a manifest.
 const REQUEST_TIME: Duration = Duration::from_secs(60);
 /// When a compacted log must be uploaded again in full, a log up to this size is uploaded within the backup round. A
 /// larger log is uploaded in the background.

@@ -17,7 +17,8 @@ use tokio::time::{Instant, timeout};
 /// The read leases on a range that this node has granted: at most one for each member.
 #[derive(Default)]
 pub(crate) struct GrantedReadLeases {
-    /// The last term in which this node was seen to lead, and when that was first seen.
+    /// This node's latest known term as the range's leader, and when it first noticed that leadership. Leases from the
+    /// previous leader may stay valid for `READ_LEASE` after that time.
     led: Option<(u64, Instant)>,
     granted: BTreeMap<NodeId, Instant>,
 }

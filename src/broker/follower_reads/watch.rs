@@ -18,18 +18,19 @@ use storage::machine::LogIndex;
 use storage::tasks;
 use tokio::time::sleep;
 
-/// The leader's stream of commit indexes is closed once no reader has waited on it for this long. The time must exceed
-/// the pause between a consumer's fetches.
+/// The leader's stream of commit indexes is closed once no read has waited for new records for this long. The time must
+/// exceed the pause between a consumer's fetches.
 const LINGER: Duration = Duration::from_secs(1);
 /// The request timeout for the leader's stream of commit indexes, set only because every request needs one. If the
 /// leader goes silent, the stream ends earlier, when the lease between the members expires.
 const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);
 
-/// Shared by the readers that wait at one follower replica, and by the task that receives the leader's commit indexes
-/// for them. The reference count shows whether any reader is left.
+/// Shared by the reads that wait for new records at one follower replica, and by the task that receives the leader's
+/// commit indexes. The task uses the reference count to see whether any read still waits.
 #[derive(Default)]
 pub(super) struct Watchers {
-    /// Whether a new reader has arrived since the task that receives the commit indexes last checked.
+    /// Set when a read begins to wait, and cleared periodically. It keeps the leader's stream of commit indexes open
+    /// between two fetches of a consumer.
     has_new: AtomicBool,
 }
 
@@ -89,8 +90,8 @@ impl FollowerReads {
     }
 }
 
-/// Resolves once no reader waits for new records at this replica. A reader that comes later must open a new stream of
-/// commit indexes from the leader.
+/// Resolves once no read waits for new records at this replica. A later read must open a new stream of commit indexes
+/// from the leader.
 async fn until_unused(replica: &LocalRange, watchers: &Arc<Watchers>) {
     loop {
         sleep(LINGER).await;

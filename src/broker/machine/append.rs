@@ -127,7 +127,7 @@ impl PartitionMachine {
             batch.count(&self.parts.metrics, &partition.log.traffic);
         }
         self.unsaved.partitions.entry(id).or_default().has_producers |= batch.claim.is_some();
-        // A log that was fetched from another member may have the batch already.
+        // Append the batch unless the log already has it, as it may if it was copied from another member.
         if partition.end > log_end {
             let stamped = batch.stamp(base_offset, context.leader_epoch, append_ms, &mut context.heads);
             partition.log.append(stamped);

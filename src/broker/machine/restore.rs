@@ -50,7 +50,8 @@ impl PartitionMachine {
                 append_ms = append_ms.max(partition.log.clock().last_ms);
                 partition.log.advance_clock(header.base_offset, append_ms);
             }
-            // A log that was fetched from another member may have the batch already.
+            // Append only the offsets that the log lacks. A log that was copied from another member may already have
+            // the batch.
             let missing = partition.log.log_end()..partition.end;
             if missing.start == header.base_offset {
                 partition.log.roll_if(append_ms, restore.segment_ms, None);
@@ -63,8 +64,8 @@ impl PartitionMachine {
                 StampedBatch::fillers(missing, append_ms).for_each(|filler| partition.log.append(filler));
             }
         }
-        // Set the partition's append clock only if the command has added records, so that a late retry can't set the
-        // clock back.
+        // Restore the state that assigns the partition's append times only if the command has added records. Otherwise
+        // a late retry of the command could set these times back.
         if partition.end > end
             && let Some(clock) = &restore.clock
         {

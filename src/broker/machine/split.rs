@@ -59,13 +59,13 @@ pub(super) struct NewChildren {
 }
 
 impl NewChildren {
-    /// Lets the new child ranges start on this node. The parent's checkpoint must already be durable. The partition
-    /// logs that this checkpoint no longer lists must already have been dropped.
+    /// Lets the new child ranges start on this node. Call it once the parent's checkpoint is durable, and the logs of
+    /// the partitions that the checkpoint has deleted are dropped.
     pub(super) fn announce(self) {
         if self.view.saved_child.load(Acquire) < self.last_child.0 {
-            // Raising `saved_child` lets the new ranges start, so add the children to `stored_ranges` first. A child
-            // may already have been split itself. The grandchild must then wait for the child, and does so only if it
-            // finds the child in `stored_ranges`.
+            // Register the children as stored on this node before raising `saved_child`, which lets them start. The
+            // order matters if a child has already been split again: the grandchild must wait for that child, and does
+            // so only if the child is registered.
             self.stored_ranges.add(&self.ids);
             self.view.saved_child.store(self.last_child.0, Release);
             self.stored_ranges.notify();
@@ -189,8 +189,8 @@ impl PartitionMachine {
     /// Adds the pending splits to a checkpoint: moves the rows of the split-off partitions from this range to its new
     /// child ranges. Skips the children that a durable checkpoint already has.
     pub(super) fn save_children(&mut self, rows: &mut CheckpointRows, ends: &mut LogEnds) -> NewChildren {
-        // Keep each child in `unsaved` until a checkpoint with it is durable. The checkpoint being built may never be
-        // written, because a snapshot can supersede it.
+        // Forget only the child ranges that a durable checkpoint already has. The others must be kept even after this
+        // call, because a snapshot can supersede this checkpoint before it is written.
         let saved = RangeId(self.view.saved_child.load(Acquire));
         self.splits.unsaved.retain(|child| child.id > saved);
         for child in &self.splits.unsaved {

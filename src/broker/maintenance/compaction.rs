@@ -145,8 +145,8 @@ impl Compactor {
                 Err(error) => {
                     tracing::warn!(partition = %id, %error, "compaction failed, will retry");
                     self.metrics.compaction_failures.inc();
-                    // If the disk is full, do not delay the retry. This compaction pass may already have freed space,
-                    // which becomes available in a moment.
+                    // Delay the next attempt for this partition, unless the disk is full. On a full disk, the failed
+                    // pass may already have freed some space, so a prompt retry can succeed.
                     if !is_full {
                         failed.insert(id, Instant::now());
                     }

@@ -15,9 +15,9 @@ use tokio::time::{Instant, sleep};
 /// as much CPU time as verifying that amount.
 const MIN_STEP_BYTES: usize = 256 << 10;
 
-/// Slows the scrubber on a member with many small partitions, where scanning would otherwise cost much CPU time. Each
-/// read has a minimum charge against the rate limit: this many bytes for each partition on the member, up to
-/// [`SLOWEST_STEP_BYTES`] in total.
+/// For each partition on the member, a read of the scrubber counts as at least this many bytes against the rate limit,
+/// up to [`SLOWEST_STEP_BYTES`] in total. This slows the scrubber on a member with many small partitions, where it
+/// would otherwise use much CPU time.
 const STEP_BYTES_PER_PARTITION: usize = 256;
 const SLOWEST_STEP_BYTES: usize = 4 << 20;
 
@@ -122,7 +122,7 @@ impl Scrubber {
             current: None,
         };
         while round.current.is_some() || !round.logs.is_empty() {
-            // An error means that the step panicked, which the panic hook has logged.
+            // If the blocking thread panics, end this scan. The panic hook has already logged the cause.
             let Ok(((bytes, cost), rest)) = threads::blocking(move || (round.next_steps(), round)).await else {
                 return;
             };

@@ -52,9 +52,9 @@ impl Candidates {
             let limit = led.max_unfinished - unapplied.map(|one| one.new_records).sum::<i64>();
             let capacity = (limit - in_flight(window, led.max_unfinished, stored.start)).min(stored.end - next);
             let affordable = (table.remaining_capacity(window, led.command.max_bytes) / RECORD_BYTES) as i64;
-            // Workers must not hold more records than the queue's limit on unfinished records. More than that may wait
-            // for redelivery, for example after the limit was lowered, so redeliveries are capped too. A Kafka share
-            // group has no such cap, because it acquires whole batches.
+            // Cap redeliveries, so that workers never hold more records than the queue's limit on unfinished records.
+            // The records that await redelivery can exceed that limit, for example after it was lowered. Kafka share
+            // groups are exempt, because they acquire whole batches.
             let free = if led.is_share_group {
                 i64::MAX
             } else {
@@ -81,8 +81,8 @@ impl Candidates {
     /// `None`.
     pub fn isolate_suspects(&mut self, command: &WindowCommand, has_records: bool) -> Option<i64> {
         let max_deliveries = command.max_deliveries?;
-        // As in Kafka, a record of a share group needs at least two failed deliveries to be a suspect. A worker with a
-        // session belongs to a share group, because no other workers have sessions.
+        // The minimum number of failed deliveries before a record is delivered apart from others. As in Kafka, it is
+        // two for share consumers, which are the only workers with a session.
         let least = if command.worker.session.is_some() { 2 } else { 1 };
         let is_suspect = |span: &Span| span.deliveries >= max_deliveries.div_ceil(2).max(least);
         let first = self.available.iter().position(is_suspect)?;
@@ -100,9 +100,8 @@ impl Candidates {
 
 /// The number of the window's records that count towards `limit`, the queue's limit on unfinished records.
 fn in_flight(window: &Window, limit: i64, log_start: i64) -> i64 {
-    // After the queue was reset to an earlier offset, unfinished records may lie beyond its next new offset,
-    // `window.next`. They will be delivered as new records, so they must not count against the capacity for new
-    // records.
+    // After the queue was reset to an earlier offset, some unfinished records may lie ahead of its position. Do not
+    // count them yet, because they will be delivered again as new records.
     let ahead: i64 = window
         .spans
         .within(window.next..i64::MAX)

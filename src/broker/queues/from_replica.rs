@@ -83,8 +83,8 @@ impl Queues {
             return response;
         }
         match self.read_at_leader(node, target, records).await {
-            // Use the records that the leader has read. There may be fewer than were selected, if some have been
-            // deleted since.
+            // The local replica could not supply the records, so use the leader's. Records that were deleted since the
+            // first request are missing from the result.
             Some(found) => *records = found,
             // The batches could not be read. Records that the request has acquired stay held by the worker, as if the
             // response were lost.

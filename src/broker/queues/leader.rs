@@ -138,8 +138,8 @@ impl QueueLeader {
             let response = async {
                 let led = self.find(*target, None)?;
                 if led.has_expired() {
-                    // A lock has expired but is not released yet. Wake the task that releases such locks, because its
-                    // timer does not notice when the clock is set back.
+                    // Wake the background task that releases expired record locks. Its own timer may fire too late if
+                    // the clock was set back.
                     self.changes.send_replace(());
                 }
                 let range = &led.replica.range;

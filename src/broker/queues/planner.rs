@@ -26,8 +26,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// When the ready records are counted for waiting workers, the count stops after this many spans of available records.
-/// A later count finds the rest. A span is a sequence of consecutive records in the same state.
+/// Bounds the cost of counting deliverable records for waiting workers. One count visits at most this many spans
+/// (sequences of consecutive records) that await redelivery. A later count finds the rest.
 const COUNTED_SPANS: i64 = 100;
 
 /// Chooses which records each worker acquires, for all queue partitions that this node leads.
@@ -130,11 +130,12 @@ impl Planner {
         }))
     }
 
-    /// Finds the records that a worker could get now, skipping those reserved for other workers. `records` limits only
-    /// the number of records that would be delivered again.
+    /// Finds the records that a worker could get now, skipping those reserved for other workers. `records` is the
+    /// number that the worker wants; it bounds only the search for records that await redelivery.
     fn candidates(&self, led: &LedWindow, records: i64) -> Candidates {
-        // Read the reserved offsets before reading the window. An acquisition that is applied between the two reads is
-        // then seen in both places. In the opposite order, it would be seen in neither.
+        // Copy the reserved offsets before reading the window. Once an acquire command is applied, its records are no
+        // longer reserved, but locked in the window. In the opposite order, both reads could miss these records, and
+        // they would look available.
         let reserved = self
             .queues
             .lock()

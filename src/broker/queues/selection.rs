@@ -14,10 +14,10 @@ pub(super) struct Selection {
     log: Arc<PartitionLog>,
     /// How many more records and bytes the selection may take.
     pub limits: AcquireLimits,
-    /// Whether the selected offsets are labelled with the time part of their Redis ids (`id_ms`). Without that label,
-    /// one `OffsetRun` may cover many batches.
+    /// Whether to note the time part of each selected record's Redis id. That time can differ between batches, so the
+    /// selected offsets can be stored more compactly without it.
     has_ids: bool,
-    /// Batches that were read from the log but not yet taken.
+    /// Batches that were read ahead from the log, and not yet searched for wanted records.
     ahead: VecDeque<(BatchHeader, StoredBatch)>,
     /// The offset after the last batch that was read.
     read_to: i64,
@@ -194,9 +194,8 @@ impl Selection {
                 }
             }
         }
-        // If no record is selected yet, the batches taken so far had no wanted record, so discard them and give back
-        // their bytes. If they counted, they could use up the byte limit of every request, and the records after them
-        // would never be delivered.
+        // Batches that have yielded no wanted record must not use up the byte limit, or no request would ever get past
+        // them. So while no record is selected, discard the earlier batches and refund their bytes.
         if self.records.is_empty() {
             self.limits.bytes += self.records.bytes() as i64;
             self.records.batches.clear();

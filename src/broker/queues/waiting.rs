@@ -38,8 +38,8 @@ pub struct WakePermit {
     _receiver: Option<watch::Receiver<()>>,
 }
 
-/// This node's lines of workers that wait for records. Each line is keyed by the sorted list of partitions that its
-/// workers wait on.
+/// This node's wait queues. Workers that wait for records in the same partitions share one wait queue, whose key is the
+/// sorted list of those partitions.
 #[derive(Default)]
 pub(super) struct WaitQueues(Mutex<BTreeMap<Vec<QueuePartition>, Arc<WaitQueue>>>);
 
@@ -62,7 +62,8 @@ struct WaitQueueState {
 }
 
 struct Waiter {
-    /// The key under which a Redis consumer is reported to the leaders as waiting. `None` for other workers.
+    /// For a Redis consumer, the hash of its name. It is sent to the partition leaders, so that the consumer does not
+    /// look idle while it waits. `None` for other workers.
     key: Option<u64>,
     /// How many records the worker will request.
     records: i64,
@@ -125,8 +126,8 @@ impl Queues {
     }
 
     /// Waits for records at the leaders of the queue's partitions. Returns the number of records that are ready at the
-    /// first leader that responds. After an error, returns at least `ALL_RECORDS`, a count so large that every worker
-    /// wakes and sees the error.
+    /// first leader that responds. After an error, returns at least `ALL_RECORDS`, so that every worker wakes and sees
+    /// the error.
     async fn wait_at_leaders(&self, wait_queue: &WaitQueue) -> i64 {
         let request = WaitRequest {
             wait_ms: MAX_WAIT.as_millis() as u64,

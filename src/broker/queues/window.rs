@@ -237,9 +237,9 @@ impl Window {
         for run in &acquisition.runs {
             let earlier = run.start..run.end.min(self.next);
             let mut spans = self.select(earlier, |span| span.state() == RecordState::Available);
-            // Take new records only if `run` includes `next`, the first undelivered offset. If `run` starts beyond
-            // `next`, the leader expected an earlier acquisition to take the records in between, and that acquisition
-            // failed. Moving `next` would then skip those records.
+            // Deliver new records only if the chosen offsets include the queue's first undelivered offset. They can
+            // start later if an earlier acquire command has failed. Advancing the queue's position would then skip the
+            // records of that command.
             if run.offsets().contains(&self.next) {
                 let new = Span {
                     id_ms: run.id_ms,
@@ -253,14 +253,15 @@ impl Window {
             }
             for mut span in spans {
                 if run.is_gone {
-                    // The queue skips these offsets, so mark them as finished. The exception is a record that a worker
-                    // acquired before the queue's position was reset, and still holds. It stays pending, as in Redis.
+                    // These offsets have no records to deliver, for example after compaction, so mark them as finished.
+                    // As in Redis, a record stays pending if a worker still holds it from before a reset of the queue's
+                    // position.
                     for unheld in self.select(span.offsets(), |span| span.holder.is_none()) {
                         self.spans.remove(unheld.offsets());
                     }
                 } else {
-                    // Keep the time part of the Redis id (`id_ms`) if either the previous delivery or this one knows
-                    // it. An unknown value is 0, so the maximum is the known one.
+                    // Set the time part of the records' Redis ids. Only some acquire commands carry it, and the others
+                    // pass 0. Taking the maximum keeps a value that an earlier delivery has stored.
                     span.id_ms = span.id_ms.max(run.id_ms);
                     span.deliveries = span.deliveries.saturating_add(1);
                     // Decide now whether the record will be delivered again if its lock times out. The decision is

@@ -51,8 +51,8 @@ impl BatchRun {
         self.batches.iter().map(|batch| batch.bytes.len()).sum()
     }
 
-    /// The offset up to which this result of `query` depends on the log. Records at or after this offset cannot change
-    /// the result.
+    /// Returns the offset after the last batch that was read, or `query.offset` if that is higher. The result of
+    /// `query` depends only on the records below the returned offset.
     pub(crate) fn end(&self, query: &BatchQuery) -> Offset {
         let last = self
             .batches
@@ -123,8 +123,8 @@ impl LocalReader {
             });
         }
         match &partition.log {
-            // Keep compaction from rewriting the log meanwhile. A batch's append time is looked up after the batch is
-            // read, and would be gone if compaction removed the batch in between.
+            // Repeat the read if compaction rewrites the log meanwhile. A batch's append time is looked up after the
+            // batch is read, and is gone if compaction has removed the batch in between.
             Some(log) => log.between_rewrites(|| self.read_batches(partition, query)),
             None => self.read_batches(partition, query),
         }
@@ -132,7 +132,7 @@ impl LocalReader {
 
     fn read_slice(&self, partition: &ServedPartition, from: Offset, max_bytes: usize) -> Result<Slice, AccessError> {
         let read = self.read_within(partition, from, ReadLimit::at_least_one(max_bytes), DiskAccess::Wait)?;
-        // With `DiskAccess::Wait`, `read` is never `None`, so this error can't occur.
+        // `NotLeader` is never returned here: a read that may wait for the disk always has a result.
         read.map(|(_, slice)| slice).ok_or(AccessError::NotLeader)
     }
 
@@ -186,8 +186,8 @@ impl LocalReader {
         }
     }
 
-    /// For a backward read: reads about `query.max_bytes` of batches from the end of the offsets in `range`. The result
-    /// may also include batches after `range`.
+    /// Reads the last batches within the offsets `range`, about `query.max_bytes` of them, for a backward read. The
+    /// result may also include batches after `range`.
     fn read_up_to(
         &self,
         partition: &ServedPartition,
@@ -213,7 +213,8 @@ impl LocalReader {
             if !is_gap || from == range.start {
                 return Ok(bytes);
             }
-            // These offsets have no records. Look further back, in growing steps.
+            // The offsets just read have no records, for example after compaction. Try the offsets before them, and
+            // double the step.
             range.end = from;
             count = count.saturating_mul(2);
         }

@@ -18,8 +18,8 @@ use tokio::sync::watch;
 #[derive(Default)]
 pub(crate) struct ChangeTrackers {
     last_number: u64,
-    /// The (partition, tracker number) pairs for which no change is recorded yet. Sorted by partition, so that an
-    /// append visits only the trackers of its partition.
+    /// A (partition, tracker number) pair for each tracked partition that its tracker has not yet marked as changed.
+    /// Sorted by partition, so that an append visits only the trackers of its partition.
     unchanged: BTreeSet<(PartitionId, u64)>,
     by_number: BTreeMap<u64, TrackedPartitions>,
 }
@@ -35,7 +35,7 @@ struct TrackedPartitions {
 }
 
 impl ChangeTrackers {
-    /// Records a change of a partition. Call it after the change is visible.
+    /// Marks a partition as changed in all its trackers. Call it once reads can see the change.
     pub fn mark(&mut self, id: PartitionId) {
         while let Some(&(_, number)) = self.unchanged.range((id, 0)..=(id, u64::MAX)).next() {
             self.mark_for(id, number);

@@ -215,7 +215,8 @@ impl LocalReader {
             let result = pass(&mut reads);
             if confirmed.is_none() && !reads.unconfirmed.is_empty() {
                 drop(result);
-                // Boxed, because this case is rare and would otherwise enlarge the future of every fetch.
+                // Box this future, because few fetches need to confirm the leadership. Unboxed, it would enlarge the
+                // future of every fetch.
                 confirmed = Some(Box::pin(self.confirm_leaderships(&reads.unconfirmed)).await);
                 continue;
             }
@@ -237,7 +238,7 @@ impl LocalReader {
 
     /// Loads the data of these reads into the page cache, on a blocking thread.
     async fn warm(&self, reads: Vec<PlannedRead>) {
-        // The semaphore is never closed.
+        // Acquiring can't fail, because the semaphore is never closed.
         let Ok(_permit) = self.cold_reads.acquire().await else {
             return;
         };

@@ -194,7 +194,8 @@ fn find_max_timestamp(log: &PartitionLog) -> Result<Option<OffsetMatch>, ReadErr
 /// `BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES` of each batch.
 fn find(log: &PartitionLog, mut offset: Offset, timestamp: i64) -> Result<Option<OffsetMatch>, ReadError> {
     let limit = BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES;
-    // The loop reads a second batch only if the first batch's matching records lie below the log start.
+    // The first batch usually has the record. The search goes on if it does not, for example because its matching
+    // records lie below the log start.
     while let Some((header, batch)) = read_batch(log, offset)? {
         let found = find_by_timestamp(&batch, log.log_start(), timestamp, limit);
         if let Some((offset, timestamp)) = found.map_err(|why| storage(header.base_offset, why))? {

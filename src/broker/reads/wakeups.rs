@@ -14,10 +14,11 @@ use tokio::sync::Notify;
 /// A subscription to more partitions than this is "wide": it is stored once, instead of once per partition.
 const MAX_NARROW_PARTITIONS: usize = 16;
 
-/// The readers on this node that wait for partitions to change. Each is registered as a subscription to its partitions.
+/// The requests on this node that wait for partitions to change. Each is registered as a subscription to its
+/// partitions.
 #[derive(Default)]
 pub(crate) struct Wakeups {
-    /// Number of entries in `waiting`. Read without the lock.
+    /// The number of entries in `waiting`. It lets an append skip that mutex when there are no subscriptions.
     count: AtomicUsize,
     waiting: Mutex<Waiting>,
     pub(super) trackers: Mutex<ChangeTrackers>,
@@ -40,8 +41,8 @@ impl Wakeups {
         let mut trackers = self.trackers.lock();
         partitions.iter().for_each(|id| trackers.mark(*id));
         drop(trackers);
-        // Pairs with the fence in `subscribe`: either the subscriber's next check sees the append, or this call sees
-        // the subscriber.
+        // This memory fence pairs with the one in `subscribe`, so that no wake-up is lost. Either a new subscriber sees
+        // the appended records, or this call sees the subscriber.
         fence(Ordering::SeqCst);
         if self.count.load(Ordering::Relaxed) == 0 {
             return;

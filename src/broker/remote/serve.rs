@@ -225,8 +225,8 @@ impl MemberServer {
             if over && (pass.failed || pass.seen != reported) {
                 self.send(pass, &requested, named, sender).await?;
             } else if !over && pass.seen.available > reported.available {
-                // Only the number of available bytes is sent now, so update only that. `reported.offsets` stays as last
-                // sent, so that a changed high watermark or log start is still noticed and sent when the fetch ends.
+                // Tell the requesting member only how many bytes are available so far. Do not mark the partitions'
+                // offsets as reported: a changed high watermark or log start must still be sent when the fetch ends.
                 reported.available = pass.seen.available;
                 sender.send(Part::Available(reported.available as u64)).await;
             }

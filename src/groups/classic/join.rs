@@ -63,7 +63,8 @@ impl ClassicGroup {
         } else {
             &join.member_id
         };
-        // A known member keeps its instance id and client information, whatever the request says.
+        // Rejoining does not change a member's instance id or client information. So count the size of the existing
+        // values, not of those in the request.
         let (instance, client) = match self.members.get(id) {
             Some(member) => (&member.instance, &member.client),
             None => (&join.instance, &join.client),
@@ -128,8 +129,8 @@ impl ClassicGroup {
             // If the member's protocols are unchanged, it has probably lost its JoinGroup response. Send the response
             // again instead of starting a rebalance.
             GroupState::CompletingRebalance => unchanged,
-            // An unchanged member gets its response at once. The exception is the group leader, which rejoins in order
-            // to trigger a rebalance.
+            // A member that rejoins with the same protocols and metadata gets its response without a rebalance. The
+            // exception is the group leader, which rejoins in order to trigger one.
             GroupState::Stable => unchanged && !self.is_leader(&id),
             _ => false,
         };
@@ -186,9 +187,9 @@ impl ClassicGroup {
         let mut response = self.joined(&id);
         response.skip_assignment = was_leader && can_skip_assignment;
         if !can_skip_assignment {
-            // This client does not support `skip_assignment`, and would compute a new assignment if it saw itself as
-            // the group leader. So report the leader's id from before this static member was replaced. That id never
-            // equals the client's new member id.
+            // The group keeps its assignment, but this client is too old for `skip_assignment` (KIP-814). If the
+            // response named it as the group leader, it would compute a new assignment. So report the leader's previous
+            // member id, which never equals the client's new id.
             response.leader = old_leader;
             response.members.clear();
         }

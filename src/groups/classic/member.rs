@@ -15,9 +15,9 @@ pub(crate) struct ClassicMember {
     pub(crate) rebalance_timeout: u32,
     pub(crate) protocols: Vec<AssignmentProtocol>,
     pub(crate) assignment: Bytes,
-    /// A generation number that the member's requests may carry instead of the group's, until the next rebalance ends.
-    /// After the group was converted from the KIP-848 protocol, this is the member's epoch. After a coordinator
-    /// failover, it is the previous generation.
+    /// A second generation number that is accepted from this member, besides the group's, until the next rebalance
+    /// ends. It is needed if the member may not know the group's generation. After a conversion from the KIP-848
+    /// protocol, it is the member's last epoch. After a coordinator failover, it is the previous generation.
     pub(crate) epoch: Option<i32>,
     /// The member's waiting JoinGroup request, if any.
     pub(crate) joining: Option<WaiterId>,

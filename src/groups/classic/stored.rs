@@ -53,8 +53,8 @@ impl ClassicGroup {
     pub(crate) fn take_write(&mut self) -> Option<GroupWrite> {
         if std::mem::take(&mut self.is_unsaved) {
             self.unsaved_removals = Some(Vec::new());
-            // In `CompletingRebalance`, keep counting at least the group's size at its last write. This reserves memory
-            // for the new generation's assignments, which have not arrived yet.
+            // In `CompletingRebalance`, the group is temporarily small, because its new assignments have not arrived
+            // yet. Do not lower the memory that is charged for the group, so that there is room for them.
             let kept = if self.state == GroupState::CompletingRebalance {
                 self.stored_bytes
             } else {

@@ -186,8 +186,8 @@ impl<'p> PoolShares<'p> {
             loads[member] += 1;
             by_load.insert((loads[member], member));
         }
-        // `balance` takes partitions from the end of a member's list. Sort by partition index first, so that it takes
-        // them evenly from all topics.
+        // Interleave the topics in each member's list of partitions. `balance` later moves partitions from the end of
+        // the list to other members, and should take evenly from all topics.
         for share in self.shares.values_mut() {
             share.sort_unstable_by_key(|partition| (partition.index, partition.topic));
         }

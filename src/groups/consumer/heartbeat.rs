@@ -78,7 +78,7 @@ pub struct HeartbeatResult {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timing {
     session_timeout: u32,
-    /// The heartbeat interval while nothing changes.
+    /// The heartbeat interval while the group is not rebalancing.
     pub(super) heartbeat_interval: u32,
     assignment_interval: Option<u32>,
 }

@@ -29,8 +29,8 @@ pub(super) struct ConsumerMember {
     /// The member epoch: the epoch of the target assignment that the member has reached.
     /// [`STATIC_LEAVE_EPOCH`](super::STATIC_LEAVE_EPOCH) while a static member is away.
     pub(super) epoch: i32,
-    /// The epoch that the member sent in the request that moved it to its current `epoch`. If the response was lost,
-    /// the member sends this old epoch again, so it is still accepted.
+    /// The epoch that the member used before it was given `epoch`. It is still accepted, because the member may have
+    /// missed the response with the new epoch.
     pub(super) previous_epoch: i32,
     /// The member's target assignment: the partitions that it will have once it is reconciled.
     pub(super) target: BTreeSet<PartitionId>,
@@ -78,8 +78,8 @@ impl ConsumerMember {
     /// reached `assignment_epoch`. A classic member is exempt from that: it gets a new epoch only when its partitions
     /// change.
     pub(super) fn is_reconciled(&self, assignment_epoch: i32) -> bool {
-        // A member that has reached the assignment epoch has no assigned partition outside its target assignment, so
-        // comparing the sizes is enough.
+        // Once a member has reached the assignment epoch, its assigned partitions are a subset of its target
+        // assignment. The two sets are then equal if they have the same size.
         let has_target = if self.epoch == assignment_epoch {
             self.assigned.len() == self.target.len()
         } else {
@@ -97,8 +97,8 @@ impl ConsumerMember {
     pub(super) fn has_released(&self, owned: Option<&BTreeSet<PartitionId>>, view: &TopicView) -> bool {
         let is_acknowledged = |owned: &BTreeSet<PartitionId>| {
             let is_dropped = |id: &PartitionId| view.state.topic_by_id(id.topic).is_none();
-            // A joining member need not report its assigned partitions. For example, a member in epoch 0 has inherited
-            // them from the member that it replaces, and does not know them yet.
+            // Accept a joining member's list of owned partitions even if some assigned partitions are missing from it.
+            // The member may have inherited those from the member that it replaces, and not know of them yet.
             let is_joining = self.is_classic() || self.epoch == 0;
             let is_current = is_joining || self.assigned.keys().all(|id| owned.contains(id) || is_dropped(id));
             is_current && !self.revoking.keys().any(|id| owned.contains(id))

@@ -15,9 +15,9 @@ use proto::MemberRow;
 use std::collections::BTreeSet;
 use storage::ids::PartitionId;
 
-/// The assignors that come with Kafka's clients. A classic group that uses one of them can be converted to KIP-848 even
-/// if its assignments have user data. The conversion loses that data. This is harmless: librdkafka adds such data, but
-/// does not need it.
+/// The assignors that come with Kafka's clients. Converting a classic group to KIP-848 discards the user data in its
+/// assignments. A group with such data is therefore converted only if it uses one of these assignors, which work
+/// without the data. librdkafka adds user data even with these assignors.
 const STANDARD_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
 
 /// Maximum size of a classic group that can be converted to KIP-848. It is limited because the group is decoded while

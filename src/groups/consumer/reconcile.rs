@@ -12,9 +12,9 @@ use std::sync::Arc;
 use storage::ids::PartitionId;
 use storage::planted::{self, Bug};
 
-/// The default pause between two computations of the target assignment is (members + partitions) divided by this
-/// number, in milliseconds. A small group thus never waits. In a large group, members that join during the pause share
-/// one computation.
+/// Sets the default pause between two computations of a group's target assignment. The pause is 1 ms for every this
+/// many members and partitions, counted together. A small group thus never waits. In a large group, members that join
+/// during the pause share one computation.
 const SIZE_PER_MILLISECOND: usize = 100;
 
 impl ConsumerGroup {
@@ -35,8 +35,9 @@ impl ConsumerGroup {
     /// The topics or their partitions need more memory than the group may have. `requester`, the member whose request
     /// is being handled, is then removed.
     ///
-    /// There is one exception. If `requester` already has target partitions and another member has none, that other
-    /// member has probably caused the excess. The call then succeeds without computing anything.
+    /// However, a member without target partitions is probably new, and the likely cause of the excess. If the group
+    /// has such a member and `requester` is not one, `requester` stays. The call then succeeds without computing
+    /// anything.
     pub(super) fn update_targets(
         &mut self,
         requester: &str,

@@ -41,8 +41,9 @@ impl ConsumerGroup {
                 target: decode(&row.target).into_keys().collect(),
                 assigned: decode(&row.assigned),
                 revoking: decode(&row.revoking),
-                // The stored group does not say whether the member has confirmed its assignment, and the member may
-                // never confirm it again. So include the assignment in its heartbeat responses for one session timeout.
+                // The stored row does not say whether the member has received its assignment, so repeat the assignment
+                // in heartbeat responses. Stop after one session timeout, because a member that has confirmed it to the
+                // previous coordinator may never confirm it again.
                 repeat_assignment_until: now + Millis::from(row.session_timeout_ms),
                 session_deadline: now + Millis::from(row.session_timeout_ms),
                 ..ConsumerMember::new(id, row.instance.as_deref().map(Arc::from), client)

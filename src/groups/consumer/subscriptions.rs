@@ -219,7 +219,7 @@ impl Subscriptions {
         let topics = topics.filter(|topics| topics.iter().filter_map(growth).sum::<usize>() <= capacity);
         self.lacks_capacity = topics.is_none();
         for (subscription, topics) in topics.into_iter().flatten() {
-            // The subscription's last member may have left while the job ran.
+            // Skip a subscription that no longer exists, because its last member left while its topics were looked up.
             let Some(entry) = self.ids.get(&subscription).and_then(|id| self.entries.get_mut(id)) else {
                 continue;
             };

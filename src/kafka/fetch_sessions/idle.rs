@@ -52,8 +52,8 @@ pub(crate) struct IdlePartitions {
     by_route: BTreeMap<ReadRoute, BTreeSet<PartitionId>>,
     topics: BTreeMap<TopicId, IdleTopic>,
     topic_ids: BTreeMap<TopicKey, TopicId>,
-    /// The catalog version and the user for which the idle partitions were last checked. The check verifies that their
-    /// topics are unchanged, and that the user may read them.
+    /// The catalog version and the user at the last call of `with_changed_topic`. While both stay the same, the topics
+    /// of the idle partitions and the permission to read them need no new check.
     checked: Option<(u64, Subject)>,
     tracker: Option<ChangeTracker>,
     remote: BTreeMap<NodeId, RemoteSession>,
@@ -224,15 +224,15 @@ impl IdlePartitions {
         changed
     }
 
-    /// Takes the changes to the set of idle partitions that the remote leader `node` has not been told about yet. The
-    /// caller sends them with its next fetch to `node`. That leader needs the set, because it watches the idle
-    /// partitions for this session.
+    /// The member `node` watches the idle partitions that it leads for new records, so it must know which are idle.
+    /// Takes the additions and removals that `node` has not been told about yet. The caller sends them with its next
+    /// fetch to `node`.
     pub fn take_remote_changes(&mut self, node: NodeId) -> Option<RemoteSession> {
         self.remote.get_mut(&node).map(RemoteSession::take_changes)
     }
 
-    /// Forgets the session in which the leader `node` watches idle partitions for this member, and returns these
-    /// partitions. The caller must make them active again, because their changes are no longer reported.
+    /// Stops relying on the leader `node` to report changes in idle partitions. Returns the idle partitions that `node`
+    /// was watching. The caller must make them active again, or fetches would miss their new records.
     pub fn end_remote_session(&mut self, node: NodeId) -> Vec<PartitionId> {
         self.remote.remove(&node);
         let routes = self.by_route.iter();

@@ -169,8 +169,8 @@ async fn create(
     Err(AdminError::new(ResponseError::RequestTimedOut, why))
 }
 
-/// A namespace's actual replication factor, and the largest that it could have. They are used to check a request for a
-/// new topic. The topic always gets its namespace's factor, whatever the request says.
+/// The data for validating the replication factor in a CreateTopics request: the namespace's current factor, and its
+/// largest possible one. A new topic always gets its namespace's factor, not the requested one.
 struct NamespaceReplicas<'a> {
     namespace: &'a str,
     own: usize,

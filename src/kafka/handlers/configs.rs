@@ -174,8 +174,9 @@ fn entries(call: &KafkaCall, access: &Access<'_>, kind: i8, name: &str) -> Resul
 /// The addresses that Metadata reports for the broker with the id `broker`, on each listener.
 fn advertised_listeners(call: &KafkaCall, state: &CatalogState, broker: &str) -> String {
     let mut addresses = call.shared.listeners.iter().filter_map(|listener| {
-        // For the client's own listener, use the local address of its connection: behind a proxy, its port may differ
-        // from the listener's. For other listeners, use the same IP address with their bound ports.
+        // `reached` is the fallback for a listener without an advertised address. For the client's own listener, it is
+        // the address that the client connected to, which may have a proxy's port. For any other listener, it is the
+        // same IP address with that listener's port.
         let reached = if *listener == call.peer.listener {
             call.peer.local
         } else {
@@ -349,9 +350,9 @@ fn alter_command(
     for config in &resource.configs {
         change(call, &mut after, config)?;
     }
-    // Resetting `retention.ms` must not shorten the retention, which would delete records. So a reset normally means
-    // "keep forever", and not the default retention of new topics. The exception is a topic that already has exactly
-    // that default: it keeps its retention.
+    // If the request resets `retention.ms`, the topic normally keeps its records forever. Applying the default
+    // retention of new topics instead could delete records. But if the topic's retention already equals that default,
+    // leave it unchanged.
     if state.retain_ms_for(&topic.namespace_name, &after) == before.retain_ms {
         after.retain_ms = before.retain_ms;
     }

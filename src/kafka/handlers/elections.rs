@@ -75,7 +75,7 @@ pub(crate) async fn elect_leaders(
             .with_topic(name)
             .with_partition_result(partitions.into_iter().filter_map(response).collect())
     });
-    // Version 0 has no error for the whole request.
+    // Report an authorization failure in the response's top-level error code, which exists only from version 1 on.
     let error = allowed.err().filter(|_| call.version >= 1);
     Ok(ElectLeadersResponse::default()
         .with_error_code(error.map_or(0, |error| error.code()))

@@ -49,8 +49,8 @@ struct FetchLimits {
 struct FetchPass {
     responses: Vec<FetchPartitionResponse>,
     bytes: usize,
-    /// The bytes that count towards the fetch's `min_bytes`. A partition that was not read to its end counts as at
-    /// least its byte limit in the request, even if fewer bytes were read (see `Fetched::available`).
+    /// The bytes that count towards the fetch's `min_bytes`. If a partition has more records than were read, it counts
+    /// as having filled its byte limit, because waiting would not add more (see `Fetched::available`).
     available: usize,
     /// Whether a partition has an error, a redirect to another replica, or a diverging epoch. The response is then sent
     /// without waiting for more records.
@@ -126,9 +126,9 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
             return write(&head, &[], Vec::new()).map(|pieces| KafkaResponse::Pieces(pieces, BytePermit::default()));
         }
     };
-    // Clients without a fetch session rotate the order of their partitions with each fetch, so that no partition
-    // starves. A quota can defeat that: it leaves some fetches empty, and a partition's turn to come first may always
-    // fall on an empty fetch. So if such a client has a quota, this member rotates the partitions itself.
+    // The first partitions of a fetch can fill the whole response, so clients without a fetch session rotate their
+    // partitions with each fetch. Under a quota, some fetches return nothing. A partition could come first only in
+    // those fetches, and starve. So for a client with a quota, this member does the rotation itself.
     let must_rotate = session.is_none() && allowed_bytes != Some(usize::MAX);
     let first_index = call.peer.next_fetch_index.load(Relaxed).min(wants.partitions.len());
     if must_rotate {

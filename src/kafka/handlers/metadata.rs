@@ -37,7 +37,7 @@ pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> Resu
         .library
         .get()
         .is_some_and(|library| library.needs_aliases(&request));
-    // Version 0 has no null: an empty list means all topics.
+    // Version 0 asks for all topics with an empty list, and later versions with null. Map both to `None`.
     let requested = request
         .topics
         .filter(|topics| !topics.is_empty() || call.version > 0)

@@ -77,7 +77,8 @@ pub(crate) async fn submit(
     let validated = validate(&call, received).await;
     let (batches, submitted) = admit(&call, &state, acks, validated, &mut response).await;
     let deadline = Instant::now() + wait;
-    // `None` if there are no batches, or if the appender had no capacity for them before the deadline.
+    // Submit the batches, which returns a future for their results. `pending` is `None` if there are no batches, or if
+    // they could not be submitted before the deadline.
     let pending = if batches.is_empty() {
         None
     } else {
@@ -102,8 +103,9 @@ pub(crate) async fn submit(
     Ok(completion.boxed())
 }
 
-/// The longest time from a timeout until remote leaders are certain to refuse the forwarded batches. A response that
-/// reports the timeout must wait that long. Zero if this member leads the partitions of all `batches`.
+/// The longest time that it takes to revoke forwarded batches, so that their leaders are certain to refuse them. If the
+/// produce times out, its response must wait for that revocation. Zero if this member leads the partitions of all
+/// `batches`, and so forwards nothing.
 fn fence_time(call: &KafkaCall, batches: &[ReceivedBatch]) -> Duration {
     let ranges = &call.broker().ranges;
     let mut targets = batches.iter().map(|batch| &batch.target);

@@ -38,7 +38,7 @@ pub(crate) async fn init_producer_id(call: &KafkaCall, request: InitProducerIdRe
         Ok(id) => InitProducerIdResponse::default()
             .with_producer_id(ProducerId(id))
             .with_producer_epoch(0),
-        // Repeating the request is safe, as ids are never issued twice. All clients retry on this code.
+        // Return COORDINATOR_LOAD_IN_PROGRESS, which all clients retry. A retry is safe, as no id is issued twice.
         Err(error) => {
             tracing::warn!(%error, "can't issue a producer id");
             failed(ResponseError::CoordinatorLoadInProgress)

@@ -36,8 +36,7 @@ const DEFAULT: i8 = 1;
 /// The match type of a quota filter that selects entities with any name.
 const ANY: i8 = 2;
 
-/// Lists those parts that a quota entity has: its client id and its user. Each comes with Kafka's name for that entity
-/// type.
+/// The client id and the user of a quota entity, where present. Each is paired with Kafka's name for its entity type.
 fn parts(entity: &QuotaEntity) -> impl Iterator<Item = (&'static str, &QuotaName)> {
     let parts = [(CLIENT, &entity.client), (USER, &entity.user)].into_iter();
     parts.filter_map(|(kind, name)| Some((kind, name.as_ref()?)))

@@ -86,9 +86,9 @@ fn group_id(id: Option<&GroupId>) -> Result<&str, ResponseError> {
         .ok_or(ResponseError::InvalidRequest)
 }
 
-/// The value to report as both the leader id and the leader epoch of a partition: -1 (unknown) if `error` is
-/// NOT_LEADER_OR_FOLLOWER. After any other error, clients ignore these fields, and the value is 0. Clients need not
-/// know the real leader, because every member forwards share requests to it.
+/// The placeholder for a partition's leader id and leader epoch in a response. It is -1 (unknown) if `error` is
+/// NOT_LEADER_OR_FOLLOWER. Otherwise clients ignore these fields, and it is 0. Clients need not know the real leader,
+/// because every member forwards share requests to it.
 fn no_leader(error: i16) -> i32 {
     if error == ResponseError::NotLeaderOrFollower.code() {
         -1

@@ -52,7 +52,7 @@ pub fn largest_frames(api: &'static Api, version: i16, filling: Filling<'_>) -> 
     })
 }
 
-/// A generated request makes one of its lists large by repeating an entry. This is that list's maximum size in bytes.
+/// The maximum size in bytes of the list that `largest_frames` fills with copies of one entry.
 const MAX_LIST_BYTES: usize = 24 << 20;
 
 struct BodyWriter<'t> {

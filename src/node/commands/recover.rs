@@ -47,9 +47,9 @@ pub fn recover(what: &UnsafeRecover) -> anyhow::Result<String> {
     let data_dir = DataDir::claim_existing(&what.path)?;
     runtime()?.block_on(async {
         if what.accept_files {
-            // The anchor files record how far the write-ahead log and the checkpoint were written. `--accept-files`
-            // resets these files, and only then can the recovery run its checks. A failed check must leave the data
-            // directory unchanged, so do a dry run on a copy-on-write overlay first.
+            // Do a dry run on a copy-on-write overlay first, so that a refused recovery leaves the data directory
+            // unchanged. This is needed because `--accept-files` overwrites `wal.anchor` and `meta.anchor` before the
+            // recovery runs its checks.
             recover_in(
                 Arc::new(Overlay::new(data_dir.files.clone())),
                 what,
@@ -134,7 +134,8 @@ impl Recovery<'_> {
     /// recorded a newer term. Kafka clients see terms as leader epochs, so no term may be used twice.
     ///
     /// # Errors
-    /// A range has another voter. This node may have lost writes, so it must not rejoin that voter.
+    /// Fails if a range has a voter besides this node. This node may have lost acknowledged writes, so it may continue
+    /// only as a range's sole voter.
     async fn raise_terms(&self) -> anyhow::Result<()> {
         for range in self.host.ranges_in_log() {
             let marker = self.marker(range)?;

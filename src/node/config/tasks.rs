@@ -91,7 +91,7 @@ pub struct UnsafeRecover {
     #[arg(long)]
     pub accept_files: bool,
 
-    /// Declare the members lost even if they have the only replicas of some ranges.
+    /// Recover even if the members in --lost have the only replicas of some ranges. The data of those ranges is lost.
     #[arg(long, alias = "give-up-only-copies")]
     pub give_up_only_replicas: bool,
 

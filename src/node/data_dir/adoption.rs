@@ -94,9 +94,9 @@ pub(crate) fn adopt(files: &dyn FileSystem, dir: &Path, store: Uuid) -> anyhow::
     Ok(record(files, dir, store)?)
 }
 
-/// Deletes the records of a damaged data directory, to free disk space for [`adopt`], which then prepares the directory
-/// for rejoining the store. The deletion itself needs no free space. Until `adopt` runs, the data directory still
-/// counts as damaged, and keeps its node id and store id.
+/// Deletes the records of a damaged data directory, to free the disk space that [`adopt`] needs. This works even on a
+/// full disk. The directory keeps its node id and store id, and counts as damaged until `adopt` has prepared it for
+/// rejoining the store.
 pub(crate) fn delete_records(files: &dyn FileSystem, dir: &Path) -> io::Result<()> {
     fs::remove_if_exists(files, &dir.join("wal.anchor"))?;
     files.sync_dir(dir)?;

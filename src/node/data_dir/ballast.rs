@@ -29,8 +29,8 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// until the future is dropped.
 pub async fn keep(dir: PathBuf, wal: Arc<Wal>, logs: Arc<Logs>) {
     let mut ballast = None;
-    // The value of `logs.deletions()` when the disk last had ample free space. The ballast file is released only if
-    // more records were deleted since then. Otherwise a checkpoint would free no space.
+    // How many deletions of records had happened when the disk last had ample free space. Releasing the ballast makes
+    // room for a checkpoint, which frees the space of deleted records. That helps only if this count has risen since.
     let mut served = 0;
     loop {
         let free = wal.space().unallocated;

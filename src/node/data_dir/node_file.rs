@@ -29,9 +29,8 @@ pub(crate) struct NodeFile {
 }
 
 impl NodeFile {
-    /// The `node` file of an empty data directory. It always has the lowest store version, so that an older build can
-    /// still open the directory. That matters if the node joins a store whose version an operator holds, and is then
-    /// rolled back to an older build.
+    /// The `node` file of an empty data directory. It has the lowest store version, not this build's highest. The node
+    /// may join a store that still runs at an older version, and must then remain able to roll back to an older build.
     pub fn new(ids: [NodeId; 2]) -> Self {
         Self {
             ids,
@@ -61,7 +60,7 @@ impl NodeFile {
         fs::read(files, &dir.join(NODE), MAX_BYTES).is_ok_and(|found| found == self.line().as_bytes())
     }
 
-    /// Returns this content with the store version `version`.
+    /// Returns a copy with the given store version. Writes nothing to disk.
     pub fn with_version(self, version: u32) -> Self {
         Self { version, ..self }
     }

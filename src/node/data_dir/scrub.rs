@@ -115,8 +115,8 @@ impl DataDirScrubber {
         Ok(small_files.await??)
     }
 
-    /// Rewrites the `node` and `cluster` files if they are damaged. Returns the intact content of `cluster`, which the
-    /// caller passes as `known` to the next call. That file may appear while the node runs, but never changes.
+    /// Rewrites the `node` and `cluster` files if they are damaged. `known` is the intact content of the `cluster`
+    /// file, as returned by the previous call. It stays valid because that file never changes once it exists.
     async fn restore_small_files(self: &Arc<Self>, known: Option<Vec<u8>>) -> Option<Vec<u8>> {
         let scrubber = self.clone();
         let restored = blocking(move || {

@@ -83,7 +83,8 @@ async fn ask_members(peering: &Peering, needs_others: bool, reason: &NotReadyRea
     if addresses.is_empty() || identity.node_status().borrow().store.is_none() {
         return Ok(Greetings::new());
     }
-    // Answer `Hello` calls meanwhile: members that start at the same time run the same check, and wait for this node.
+    // Answer the `Hello` calls of other members while asking them. Otherwise members that start at the same time would
+    // all wait for each other's responses.
     let unchecked = port.serve_unjoined(peers.node(), DataDirState::Unchecked, |server| server)?;
     let started = Instant::now();
     loop {

@@ -79,8 +79,8 @@ impl Node {
         Box::new(move |to| {
             topic_metrics::read(&broker.catalog().view(), &logs, by_partition).register(to);
             let mut metrics = lag.latest();
-            // Count the groups in a fresh metric family. The family that `latest` returns is shared between scrapes, so
-            // each scrape would add to the counts of the previous one.
+            // Start the group counts from zero in a new metric. The existing one is shared with earlier scrapes, so
+            // incrementing it would count each group again.
             metrics.groups = Default::default();
             for (group_type, state) in groups.states() {
                 let labels = vec![("type", group_type.name().into()), ("state", state.name().into())];

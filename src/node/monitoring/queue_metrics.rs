@@ -39,7 +39,8 @@ pub(super) async fn measure(broker: &Broker, metrics: &GroupMetrics) {
             ("topic", topic.full_name().into()),
             ("type", queue.type_name().into()),
         ];
-        // Redis groups with the same name on several partitions share a series, so add their values.
+        // Several queues can have the same labels, so sum their values. This happens with Redis groups: each covers one
+        // partition, and groups on different partitions of a topic may have the same name.
         metrics
             .queue_waiting_records
             .get_or_create(&names)

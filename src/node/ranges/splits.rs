@@ -96,16 +96,16 @@ pub(super) fn may_start(
     if has_log || broker.hosting.stored_ranges()?.contains(&row.id) {
         return Ok(true);
     }
-    // This node may already have a child that was split off from this range. The new replica must not claim that
-    // child's partitions. So wait if the node has the child of a split that is still running. Also wait if the node has
-    // a range that its catalog does not know yet, because that range may be such a child.
+    // A new replica of this range could claim partitions that a split has already given to a child range on this node.
+    // So do not start it while the node has the child of this range's unfinished split. The same applies while the node
+    // has a range that is newer than its catalog, because that range may be such a child.
     let is_unknown = |id: &RangeId| view.predates(*id) || row.split.as_ref().is_some_and(|split| split.child == *id);
     if local_ranges(host, broker)?.iter().any(is_unknown) {
         return Ok(false);
     }
-    // This range got its partitions through splits of its ancestors. A local replica of an ancestor still owns them
-    // until it has applied its split, so wait for that. Check the oldest ancestor first, because applying its split may
-    // create the local replica of the next one.
+    // If this range was created by splits, a local replica of an ancestor range may still own its partitions. Do not
+    // start until each such replica has applied the split that gives the partitions away. Check the oldest ancestor
+    // first, because its split may create the local replica of the next ancestor.
     let children = row.ancestors.iter().skip(1).chain([&row.id]);
     for (parent, child) in row.ancestors.iter().zip(children) {
         if local_ranges(host, broker)?.contains(parent) && !broker.hosting.has_applied_split(*parent, *child) {

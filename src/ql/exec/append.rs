@@ -23,8 +23,9 @@ use storage::ids::PartitionId;
 /// A message with more bytes of text than this is encoded on a blocking thread, so that it does not delay other tasks.
 const MAX_INLINE_BYTES: usize = 256 << 10;
 
-/// The lowest size limit, in bytes, for a batch that a statement builds. It applies even if the topic's limit is lower,
-/// because a batch also needs space for its header. Each message must still fit the topic's limit.
+/// A statement splits its messages into batches that fit the topic's size limit. If that limit is below this many
+/// bytes, this value is used instead, to leave room for the batch header. Each message must still fit the topic's
+/// limit.
 const MIN_BATCH_LIMIT: usize = 64 << 10;
 /// The highest size limit, in bytes, for a batch that a statement builds, even if the topic allows more. Consumers
 /// based on librdkafka get stuck at a batch of 100 MB.
@@ -57,7 +58,7 @@ impl MessageWriter {
         let limit = self.max_message_bytes(topic);
         // The batches to append, each with its partition. The batches of one partition are in message order.
         let mut builders: Vec<(u32, BatchBuilder)> = Vec::new();
-        // For each partition, the index of its last batch in `builders`.
+        // For each partition, the index of the batch that is currently being filled, in the list above.
         let mut open: BTreeMap<u32, usize> = BTreeMap::new();
         // For each message, the index of its batch and its index within that batch.
         let mut locations = Vec::with_capacity(values.len());

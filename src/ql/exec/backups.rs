@@ -281,7 +281,8 @@ pub(super) fn lag(status: &Status) -> Value {
     Value::Duration(Duration::from_secs(status.lag_ms / 1000))
 }
 
-/// The fields that describe a restore. `progress` is the progress of the oldest running restore.
+/// The fields that describe `restore` in a statement's result. Restores from the bucket run one at a time. `progress`
+/// belongs to the one that is running now, and is ignored if `restore` is another one.
 fn describe_restore(restore: &Restore, catalog: &CatalogState, progress: &RestoreProgress) -> Fields {
     let is_first = catalog
         .running_bucket_restores()

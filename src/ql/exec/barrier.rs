@@ -52,8 +52,9 @@ fn consistency(statement: &Statement, permissions: &StatementPermissions<'_>) ->
     }
 }
 
-/// Whether the local catalog, which may be outdated, permits a read and knows its topic, partition and message group.
-/// An unknown `group` gives false, because the local catalog may not have received its declaration yet.
+/// Whether a read can skip the read barrier. It can if the local catalog permits the read, and knows the topic, the
+/// `partition` and the queue `group`. Anything that is missing may have been declared just now, so a barrier is needed
+/// before the read is refused.
 fn may_read(
     permissions: &StatementPermissions<'_>,
     topic: &TopicName,
@@ -118,9 +119,9 @@ fn mark_unconfirmed(value: &mut Value) {
     }
 }
 
-/// Checks whether an append was refused because of an outdated topic definition. If `appended` is an Invalid error,
-/// does a read barrier, and returns `Retry` if the catalog's definition differs from `topic`. Otherwise returns
-/// `appended` unchanged.
+/// Turns a refused append into a `Retry` error if the append used an outdated definition of `topic`. To find out, runs
+/// a read barrier when `appended` is an Invalid error, and compares `topic` with the catalog. In all other cases,
+/// returns `appended` unchanged.
 pub(super) async fn confirm_refusal(
     broker: &Broker,
     topic: &Arc<Topic>,

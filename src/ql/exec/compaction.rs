@@ -108,7 +108,8 @@ pub(super) async fn check_stored_keys(
         return Ok(());
     };
     let topic = permissions.topic(name, Action::AlterConfigs)?;
-    // A topic that was declared since BEGIN has no partitions to read yet.
+    // Skip the check if the topic is already compacted, or if it was defined in the current BEGIN block and so does not
+    // exist yet.
     if topic.cleanup.policy.compacts() || broker.catalog().view().topic_by_id(topic.id).is_none() {
         return Ok(());
     }

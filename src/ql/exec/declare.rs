@@ -163,9 +163,8 @@ impl StatementPermissions<'_> {
         })
     }
 
-    /// Refuses a name for a new topic if Kafka clients could not use it. Unless the node uses plain names, the name
-    /// must not contain a dot or be too long. A dot usually means that the user put a whole full name in one pair of
-    /// backticks.
+    /// Refuses a name for a new topic if Kafka clients could not use it. Without plain names, they address a topic as
+    /// `namespace.database.topic`, so the topic's own name must have no dot and at most `catalog::MAX_NAME` characters.
     pub(super) fn check_reachable(&self, name: &str) -> Result<(), ErrorKind> {
         if self.names.plain_database().is_none() && !is_part(name) {
             return Err(ErrorKind::InvalidValue(format!(

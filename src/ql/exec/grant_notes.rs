@@ -5,8 +5,9 @@ use crate::value::Value;
 use cluster::catalog::identifier::Identifier;
 use cluster::catalog::{CatalogCommand, CatalogState, Grant, Operation, ResourceKind, Role, Scope, User};
 
-/// A note for the user if a GRANT or a REVOKE does less or more than it seems to. For example, the role may already
-/// allow the operation, or the grant may close a group to viewers. `state` is the catalog before the command.
+/// Builds a note for the caller if a GRANT or a REVOKE does less or more than it seems to. For example, the user's role
+/// may already allow the operation. Or a grant on a group may lock out other users with the role `viewer`, who then
+/// need their own grant on it. `state` is the catalog before the command.
 pub(super) fn note(command: &CatalogCommand, state: &CatalogState) -> Option<String> {
     let sentences = match command {
         CatalogCommand::Grant { user, grants } => [already_allowed(state.user(&user.name)?, grants), closing(grants)],

@@ -27,8 +27,8 @@ use storage::ids::{NamespaceId, TopicId};
 
 /// A lower bound for the bytes that one group takes in the response of INFO FOR GROUPS, not counting its topics.
 const MIN_GROUP_BYTES: usize = 64;
-/// To limit memory, the lag is measured for a few groups at a time. One such set of groups has about this many
-/// partitions in total.
+/// The lag of consumer groups is measured for a few groups at a time, to limit memory. The groups that are measured
+/// together have about this many partitions in total.
 const MEASURED_PARTITIONS: usize = 20_000;
 /// Approximate bytes of memory for one partition while its lag is measured.
 const BACKLOG_BYTES: usize = 256;
@@ -36,7 +36,7 @@ const BACKLOG_BYTES: usize = 256;
 /// One row of INFO FOR GROUPS.
 #[derive(Clone, Debug, Default)]
 pub(super) struct GroupRow {
-    /// The group's name, without the prefix `kafka:` that a Kafka group has as a reader.
+    /// The group's name, without the prefix `kafka:` by which TessariQL tells Kafka groups from other readers.
     pub(super) name: String,
     pub(super) namespace: Option<String>,
     pub(super) state: String,
@@ -456,7 +456,7 @@ fn member(member: &DescribedMember) -> Value {
     Value::object([
         ("assigned", Value::Array(assigned.collect())),
         ("client", member.client_id.to_string().into()),
-        // Kafka puts a slash before the address.
+        // The host is in Kafka's format, such as `/10.0.0.1`. Show it without the slash.
         ("host", member.client_host.trim_start_matches('/').into()),
         ("id", member.id.to_string().into()),
         ("instance", member.instance.as_ref().map(|name| name.to_string()).into()),

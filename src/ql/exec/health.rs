@@ -255,8 +255,8 @@ fn member_problems(ObservedMember { member, observed, load }: &ObservedMember, n
     problems
 }
 
-/// Reports the members whose Kafka flags differ from those of most members. Such a difference makes a client's results
-/// depend on the member that it connects to.
+/// Reports the members that differ from most members in `--kafka-plain-names`, `--kafka-auto-create` or
+/// `--kafka-partitions`. Such a difference makes a client's results depend on the member that it connects to.
 fn flag_problems(members: &[ObservedMember]) -> Vec<Problem> {
     let flags: Vec<(&str, &str)> = members
         .iter()

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// How long a statement is retried. An election takes a second, or several if members are short of CPU.
 const RETRY_TIME: Duration = Duration::from_secs(10);
-/// Delay between two tries, unless a new leader is announced.
+/// The delay before a statement is retried. It ends early if this node learns of a new leader.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Timeout for the commit of a command that was handed to a leader. Kafka clients use the same timeout.
@@ -64,7 +64,8 @@ impl LeaderRetry {
         if !matches!(why, ErrorKind::NoLeader(_)) || now >= self.until || Origin::current().is_late() {
             return false;
         }
-        // The watch channel closes when the node stops.
+        // Wait for a leader change, but at most `RETRY_DELAY`. If the channel of leader changes is closed, the node is
+        // stopping, so do not retry.
         !matches!(timeout_at(now + RETRY_DELAY, self.routes.changed()).await, Ok(Err(_)))
     }
 }

@@ -36,8 +36,8 @@ impl MemberDirectory {
             // member.
             let observed = overview.next();
             let load = if member.node == Some(self.node) {
-                // Measure this node's load directly. Its last report may be old, because a lone member sends no
-                // reports.
+                // Measure this node's own load now, instead of using the load that it last reported to the other
+                // members. That report may be old, because a store's only member sends none.
                 self.load.as_ref().map(|load| load())
             } else {
                 observed.as_ref().and_then(|observed| observed.load.clone())

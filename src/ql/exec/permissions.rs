@@ -114,7 +114,7 @@ impl<'v> StatementPermissions<'v> {
     }
 
     /// Checks that the caller may change the committed offsets of `group`. The permission to read the topic must be
-    /// checked separately. An error calls the group `name`.
+    /// checked separately. `name` is the group's name for the error message.
     pub(super) fn may_move(&self, group_scope: Scope, group: &str, name: &str) -> Result<(), ErrorKind> {
         if !self.may_group(Action::Move, group_scope, group) {
             return Err(ErrorKind::MovesGroup(name.to_owned()));

@@ -25,7 +25,7 @@ impl Placement {
 
     /// The partition for a record with this key. Records without a key are spread round-robin.
     pub(super) fn partition_of_key(&self, topic: &Topic, key: Option<&[u8]>) -> u32 {
-        // Partition counts fit a u32 and are at least one.
+        // The cast loses nothing, because a topic's partition count fits a `u32`.
         let partitions = (topic.partitions.len() as u32).max(1);
         match key {
             Some(key) => partition_of(key, partitions),
@@ -46,7 +46,7 @@ fn partition_of(key: &[u8], partitions: u32) -> u32 {
 /// 32-bit MurmurHash2 with the seed of the Java client.
 fn murmur2(bytes: &[u8]) -> u32 {
     const M: u32 = 0x5bd1_e995;
-    // The length wraps as in the Java client. This is harmless, because no key has 4 GiB.
+    // The cast would truncate a length of 4 GiB or more, but no key is that large.
     let mut h = 0x9747_b28c ^ bytes.len() as u32;
     let (words, rest) = bytes.as_chunks::<4>();
     for word in words {

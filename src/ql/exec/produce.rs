@@ -19,7 +19,7 @@ fn bytes(value: &Value) -> Option<Vec<u8>> {
         Value::None | Value::Null => None,
         Value::String(text) => Some(text.as_bytes().to_vec()),
         Value::Bytes(bytes) => Some(bytes.to_vec()),
-        // Values always serialize: their maps have string keys, and their numbers are finite.
+        // Serializing to JSON can't fail, because a value's objects have string keys, and its numbers are finite.
         other => Some(serde_json::to_vec(other).unwrap_or_default()),
     }
 }

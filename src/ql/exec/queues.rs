@@ -1,4 +1,5 @@
-//! Message groups: DEFINE, ALTER and DROP GROUP, ACK and NACK. See [`broker::queues`].
+//! The statements about message groups: DEFINE, ALTER and DROP GROUP, ACK and NACK. A message group is a queue that
+//! TessariQL or Redis clients consume. See [`broker::queues`].
 
 mod info;
 mod read;

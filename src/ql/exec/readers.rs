@@ -31,8 +31,8 @@ pub(super) fn committed_offset_at(next: Offset, commit_ms: i64) -> CommittedOffs
     }
 }
 
-/// The keys of all group scopes within the caller's scope, except the database of `topic`. Kafka groups of these scopes
-/// may also read the topic.
+/// The group scopes in which to look for further readers of `topic`, because Kafka groups outside the topic's database
+/// may read it too. Returns all scopes within the caller's scope, except that database.
 fn other_group_scopes(permissions: &StatementPermissions<'_>, topic: &Topic) -> BTreeSet<ScopeKey> {
     let group_scopes = permissions
         .state

@@ -94,9 +94,9 @@ pub(super) struct PartitionScan {
     floor: Offset,
     /// The lowest offset of a message that was found, but dropped because the response was full.
     dropped: Option<Offset>,
-    /// A bound on the append times of this partition's unread messages: none of them sorts before this value. The scan
-    /// uses it to skip partitions that can't contribute to the response. If the scan returns the newest messages first,
-    /// the value's bits are inverted, so that later times sort first.
+    /// A lower bound on the append time in the sort keys of this partition's unread messages. The scan uses it to skip
+    /// partitions that can't contribute to the response. As in `Rank`, the bits are inverted if the scan returns the
+    /// newest messages first.
     edge: i64,
     is_done: bool,
 }
@@ -248,7 +248,8 @@ impl Scan {
             part.is_done = part.at >= run.offsets.high_watermark;
         }
         if part.at == begun && !run.batches.is_empty() {
-            // The read made no progress, so repeating it would never end.
+            // The read returned batches, but the partition's cursor has not moved. Fail, because the scan would
+            // otherwise read the same batches forever.
             return Err(ErrorKind::Internal(format!(
                 "{} holds nothing readable at position {begun}",
                 self.topic.name
@@ -272,7 +273,7 @@ impl Scan {
         // Never let the time in the sort key decrease within a partition, so that its messages stay in offset order
         // even if a clock was set back.
         let mut edge = self.partitions[index].edge;
-        // A batch without records is a filler, which may have no append time.
+        // Ignore the append time of a filler (a batch without records), because that time may be missing.
         if header.record_count > 0 {
             edge = edge.max(self.ranked(append_ms));
         }
@@ -299,9 +300,9 @@ impl Scan {
                 if self.newest {
                     continue;
                 }
-                // This record does not fit in the response, and sorts after all records that do. Move the partition's
-                // cursor to the record's offset, skipping any gap before it. From that offset, `may_rank` can tell that
-                // the scan need not read this partition again.
+                // The response is full of messages that sort before this record, so stop reading this partition. Set
+                // its cursor to this record. If the cursor stayed at a lower offset, the partition could seem to have a
+                // message that sorts earlier, and the scan would read it again.
                 self.partitions[index].at = record.offset;
                 return Ok(false);
             }

@@ -63,8 +63,9 @@ pub(super) async fn info_topics(broker: &Broker, permissions: &StatementPermissi
         let ranges = topic.partitions.iter();
         let replicas: Vec<_> = ranges.map(|range| RangeReplicas::new(*range, state, &routes)).collect();
         let count = |is: fn(&RangeReplicas) -> bool| replicas.iter().filter(|range| is(range)).count() as u64;
-        // `written` is the sum of the high watermarks. Clients compute rates from it, so it must never decrease. It is
-        // therefore omitted if the offsets of any partition are unavailable.
+        // Add up the figures of the topic's partitions. The response's field `written` is the sum of their high
+        // watermarks. Clients compute the write rate from it, so it must never decrease. It is therefore omitted if the
+        // offsets of any partition are unavailable.
         let mut messages = 0;
         let mut bytes = 0;
         let mut written = Some(0);
@@ -187,8 +188,8 @@ pub(super) async fn info_topic(
 /// how many readers were removed, and the bytes of memory for the remaining ones.
 fn limit_readers(readers: &mut Readers, partitions: usize) -> (usize, usize) {
     const MAX_BYTES: usize = 96 << 20;
-    // The readers' names must fit two limits: one on memory, and a far lower one on the response's text. Only memory is
-    // counted here, so each byte of a name counts as this many bytes, which keeps long names within both limits.
+    // Each byte of a reader's name counts as this many bytes towards the memory limit `MAX_BYTES`. Names are
+    // overcounted on purpose: they are also printed in the response, whose text has a far lower size limit.
     const NAME_WEIGHT: usize = 16;
     let all = readers.len();
     let mut bytes = 0;

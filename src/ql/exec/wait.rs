@@ -54,7 +54,8 @@ impl ScriptRun<'_> {
         let mut is_of_group = false;
         let mut wake_permit = None;
         loop {
-            // The topic and the caller's permissions may change during the wait.
+            // Read the catalog again for each attempt, because the topic and the caller's permissions may have changed
+            // during the wait.
             let view = broker.catalog().view();
             let permissions = self.engine.permissions(self.caller, &self.session, &view)?;
             let topic = permissions.topic(&read.topic, Action::Read)?;
@@ -62,8 +63,8 @@ impl ScriptRun<'_> {
             if partitions_permit.is_none() && read.wait.is_some() {
                 partitions_permit = Some(engine.waits.try_take(account, indexes.len()).ok_or_else(too_many)?);
             }
-            // Once the READ has used a message group, it keeps doing so. If that group is dropped during the wait, the
-            // READ must not continue as a named reader with the group's name.
+            // The name in `FOR CONSUMER` may mean a message group or a named reader. Once it has meant a group, keep
+            // that meaning for all further attempts, even if the group is dropped during the wait.
             is_of_group |= queues::is_of_group(&read, topic, &view);
             if is_of_group {
                 let group = QueueRead::new(broker, &read, topic, &permissions)?;

@@ -4,8 +4,8 @@ use super::super::error::{Error, ErrorKind, Span};
 use super::super::value::Value;
 use super::{MAX_SCRIPT, MAX_VALUES};
 
-/// A non-empty object counts as this many values towards a script's limit on values. Even with one field, its
-/// `BTreeMap` allocates space for eleven entries, about 700 bytes.
+/// A script may contain at most `MAX_VALUES` values, to limit its memory. A non-empty object counts as this many
+/// values: even with one field, its `BTreeMap` allocates space for eleven entries, about 700 bytes.
 pub(super) const VALUES_PER_OBJECT: usize = 16;
 
 /// The size of a script or of one value in it, measured in the two ways that the parser limits: the number of values,

@@ -35,7 +35,8 @@ impl Parser<'_> {
         })?;
         self.expect_mark(')')?;
         self.expect("VALUES")?;
-        // Each row becomes a message with its own copy of the field names.
+        // Count the field names towards the script's size limits once for each row, because each row becomes a message
+        // with its own copy of them.
         let message = ScriptSize {
             values: VALUES_PER_OBJECT,
             copied: names.iter().map(String::len).sum(),

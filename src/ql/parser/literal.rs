@@ -146,8 +146,8 @@ impl<'s> Parser<'s> {
             self.expect_mark(':')?;
             let value = self.value(depth + 1)?;
             if fields.is_empty() {
-                // A non-empty object counts as `VALUES_PER_OBJECT` values. `Self::value` has already counted one of
-                // them.
+                // Towards the script's size limit, a non-empty object counts as `VALUES_PER_OBJECT` values. Add one
+                // less, because `Self::value` has already counted the object as one value.
                 let map = ScriptSize {
                     values: VALUES_PER_OBJECT - 1,
                     copied: 0,

@@ -125,7 +125,8 @@ impl Parser<'_> {
         if self.eat("STORE")? {
             return Ok(GrantTarget::Store);
         }
-        // GROUP and PREFIX are not reserved words. Directly before `TO` or `FROM`, they are the name of a topic.
+        // Parse the next word as a topic name, even if it is GROUP or PREFIX. These words are not reserved: in
+        // `ON group TO ada`, `group` is a topic.
         let topic = self.topic()?;
         let is_last = matches!(self.peek()?.0, Token::Word(word) if word.eq_ignore_ascii_case(link));
         let is_keyword = |keyword| !is_last && topic.plain().eq_ignore_ascii_case(keyword);

@@ -163,8 +163,8 @@ impl<'a> Reader<'a> {
     fn block(&mut self) -> Result<Option<u64>, Fault> {
         let count = self.long()?;
         if count < 0 {
-            // A negative count is followed by the block's length in bytes, which only a reader that skips the block
-            // needs.
+            // In Avro, a negative item count is followed by the block's length in bytes. Discard that length, which is
+            // only useful for skipping the block.
             self.long()?;
         }
         Ok((count != 0).then_some(count.unsigned_abs()))

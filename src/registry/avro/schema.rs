@@ -83,7 +83,8 @@ impl AvroSchema {
 }
 
 fn json(text: &str) -> Result<Value, String> {
-    // A registry may return the schema of a primitive type without its quotes.
+    // Also accept the bare name of a primitive type, although it is not valid JSON. A registry may return `string`
+    // instead of `"string"`.
     match json_tree::parse(without_bom(text.as_bytes())) {
         Err(_) if primitive(text.trim()).is_some() => Ok(text.trim().into()),
         parsed => parsed.map_err(|e| format!("not valid JSON: {e}")),

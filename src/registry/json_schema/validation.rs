@@ -92,7 +92,8 @@ fn compile(schema: &Value, documents: HashMap<String, Value>) -> Result<Validato
         // "customer.json"`.
         .with_base_uri("registry:///")
         .with_retriever(References(documents))
-        // The standard treats formats and content types as annotations, and Confluent's clients do not validate them.
+        // Do not validate the keyword `format` or content types. JSON Schema treats them as mere annotations, and
+        // Confluent's clients do not validate them either.
         .should_validate_formats(false)
         .without_content_media_type_support("application/json")
         .without_content_encoding_support("base64");
@@ -120,8 +121,9 @@ fn address(index: usize) -> String {
     format!("{REFERENCES}{index}")
 }
 
-/// Replaces each `$ref` to one of `names` with that reference's [`address`]. The registry matches reference names
-/// literally, and ignores the document's base URI.
+/// Rewrites each `$ref` in `schema` that names a referenced schema, so that it has that schema's absolute URI (see
+/// [`address`]). `names` are the names of the referenced schemas. The validator would otherwise resolve such a `$ref`
+/// against the document's base URI, whereas the registry matches it literally.
 fn bind_references(schema: &mut Value, names: &[&str]) {
     match schema {
         Value::Array(items) => items.iter_mut().for_each(|item| bind_references(item, names)),

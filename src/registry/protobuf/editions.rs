@@ -55,8 +55,8 @@ fn lower_fields(fields: &mut [FieldDescriptorProto], encoded: &[EncodedField], d
             .next()
             .is_some_and(|name| maps.contains(&name));
         let is_delimited = own.message_encoding.or(defaults.message_encoding) == Some(DELIMITED);
-        // A message field with delimited encoding is a group in proto2. The type name is not resolved yet, and may name
-        // an enum instead. In that case, the descriptor pool corrects the field's type later.
+        // A message field with delimited encoding becomes a proto2 `group`. Type names are not resolved yet, so this
+        // also marks enum fields as groups. That is harmless: the descriptor pool corrects their type later.
         if is_delimited && field.type_name.is_some() && !is_map {
             field.set_type(Type::Group);
         }

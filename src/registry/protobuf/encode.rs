@@ -30,8 +30,8 @@ fn make_canonical(descriptor: &MessageDescriptor, value: &mut Value) -> Result<(
         return Ok(());
     };
     for field in descriptor.fields() {
-        // The input may use a field's name from the `.proto` file instead of its JSON name. This does not apply if
-        // another field has that name as its JSON name.
+        // If the input names this field as the `.proto` file does (`user_id`), rename it to its JSON name (`userId`).
+        // Do not rename it if the input's name is the JSON name of another field.
         let declared = declared_name(field.name());
         if descriptor.get_field_by_json_name(declared).is_none()
             && !members.contains_key(field.json_name())

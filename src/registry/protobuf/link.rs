@@ -163,8 +163,8 @@ impl Linker<'_> {
         message
     }
 
-    /// Converts the field `declared` to the form that the descriptor pool needs, leaving its name and JSON name unset.
-    /// The field's type name is resolved in the scope of `user`, the message or extension that declares the field.
+    /// Builds a field's descriptor for the descriptor pool, without a name or JSON name. `user` is the message or
+    /// extension that declares the field. The field's type name is resolved relative to it.
     fn field<T>(&mut self, declared: &FieldDescriptorProto, user: &Symbol<T>) -> FieldDescriptorProto {
         let packed = declared.options.as_ref().and_then(|options| options.packed);
         let mut field = FieldDescriptorProto {

@@ -128,7 +128,7 @@ fn add_member(parent: &mut DescriptorProto, statement: &Statement<'_>) -> Result
         }
         ["option", "map_entry", "=", "true"] => parent.options.get_or_insert_default().map_entry = Some(true),
         // Skip `option`, `reserved` and `extensions` statements, which decoding does not need. If a dot follows the
-        // word, this is a field whose type is in a package of that name.
+        // first word, the statement declares a field instead, as in `option.Color color = 1`.
         ["option" | "reserved" | "extensions", next, ..] if *next != "." => {}
         _ => add_field(parent, statement)?,
     }

@@ -20,7 +20,8 @@ pub(super) enum Definition<'a> {
     Enum(&'a EnumDescriptorProto),
 }
 
-/// The types and extensions that a set of files declares. As in Java, several files may declare the same full name.
+/// The types and extensions that a set of `.proto` files declares. Several files may declare the same full name,
+/// because Java's client allows that too.
 #[derive(Default)]
 pub(super) struct Symbols<'a> {
     pub types: Vec<Symbol<Definition<'a>>>,

@@ -70,9 +70,9 @@ impl StreamGroup<'_> {
     async fn claim(&self, worker: &Worker, mut claim: Claim) -> Result<Claimed, RespError> {
         let mut loaded = self.load(&claim.ids, 0).await?;
         let left_out = claim.ids.iter().copied().find(|id| !loaded.contains_key(id));
-        // Find the entries that were deleted from the stream: those that the lookup by id did not find. Ignore ids
-        // whose time part is 0, which means that the append time was lost. The lookup always fails for such an id, even
-        // if the entry still exists.
+        // Treat the entries that could not be loaded as deleted from the stream. The exception is an id with time 0,
+        // which means that the entry's append time was lost. Such an entry can't be loaded by its id, even if it still
+        // exists.
         let deleted = loaded
             .iter()
             .filter(|(id, entry)| entry.is_none() && id.ms > 0)

@@ -57,8 +57,9 @@ pub(crate) async fn xinfo_groups(call: &RespCall<'_>, command: &Command) -> Resu
             Some(id) => id,
             None => stream.id_before(call, Offset(summary.next)).await?.0,
         };
-        // Redis's estimate of the lag does not count entries that must be delivered again. A group with acknowledgement
-        // deadlines has such entries, so report the number of entries that wait for delivery instead.
+        // In a group with an acknowledgement deadline, entries that miss the deadline are delivered again. Redis's
+        // formula for the lag would not count them. For such a group, report the number of entries that wait for
+        // delivery as the lag.
         let lag = match call.shared.view().queue_rules(queue).lock_ms {
             Some(_) => Some(summary.waiting),
             None => estimate_lag(&summary, last_id, offsets, [oldest_id, newest_id]),
@@ -89,8 +90,8 @@ fn estimate_lag(
     let length = offsets.high_watermark - offsets.log_start;
     match summary.cursor.entries_read {
         _ if length == 0 || last_id < oldest_id => Some(length),
-        // The high watermark in `offsets` may be older than the group's state, so the group may have read beyond it.
-        // `max` keeps the lag from becoming negative.
+        // The lag is the stream's end minus the entries read. The group may have read beyond the high watermark since
+        // that was fetched. Its next offset then serves as the end, so that the lag is not negative.
         Some(count) => Some(offsets.high_watermark.0.max(summary.next) - count),
         None if last_id == newest_id => Some(0),
         None => (last_id == oldest_id).then_some(length - 1),

@@ -20,8 +20,8 @@ struct GroupRead<'r> {
     protocol: RespVersion,
     /// The size of the reply so far.
     bytes: usize,
-    /// Whether the reply contains entries whose delivery has failed repeatedly. Such entries may crash the consumer,
-    /// which would fail the delivery of the whole reply. So no further new entries are added to it.
+    /// Whether the reply contains entries whose delivery has failed repeatedly. If so, no further new entries are
+    /// added. The failing entries may crash the consumer again, and any entry in the same reply would fail with them.
     is_isolated: bool,
 }
 
@@ -82,9 +82,9 @@ impl<'r> GroupRead<'r> {
     /// they are now pending for the consumer, so it must receive them.
     async fn run(mut self, groups: &[StreamGroup<'_>]) -> Result<Vec<(&'r [u8], EncodedEntries)>, RespError> {
         let mut found = BTreeMap::new();
-        // Start at a random stream if a group has a delivery limit. In such a group, an entry that has failed
-        // repeatedly is delivered only if the reply is still empty. With a fixed order, a busy first stream would keep
-        // these entries of later streams waiting forever.
+        // Start at a random stream if a group has a delivery limit. Such a group delivers a repeatedly failed entry
+        // only while the reply is still empty. If a busy stream were always read first, the reply would never be empty
+        // for the other streams, and their failed entries would wait forever.
         let first = if groups.iter().any(limits_deliveries) {
             rand::random_range(0..groups.len())
         } else {

@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use storage::ids::NodeId;
 use storage::machine::RangeUsage;
 
-/// If a member's stored bytes are within this distance of its fair share of the store's data, a reassignment is not
-/// worth its cost.
+/// A member counts as balanced if its stored bytes differ from an even share by at most this many bytes. Such a small
+/// difference is not worth a reassignment.
 const BYTES_SLACK: u64 = 32 << 20;
 /// Leaderships are moved away from a member if its traffic exceeds 1.5 times the average, and also exceeds the average
 /// by this many bytes per second.
@@ -116,8 +116,8 @@ impl<'s> Layout<'s> {
             may_reassign: seen.range(row.id).is_some() && !state.is_splitting(row) && !state.reassignments().is_paused,
         };
         let ranges: Vec<Placed> = state.ranges().map(|row| placed(row)).collect();
-        // `knows_bytes` and `knows_traffic` ignore empty ranges and ranges without a live majority. Such ranges may be
-        // without a leader for a long time, and only a leader reports a range's usage.
+        // The ranges whose size and traffic must be known before balancing. Only a leader reports these numbers. So
+        // leave out empty ranges and ranges without a live majority, which may have no leader for a long time.
         let working = || {
             state
                 .ranges()
@@ -271,8 +271,8 @@ impl<'s> Layout<'s> {
                 } else {
                     site.row.holds_data()
                 };
-                // Prefer replicas that already vote. If a range needs fewer voters, the first replicas to be dropped
-                // are then those that are still being copied, which cancels their reassignments.
+                // Prefer members whose replica already votes. If the range must give up a replica, it then drops one
+                // that is still being copied, rather than a complete one.
                 let votes = seen
                     .replica(placed.row.id, site.node)
                     .is_some_and(|replica| replica.voter);

@@ -101,8 +101,9 @@ impl<const D: usize> Spread<D> {
             .collect();
     }
 
-    /// Removes the percentage tolerance for one dimension of load, so that all members must have an equal load in that
-    /// dimension. Loads may then differ only by rounding and by a fixed allowance (the field `slack`).
+    /// Requires all members to have an equal load in one dimension, such as the number of partitions. The usual
+    /// tolerance in percent no longer applies there: loads may differ only by rounding, or by the `slack` of
+    /// `Share::Even`.
     pub fn tighten(&mut self, dimension: usize) {
         for shares in &mut self.shares {
             let (least, most) = shares[dimension].bounds(0);
@@ -214,9 +215,9 @@ struct ChainSearch<'t, const D: usize> {
 }
 
 impl<const D: usize> ChainSearch<'_, D> {
-    /// Searches for `length` more moves of a chain, in which each move starts at the member where the previous one
-    /// ended. `last` is the chain's latest move. Keeps the moves if the whole chain reduces the imbalance. Otherwise
-    /// changes nothing, and returns false.
+    /// Searches recursively for a sequence of range moves that reduces the imbalance. In the sequence, each member that
+    /// receives a range passes another one on. `last` is the previous move, and `length` the number of moves still to
+    /// add. On success, the moves stay applied to `spread`. Otherwise changes nothing, and returns false.
     fn extend(&mut self, spread: &mut Spread<D>, last: Option<Shift>, cost: Cost<D>, length: usize) -> bool {
         if length == 0 {
             return cost < self.to_beat;

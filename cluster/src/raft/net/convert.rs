@@ -76,7 +76,7 @@ pub(super) fn append_from(request: proto::AppendRequest) -> Result<AppendEntries
     };
     let entries: Vec<_> = request.entries.into_iter().map(entry).collect::<Result<_, _>>()?;
     let prev = log_id_from(request.prev);
-    // openraft assumes that entries are consecutive.
+    // Reject the request unless its entries have consecutive indexes, because openraft relies on that.
     let first = prev.map_or(0, |prev| prev.index + 1);
     if !(first..)
         .zip(&entries)

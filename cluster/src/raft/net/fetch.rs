@@ -38,8 +38,8 @@ pub(in crate::raft) struct Fetcher {
     /// The last entry that the snapshot covers. It is sent with each fetch, so that the serving member can apply its
     /// log up to there.
     committed: Option<LogId>,
-    /// The vote of the leader that sent the snapshot, or a later vote. It is sent with each fetch, and tells the
-    /// serving member that the snapshot's entries were committed in the vote's term or earlier.
+    /// The vote of the leader that sent the snapshot, or a later vote. It is sent with each fetch. The serving member
+    /// uses the vote's term to check that it can safely apply the entries that the snapshot covers.
     leader: Option<Vote>,
     /// Whether the records are fetched for a reassignment, so that the reassignment rate limits them.
     is_reassignment: bool,
@@ -86,8 +86,8 @@ impl Fetcher {
         let me = self.peers.as_ref().map(Peers::node);
         fetcher.is_reassignment = is_first && snapshot.last_membership.voter_ids().all(|voter| Some(voter) != me);
         fetcher.committed = snapshot.last_log_id;
-        // `saved_vote` is the vote of the leader that sent the snapshot, or a later one: Raft saves that vote before it
-        // installs the snapshot.
+        // This node's saved vote can stand in for the vote of the leader that sent the snapshot. Raft saves that
+        // leader's vote before it installs the snapshot, so `saved_vote` is that vote or a later one.
         fetcher.leader = saved_vote.map(|saved| vote(saved.term, saved.node, saved.committed));
         fetcher.add(snapshot.last_membership.nodes().map(|(node, _)| *node));
         Box::new(fetcher)

@@ -87,7 +87,8 @@ impl HeartbeatStreams {
             number += 1;
             if let Some(in_flight) = sent.upgrade() {
                 let mut in_flight = in_flight.lock();
-                // Drops the oldest heartbeats in flight whose callers have stopped waiting.
+                // Forget the oldest unanswered heartbeats whose callers have stopped waiting, so that they don't pile
+                // up.
                 while let Some(oldest) = in_flight.first_entry().filter(|oldest| oldest.get().is_closed()) {
                     oldest.remove();
                 }
@@ -104,7 +105,7 @@ impl HeartbeatStreams {
         self.queues.lock().insert(to, Some(queue));
         while let Some(response) = timeout(IDLE_TIMEOUT, responses.message()).await.map_err(silent)?? {
             if let Some(waiter) = in_flight.lock().remove(&response.number) {
-                // The caller may have stopped waiting for this response.
+                // Sending fails if the heartbeat's caller has stopped waiting. The response is then not needed.
                 let _ = waiter.send(response.response.ok_or(PeerError::Unreachable(response.error)));
             }
         }

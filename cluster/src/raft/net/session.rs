@@ -118,8 +118,8 @@ where
                 return Ok(None);
             }
             let has_capacity = in_flight.len() < *max_in_flight && in_flight.iter().sum::<usize>() < WINDOW_BYTES;
-            // This future is cancel safe: if it is dropped, the slot reserved in `out` is released, and no request from
-            // `input` is lost.
+            // Waits for room in the gRPC send queue, and only then takes openraft's next request. In this order, no
+            // request is lost if the `select!` below drops this future.
             let request = async {
                 let input = input.as_mut()?;
                 // An error of `reserve` means that the connection is closed. It is ignored here, because the response
@@ -152,8 +152,8 @@ where
                     }
                     None => *input = None,
                 },
-                // `wait_for` fails once the range has stopped. A stopped range purges no more log entries, so the error
-                // is ignored.
+                // End the session if the follower lacks entries that the leader must purge. The wait fails only if the
+                // range has stopped. No more entries are purged then, so that error is ignored.
                 Ok(_) = floor.wait_for(|floor| *match_index < *floor) => {
                     let why = "the entries that the follower lacks were purged; it needs a snapshot";
                     // Returns `NetworkError`, so that openraft retries at once. `RPCError::Unreachable` would start a

@@ -23,7 +23,7 @@ pub(super) struct Content {
     /// The bytes on disk, without the `unsynced` changes.
     durable: Vec<u8>,
     unsynced: Vec<Change>,
-    /// Pages that take no space.
+    /// The numbers of the pages that were freed by punching holes. They take no space on the simulated disk.
     holes: BTreeSet<usize>,
     /// The numbers of the pages in the simulated page cache. `None` means that all pages are cached.
     pub cached: Option<BTreeSet<usize>>,

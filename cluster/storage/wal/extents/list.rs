@@ -44,8 +44,8 @@ pub(super) struct ListSum {
 }
 
 impl ListSum {
-    /// Adds a row to this sum. The row is the next one in the list of extents of the write-ahead log segment `seq`.
-    /// Returns the row's checksum, which covers `seq`, the row's number and `fields`.
+    /// Counts the next row of the extent list of WAL segment `seq`, and adds the row's checksum to the total. `fields`
+    /// is the row's encoded content. Returns the row's checksum, which also covers `seq` and the row's number.
     fn add(&mut self, seq: u64, fields: &[u8]) -> u32 {
         let checksum = crc([&seq.to_le_bytes()[..], &self.rows.to_le_bytes(), fields]);
         self.rows += 1;

@@ -20,7 +20,8 @@ const LISTS_PER_CALL: usize = 256;
 /// its own segments, it no longer needs these files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pinned {
-    /// The partition's highest offset in those write-ahead log files that should be deleted.
+    /// The highest offset that the partition has in a WAL file that should be deleted. Once the partition has copied
+    /// its extents up to this offset, it no longer needs these files.
     pub last_offset: i64,
     /// Roughly how many bytes of WAL files the partition keeps from being deleted. Each file's length is divided among
     /// its partitions in proportion to the size of their extents in it. `u64::MAX` if one of the files must be deleted

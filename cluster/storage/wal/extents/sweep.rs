@@ -32,15 +32,17 @@ struct Sweeper<'a> {
     /// For each partition, the sequence numbers of the first and the last write-ahead log segment with extents that the
     /// partition still needs.
     spans: BTreeMap<PartitionId, RangeInclusive<u64>>,
-    /// The extent files that the next sweep must check for space to free, even if no partition has given up extents in
-    /// them.
+    /// The sequence numbers of the WAL files that wait to be checked for space to free. The next round checks them even
+    /// if no partition has deleted records in them.
     unswept: BTreeSet<u64>,
     can_punch: bool,
 }
 
 impl Extents {
-    /// Frees space until [`Self::stop_sweeper`] is called. `first_needed` returns the offset below which a partition
-    /// needs no extents. Report changes of that offset with [`Self::trimmed`].
+    /// Runs the sweeper, which frees the disk space of unneeded extents. Blocks until [`Self::stop_sweeper`] is called.
+    ///
+    /// `first_needed` must return the lowest offset for which a partition still needs its extents. Call
+    /// [`Self::trimmed`] whenever that offset changes.
     ///
     /// # Errors
     /// Fatal: a file could not be moved durably.
@@ -97,9 +99,9 @@ impl Sweeper<'_> {
         (!state.stopped).then(|| std::mem::take(&mut state.trimmed))
     }
 
-    /// Frees unneeded space in two sets of files: those queued in `self.unswept`, and those with extents of the
-    /// `trimmed` partitions. A trimmed partition is one that no longer needs some of its extents. Its files are visited
-    /// oldest first, up to the first file that it still needs.
+    /// Runs one round of freeing unneeded space in WAL files. `trimmed` are the partitions that no longer need some of
+    /// their extents. The round visits each such partition's files, oldest first, up to the first file that the
+    /// partition still needs. It also visits the files that already wait for a sweep.
     fn round(&mut self, trimmed: BTreeSet<PartitionId>) -> io::Result<()> {
         let mut due: BTreeMap<_, _> = trimmed.iter().filter_map(|id| self.spans.remove_entry(id)).collect();
         self.move_released()?;
@@ -136,7 +138,8 @@ impl Sweeper<'_> {
             let path = extents.wal_dir.join(name);
             match extents.fs.rename(&path, &extents.moved_path(seq)) {
                 Err(error) if fs::is_full(&error) => break,
-                // The file is lost. Reads will notice that, and its extents are then repaired like any damaged records.
+                // The segment's file is missing, so there is nothing to move. Reads will notice the loss, and the
+                // segment's extents are then repaired like any damaged records.
                 Err(error) if error.kind() == ErrorKind::NotFound && !fs::exists(&*extents.fs, &path)? => {}
                 renamed => renamed?,
             }

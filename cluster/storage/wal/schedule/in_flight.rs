@@ -59,8 +59,8 @@ impl InFlightLimit {
         let entered = async {
             let _first = self.wait_queue.acquire().await;
             while let Some(next_end) = self.next_end_if_above(limit.saturating_sub(bytes)) {
-                // The result does not matter: a notification means that a permit was dropped, and a timeout means that
-                // one has expired.
+                // Wait until another command's permit is dropped (the notification) or expires (the timeout). Either
+                // frees capacity, so the result does not matter.
                 let _ = timeout_at(next_end, self.ended.notified()).await;
             }
             let key = (Instant::now() + lasts, self.next_number.fetch_add(1, Relaxed));

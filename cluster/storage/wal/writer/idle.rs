@@ -40,8 +40,9 @@ impl Writer {
                 let log = log.lock();
                 let is_same = (log.state.first, log.state.last) == (on_disk.first, on_disk.last);
                 if !is_same || log.records_from(0).any(|record| !record.is_written()) {
-                    // Skip this group, because it has queued jobs. Until they are written, its log on disk may need
-                    // entries that its log in memory has already dropped.
+                    // Skip this Raft group, because some changes of its log are not written yet. The entries to copy
+                    // are chosen from the log in memory, which may already have dropped entries that recovery would
+                    // still need.
                     continue;
                 }
                 let records = log.records_from(0).filter(|record| record.seq == oldest);

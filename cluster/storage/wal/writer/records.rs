@@ -19,8 +19,8 @@ const FAST_SEGMENT: Duration = Duration::from_secs(1);
 /// allocates page cache in units as large as the write, and units of 2 MiB are expensive in virtual machines.
 const LARGE_STEP: u64 = 256 << 10;
 
-/// A payload part that can become an extent is normally written without a copy. Below this size it is copied into the
-/// write buffer instead, because a system call for each part costs more than the copy.
+/// A record batch that can become an extent is normally written straight from the request's buffer. Below this size in
+/// bytes, it is copied into the write buffer instead, because a system call for each batch costs more than the copy.
 const MIN_UNCOPIED: usize = 32 << 10;
 
 static ZEROS: [u8; PAGE as usize] = [0; PAGE as usize];
@@ -150,8 +150,8 @@ impl Writer {
         self.put(&ZEROS[..(to - self.end()) as usize])
     }
 
-    /// Writes a part of a payload that is large enough to become an extent. The part goes straight from `bytes` to the
-    /// segment file, except for its last, incomplete page, which is copied into the write buffer. A part smaller than
+    /// Writes a record batch that is large enough to become an extent. The batch goes straight from `bytes` to the
+    /// segment file, except for its last, incomplete page, which is copied into the write buffer. A batch smaller than
     /// [`MIN_UNCOPIED`] is usually copied into the buffer whole.
     fn put_large(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         self.large_bytes += bytes.len() as u64;

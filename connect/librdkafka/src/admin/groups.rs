@@ -125,7 +125,8 @@ unsafe fn decode_descriptions(event: *const rd_kafka_event_t) -> Vec<GroupDescri
 
 unsafe fn decode_offsets(event: *const rd_kafka_event_t) -> Vec<GroupOffsets> {
     let mut groups = Vec::new();
-    // SAFETY: all that is read belongs to the event. The code of a null error is NO_ERROR.
+    // SAFETY: every pointer that is read here points to memory that `event` owns. librdkafka accepts a null error
+    // pointer, and returns NO_ERROR for it.
     unsafe {
         for &group in list(rd_kafka_ListConsumerGroupOffsets_result_groups, event) {
             let entries = partitions(rd_kafka_group_result_partitions(group)).iter();

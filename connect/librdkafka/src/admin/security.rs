@@ -108,7 +108,7 @@ impl<'c> Admin<'c> {
     /// Requests the names of the users that have SCRAM credentials.
     pub fn scram_users(self) -> Pending<'c, Vec<String>> {
         let kind = RD_KAFKA_ADMIN_OP_DESCRIBEUSERSCRAMCREDENTIALS;
-        // SAFETY: an empty list requests all users.
+        // SAFETY: the list of user names may be null, because its length is 0. That requests all users.
         unsafe {
             self.send(kind, decode_users, |client, options, queue| {
                 rd_kafka_DescribeUserScramCredentials(client, null_mut(), 0, options, queue);
@@ -118,7 +118,7 @@ impl<'c> Admin<'c> {
 }
 
 unsafe fn decode_cluster(event: *const rd_kafka_event_t) -> (String, ReportedAccess) {
-    // SAFETY: all that is read belongs to the event.
+    // SAFETY: every pointer that is read here points to memory that `event` owns.
     unsafe {
         let access = ReportedAccess::read(null(), rd_kafka_DescribeCluster_result_authorized_operations, event);
         (text(rd_kafka_DescribeCluster_result_cluster_id(event)), access)
@@ -126,7 +126,8 @@ unsafe fn decode_cluster(event: *const rd_kafka_event_t) -> (String, ReportedAcc
 }
 
 unsafe fn decode_acls(event: *const rd_kafka_event_t) -> Vec<SourceAcl> {
-    // SAFETY: all that is read belongs to the event. librdkafka replaces codes that it does not know by UNKNOWN.
+    // SAFETY: every pointer that is read here points to memory that `event` owns. The ACLs' enum values are valid,
+    // because librdkafka replaces codes that it does not know by UNKNOWN.
     unsafe {
         let acls = list(rd_kafka_DescribeAcls_result_acls, event).iter();
         let acls = acls.map(|&acl| SourceAcl {
@@ -143,7 +144,7 @@ unsafe fn decode_acls(event: *const rd_kafka_event_t) -> Vec<SourceAcl> {
 }
 
 unsafe fn decode_users(event: *const rd_kafka_event_t) -> Vec<String> {
-    // SAFETY: all that is read belongs to the event.
+    // SAFETY: every pointer that is read here points to memory that `event` owns.
     unsafe {
         let users = list(rd_kafka_DescribeUserScramCredentials_result_descriptions, event).iter();
         let names = users.map(|&user| text(rd_kafka_UserScramCredentialsDescription_user(user)));

@@ -78,7 +78,8 @@ impl<'c> Admin<'c> {
     pub fn describe_topics(self, names: &[&str]) -> Pending<'c, BTreeMap<String, TopicDescription>> {
         let names: Vec<CString> = names.iter().map(|name| c_string(name)).collect();
         let mut pointers: Vec<*const c_char> = names.iter().map(|name| name.as_ptr()).collect();
-        // SAFETY: the collection copies the names, and the request copies the collection.
+        // SAFETY: librdkafka copies the topic names, first into its topic collection and then into the request. They
+        // need not outlive this block.
         unsafe {
             let topics = rd_kafka_TopicCollection_of_topic_names(pointers.as_mut_ptr(), pointers.len());
             let topics = Owned::new(topics, rd_kafka_TopicCollection_destroy).expect("librdkafka accepts any names");
@@ -104,7 +105,7 @@ impl<'c> Admin<'c> {
             Isolation::ReadCommitted => RD_KAFKA_ISOLATION_LEVEL_READ_COMMITTED,
             Isolation::ReadUncommitted => RD_KAFKA_ISOLATION_LEVEL_READ_UNCOMMITTED,
         };
-        // SAFETY: the request copies the list.
+        // SAFETY: librdkafka copies `partitions` into the request, so the list need not outlive the call.
         unsafe {
             self.send(
                 RD_KAFKA_ADMIN_OP_LISTOFFSETS,
@@ -123,7 +124,8 @@ impl<'c> Admin<'c> {
             ResourceKind::Topic => RD_KAFKA_RESOURCE_TOPIC,
             ResourceKind::Broker => RD_KAFKA_RESOURCE_BROKER,
         };
-        // SAFETY: each resource copies its name, and the request copies the resources.
+        // SAFETY: librdkafka copies the names, first into its `ConfigResource` objects and then into the request. They
+        // need not outlive this block.
         unsafe {
             let resource = |name: &&str| {
                 let resource = rd_kafka_ConfigResource_new(kind, c_string(name).as_ptr());
@@ -173,7 +175,7 @@ unsafe fn decode_offsets(event: *const rd_kafka_event_t) -> Vec<PartitionOffset>
 
 unsafe fn decode_settings(event: *const rd_kafka_event_t) -> Vec<ResourceSettings> {
     let mut resources = Vec::new();
-    // SAFETY: all that is read belongs to the event.
+    // SAFETY: every pointer that is read here points to memory that `event` owns.
     unsafe {
         for &resource in list(rd_kafka_DescribeConfigs_result_resources, event) {
             let mut values = BTreeMap::new();

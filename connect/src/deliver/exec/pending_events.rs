@@ -27,8 +27,8 @@ pub(super) struct PendingEvents {
 struct Sent {
     id: String,
     reply: Reply,
-    /// When the event's timeout began. The timeout restarts whenever the command responds to an event that was sent
-    /// before this one. A command may process one event at a time, and waiting in line must not count.
+    /// When the timeout for this event's response started to run. It restarts whenever the command responds to an
+    /// earlier event, so that the time spent queued behind other events does not count.
     since: Instant,
 }
 

@@ -28,7 +28,8 @@ pub(super) struct Acl<'s> {
 }
 
 impl<'s> Acl<'s> {
-    /// Converts a grant to an ACL. `None` if the grant is on topics for which Kafka clients have no names.
+    /// Converts a grant to an ACL. `None` if the grant is on topics that the user's Kafka clients can't address by
+    /// name.
     pub fn of_grant(user: &'s User, grant: Grant, names: &TopicNames) -> Option<Self> {
         let resource = &grant.resource;
         let name =

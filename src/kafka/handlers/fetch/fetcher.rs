@@ -187,8 +187,8 @@ impl<'c> Fetcher<'c> {
             max_bytes: SCARCE_MEMORY_LIMIT.min(bounds.max_bytes),
             ..*bounds
         };
-        // Even with its smaller limit, this second read may need the disk. It skips partitions whose next batch does
-        // not fit, and so may reach partitions that the first read did not.
+        // This second read may have to wait for the disk, although the first has just cached its records. The smaller
+        // byte limit makes it skip large batches, so it may go on to partitions that were not read before.
         let pass = self.read(&scarce).await;
         let permit = memory.try_take(pass.in_memory()).unwrap_or_default();
         (pass, permit)

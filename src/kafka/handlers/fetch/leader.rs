@@ -23,8 +23,8 @@ pub(super) struct RemoteLeader {
     /// The partitions to read at this leader, with their fetch parameters. An idle partition of the fetch session is
     /// appended when the leader reports a change in it.
     pub parts: Vec<(PartitionId, FetchFrom)>,
-    /// The number of entries that were appended to `parts` because the leader reported a change in an idle partition of
-    /// the fetch session.
+    /// How many idle partitions of the fetch session this leader has reported as changed so far. They are the last
+    /// entries of `parts`.
     woken_count: usize,
     /// The number of the fetch session's idle partitions (read to their end) that this leader watches for changes.
     pub idle_count: usize,
@@ -98,7 +98,8 @@ impl RemoteLeader {
         mut request: RemoteFetchRequest,
         session: Option<RemoteSession>,
     ) -> Self {
-        // The loop runs at most twice: if there is no memory for the response, a small response is requested.
+        // If there is no memory for the leader's response, ask once more with a small byte limit. That second response
+        // is always accepted.
         loop {
             let stream = call
                 .broker()
@@ -154,8 +155,9 @@ impl RemoteLeader {
                 // There is no memory for the new results that the leader announces. Keep its previous results, and
                 // close the stream.
                 //
-                // The leader announces results only when it has enough bytes for a response. Count all requested bytes
-                // as available at the leader, so that the fetch stops waiting and requests the records again.
+                // The leader announces results only when it has enough bytes, so the fetch should stop waiting and
+                // request the records again. To trigger that, set `bytes_at_leader` to at least the sum of the
+                // partitions' byte limits.
                 None => {
                     let woken = self.stream.as_ref().map(RemoteFetch::woken).unwrap_or_default();
                     let most = self.parts.iter().chain(woken).map(|(_, from)| from.max_bytes).sum();

@@ -9,8 +9,8 @@ use std::time::Duration;
 use storage::ids::RangeId;
 use tokio::time::{Instant, sleep_until};
 
-/// How long to pause before redirecting a client to a replica in the client's rack. The pause gives this member time to
-/// notice if the process with that replica has just ended.
+/// How long to pause before redirecting a client to a follower in the client's rack. If that follower has just crashed,
+/// the pause gives this member time to notice.
 const CONFIRM_AFTER: Duration = Duration::from_millis(300);
 
 /// Where this member is in relation to the rack of a client.

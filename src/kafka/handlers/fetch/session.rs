@@ -43,7 +43,8 @@ impl Fetcher<'_> {
     /// start, and marks the partitions that were read to their end as idle. If `changed_only` is set, removes the
     /// entries of `responses` that contain nothing new for the client.
     ///
-    /// Returns the partitions that are not idle. Those from index `first` on come first, followed by the earlier ones.
+    /// Returns the partitions that are not idle, for the next fetch to read. Their order is rotated to begin at index
+    /// `first` of this fetch's partitions.
     pub fn record_sent(
         &mut self,
         responses: &mut Vec<FetchPartitionResponse>,
@@ -58,8 +59,8 @@ impl Fetcher<'_> {
             let has_new_offsets =
                 response.high_watermark != wanted.sent_high_watermark || response.log_start != wanted.sent_log_start;
             let is_at_end = !has_content && response.high_watermark == wanted.from.offset.0;
-            // If the partition has an error, this saves -1. Once the partition recovers, its high watermark counts as
-            // changed, so the next response includes it.
+            // For a partition with an error, the saved high watermark is -1. Once the error is gone, the real high
+            // watermark differs from that, so the next incremental response includes the partition.
             wanted.sent_high_watermark = response.high_watermark;
             wanted.sent_log_start = response.log_start;
             if has_content || has_new_offsets || !changed_only {
@@ -82,7 +83,7 @@ impl Fetcher<'_> {
             }
         }
         early.append(&mut late);
-        // Merge into an empty list, in order to drop the topics that have no active partitions left.
+        // Rebuild the list with `merge`, which leaves out the topics whose partitions have all become idle.
         let mut active = RequestedPartitions::default();
         active.merge(RequestedPartitions {
             topics: self.wants.topics.clone(),

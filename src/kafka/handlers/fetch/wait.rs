@@ -58,8 +58,8 @@ struct Round {
     /// While this guard exists, the leaders of the ranges in `followed` are asked to report each commit to this member
     /// at once.
     _commits: Option<FollowerWatch>,
-    /// Whether the fetch must choose replicas and send its requests to the leaders again, because the current requests
-    /// don't cover one of its partitions.
+    /// Whether the fetch must start over, and choose again which replica serves each partition. Set if a replica has
+    /// failed, or if a formerly idle partition needs a replica that the fetch is not reading from.
     must_reroute: bool,
     routes: watch::Receiver<u64>,
     permissions: watch::Receiver<()>,
@@ -67,8 +67,8 @@ struct Round {
 
 enum WaitEnd {
     Respond,
-    /// Read all partitions again, without waiting. Either the partitions' leaders together now have enough bytes for
-    /// the fetch, or this node dropped the records that it had received from them, to free memory.
+    /// Read all partitions again, and respond without further waiting. This member lacks the records for the response:
+    /// remote leaders have only reported that they have enough, or their records were dropped to free memory.
     ReadAgain,
     /// Choose again which replica serves each partition, and send new requests. Either a replica has failed, or an idle
     /// partition of the fetch session has changed and needs a replica that the fetch is not reading from. Each replica
@@ -186,9 +186,8 @@ impl Round {
                     fetcher.routes.push(Some(route));
                     self.local.responses.push(Default::default());
                 }
-                // Each partition that the leader returns needs an index in the fetch's list of partitions. The loop
-                // above assigns an index only to partitions that were still idle. If any partition is left without one,
-                // send new requests to the leaders.
+                // The leader may have returned results for a partition that is no longer idle here. Such results can't
+                // be matched to an entry of the response, so start over with new requests to the leaders.
                 self.must_reroute |= leader.parts.len() != leader.indexes.len();
             }
         }
@@ -223,7 +222,8 @@ impl Round {
                     self.mark_moved(fetcher);
                     must_reread = true;
                 }
-                // The catalog has changed: a topic may have been dropped, or the permission to read it revoked.
+                // The catalog has changed, so check the topics again: one may have been dropped, or the permission to
+                // read it revoked.
                 Ok(()) = self.permissions.changed() => {
                     fetcher.look_up();
                     is_over = fetcher.topics.iter().any(Result::is_err);

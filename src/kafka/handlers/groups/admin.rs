@@ -198,9 +198,9 @@ async fn delete_group(call: &KafkaCall, id: &str) -> Result<(), ResponseError> {
     call.audited(id.to_owned(), deleted).await.map_err(|error| error.code)
 }
 
-/// Checks that the caller may delete all of a group's offsets, because they are deleted with the group. Each topic in
-/// which the group has offsets must be in the caller's scope. Unless the caller gave the group's full name, each of
-/// these topics must also be addressable by the topic names that the caller uses.
+/// Checks that deleting the group would not delete offsets in other tenants' topics. Each topic in which the group has
+/// offsets must lie within the caller's database, namespace or store. The caller must also be able to address each such
+/// topic by name, unless the request gives the group's full name.
 async fn may_delete(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress) -> Result<(), ResponseError> {
     let state = access.state();
     let is_named = |topic: &Topic| is_full_name(&address.name) || access.names.reaches(topic);

@@ -38,8 +38,7 @@ pub(super) fn partition(
     Ok(PartitionId { topic: topic.id, index })
 }
 
-/// True if the topic exists and the caller may read it. Decides whether a response omits a topic that the request lists
-/// without partitions: it does if this is true.
+/// True if the topic exists and the caller may read it.
 pub(super) fn exists(access: &Access<'_>, topic: &str) -> bool {
     access.topic(Action::Read, topic).is_ok()
 }
@@ -93,9 +92,10 @@ pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest
         Ok(address) if verdicts.iter().any(is_valid) => {
             let generation = request.generation_id_or_member_epoch;
             let claim = claim(&request.member_id, &request.group_instance_id, generation);
-            // A commit with a generation below 0 comes from a client that is not a member of the group, and goes to the
-            // audit log as an offset reset. But consumers that assign their own partitions also send such commits, and
-            // often. So log a connection's first such commit, and after that only those that look like a reset.
+            // Decide whether to audit this commit as an offset reset. Admin tools reset offsets with a negative
+            // generation, but consumers that assign their own partitions also use one in every commit. So audit a
+            // connection's first such commit for the group. Audit later ones only if they move an offset back, or if
+            // the group has had members.
             let is_reset = generation < 0
                 && (call.shared.committers.is_new((&address.name, call.peer.remote))
                     || call.shared.groups.is_reset(address, &commits));

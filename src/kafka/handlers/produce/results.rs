@@ -34,8 +34,8 @@ impl BatchError {
         }
     }
 
-    /// Whether Apache Kafka would detect this error only while it appends to the partition. For such errors, Kafka's
-    /// response includes the partition's log start offset, so ours does too.
+    /// Whether the response for this error includes the partition's log start offset. This follows Apache Kafka, which
+    /// includes the offset for errors that it detects during the append.
     fn is_of_partition(&self) -> bool {
         let no_batch = matches!(
             self.invalid,
@@ -159,13 +159,13 @@ fn has_moved(call: &KafkaCall, target: &Target) -> bool {
 fn error_code(call: &KafkaCall, batch: &SubmittedBatch, error: &AppendError) -> ResponseError {
     if let (AppendError::OutOfOrderSequence { expected, .. }, Some(sequenced)) = (error, batch.sequenced) {
         let known = &call.peer.refused_batches;
-        // Java's producer knows which of its batches are in flight, and retries by itself. If it has given up on a
-        // batch, only OUT_OF_ORDER_SEQUENCE_NUMBER makes it continue with a new epoch. So it gets that error, except
-        // while its batch with sequence number 0 may still arrive.
+        // Unlike other clients, Java's producer gets OUT_OF_ORDER_SEQUENCE_NUMBER even if the missing batch may still
+        // arrive. It retries by itself if that batch is in flight, and otherwise needs this error to start a new epoch.
+        // It gets a retriable error only while the partition still waits for the producer's first batch.
         let is_java = call.peer.library.get() == Some(&ClientLibrary::Java);
         let may_close = || known.may_gap_close(sequenced, *expected, call.broker().forward().has_peers());
-        // A gap in the sequence numbers is retriable only for a limited time, which may have run out during the append.
-        // So use `is_gap_retriable`, which was decided when the batch arrived.
+        // A sequence gap gets a retriable error only for a limited time. `is_gap_retriable` was set when the batch
+        // arrived, so it holds even if that time has run out during the append.
         let awaits_first = batch.is_gap_retriable && (!is_java || *expected == 0);
         if awaits_first || !is_java && may_close() {
             return ResponseError::NotLeaderOrFollower;

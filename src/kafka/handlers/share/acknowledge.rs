@@ -62,8 +62,8 @@ impl RequestedAcknowledgements<'_> {
     }
 }
 
-/// Converts the acknowledgements of one partition from Kafka's type codes. `renewal` is what the code RENEW (4)
-/// converts to: a renewal of the lock if the request allows that, and otherwise an error.
+/// Decodes the acknowledgements of one partition from Kafka's type codes. The code RENEW (4) decodes to `renewal`. Pass
+/// an error there if the request may not renew locks.
 fn parse(
     batches: &[AcknowledgedBatch<'_>],
     renewal: Result<Acknowledgement, ResponseError>,

@@ -22,7 +22,8 @@ const MAX_BYTES: usize = 1 << 20;
 /// in a busy loop.
 const ERROR_WAIT: Duration = Duration::from_millis(100);
 
-/// The value of `ShareAcquireMode` that makes `MaxRecords` exact (KIP-1206).
+/// The `ShareAcquireMode` in which a fetch never acquires more than `MaxRecords`, not even to complete a batch
+/// (KIP-1206).
 const RECORD_LIMIT_MODE: i8 = 1;
 
 /// The records that were acquired from each partition, or its error. Partitions with neither are left out.

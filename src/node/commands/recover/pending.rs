@@ -75,8 +75,8 @@ pub(crate) async fn finish_pending(
                     .surviving_replica(range, range_marker(meta, range)?.as_deref())?,
             );
         }
-        // `alone` fails only if a range has another surviving voter. That can't happen here: the `unsafe-recover`
-        // command has checked it, and the ranges have not run since.
+        // Select the ranges that have no quorum without the lost nodes. The call fails only if such a range has another
+        // surviving voter. `unsafe-recover` has ruled that out, and the ranges have not run since.
         let ranges = alone(store.peers.node(), &ranges, &lost).unwrap_or_default();
         tracing::warn!(?ranges, "a forced recovery continues these ranges with this node alone");
         force_data_ranges(&store.host, meta, &state, &ranges).await?;

@@ -47,9 +47,9 @@ fn is_affected(group: &GroupSummary, plan: &RestorePlan, permissions: &Statement
     }
     let group_scope = group_scope_of(group);
     let names = member_names(group, permissions);
-    // Count only subscriptions to topics within the group's scope. Otherwise a tenant could block the restore of
-    // another tenant's topic by subscribing to its name. The exception is the group scope that users of the whole store
-    // get by default: its groups may read any topic, so all their subscriptions count.
+    // Count only subscriptions to topics in the group's own namespace or database. Otherwise a tenant could block the
+    // restore of another tenant's topic by subscribing to its name. But users with access to the whole store may read
+    // any topic. So count all subscriptions if the group is in the scope where such users' groups are stored.
     let reads_everywhere = group_scope == permissions.names.group_scope_for(permissions.state, Scope::Store);
     let own_prefix = permissions
         .state

@@ -53,7 +53,7 @@ pub(super) async fn queue_problems(broker: &Broker, permissions: &StatementPermi
 }
 
 /// Compares two successive statuses of a queue, and returns the number of dead letters that were waiting to be written
-/// at both times. `None` if the queue archived any record in between.
+/// at both times. Returns `None` if the queue archived a record in between, which shows that it is not stuck.
 fn stuck_dead_letters(before: QueueStatus, after: QueueStatus) -> Option<i64> {
     (before.archived == after.archived).then_some(before.unwritten.min(after.unwritten))
 }

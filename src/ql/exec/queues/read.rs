@@ -155,8 +155,9 @@ impl<'r> QueueRead<'r> {
             self.memory.release(batch_bytes.min(reserved) + headroom.spare);
             match failure {
                 Some(_) if !records.is_empty() => return Ok(records),
-                // The messages did not fit into the reserved memory and were released to the queue. Retry with twice
-                // the memory. This ends at the latest when the reservation exceeds the limit for one response.
+                // The acquired messages did not fit into the reserved memory, and were given back to the queue. Retry
+                // with twice the memory. The doubling can't go on forever, because reserving fails above the limit for
+                // one response.
                 Some(_) if headroom.is_too_small => reserved *= 2,
                 Some(error) if retry.wait_for_retry(&error).await => {}
                 Some(error) => return Err(error),
@@ -212,8 +213,9 @@ impl<'r> QueueRead<'r> {
         *budget = left;
         *headroom = unused;
         let mut rest = rest?;
-        // The first message is too large for any response. Leave it locked instead of releasing it to the queue. This
-        // attempt then counts towards its delivery limit, so the message can't block the group forever.
+        // If the first message is too large for any response, do not give it back to the queue with the other
+        // undelivered messages. This attempt then counts towards the message's delivery limit, so the message can't
+        // block the group forever.
         if is_first && let (Err(ErrorKind::InvalidValue(_)), [first, ..]) = (&records, &mut rest[..]) {
             first.start += 1;
         }
