@@ -18,6 +18,7 @@ use harness::process::Process;
 use harness::wait::eventually;
 use serde_json::{Value, json};
 use std::path::Path;
+use storage::version::SUPPORTED_STORE_VERSION;
 
 /// A transcript has only the checksum of a longer string.
 const MAX_STRING_BYTES: usize = 500;
@@ -44,7 +45,13 @@ pub fn record(node: &Process, lines: &[String], file: &Path) {
 pub fn verify(node: &Process, file: &Path) {
     for exchange in read(file).split("\n\n") {
         let (line, recorded) = exchange.split_once('\n').expect("a request and a response");
-        let recorded: Value = serde_json::from_str(recorded).expect("JSON");
+        let mut recorded: Value = serde_json::from_str(recorded).expect("JSON");
+        // A store whose version is not held must raise it to that of this build.
+        if recorded["value"]["store_version_held"] != true
+            && let Some(version) = recorded.pointer_mut("/value/store_version")
+        {
+            *version = SUPPORTED_STORE_VERSION.into();
+        }
         // A node that has just started may still be electing leaders and loading groups.
         eventually(&format!("{}: {exchange}", file.display()), || {
             let response = send(node, line)?;
