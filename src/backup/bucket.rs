@@ -24,6 +24,15 @@ pub struct StoredObject {
     pub bytes: u64,
 }
 
+/// One page of the listing of a directory.
+#[derive(Clone, Debug)]
+pub struct NamePage {
+    /// The objects' names below the prefix, in any order.
+    pub names: Vec<String>,
+    /// Whether the directory may have later names.
+    pub has_more: bool,
+}
+
 /// What a write does if the object exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteMode {
@@ -44,6 +53,8 @@ pub trait ObjectStorage: Debug + Send + Sync {
     fn get(&self, name: String, range: Option<Range<u64>>) -> BoxFuture<'static, io::Result<Option<Bytes>>>;
     /// The objects in a directory, in any order.
     fn list(&self, directory: &'static str) -> BoxFuture<'static, io::Result<Vec<StoredObject>>>;
+    /// The first names in a directory that sort after the name `after`: as many as one request returns.
+    fn list_page(&self, directory: &'static str, after: String) -> BoxFuture<'static, io::Result<NamePage>>;
     /// Deletes an object, if it exists.
     fn delete(&self, name: String) -> BoxFuture<'static, io::Result<()>>;
 }
@@ -89,6 +100,13 @@ impl Bucket {
         Ok(bytes)
     }
 
+    /// Lists the first objects in a directory whose numbers are above `number`.
+    pub async fn list_page(&self, directory: &'static str, number: u64) -> Result<NamePage> {
+        let page = self.storage.list_page(directory, format!("{directory}/{number:012}"));
+        self.request("list", REQUEST_TIMEOUT, page).await
+    }
+
+    /// Lists a whole directory. This can take minutes, so no round and no statement may wait for it.
     pub async fn list(&self, directory: &'static str) -> Result<Vec<StoredObject>> {
         self.request("list", LIST_TIMEOUT, self.storage.list(directory)).await
     }

@@ -100,8 +100,12 @@ impl Chain {
     /// Checks that the bucket has all manifests on which the next restore point would depend. If one is missing, marks
     /// that the next manifest must be a full one.
     pub async fn check_links(&mut self) -> Result<()> {
-        let listed = self.bucket.list(MANIFESTS).await?;
-        let names: BTreeSet<_> = listed.into_iter().map(|object| object.name).collect();
+        // One page is enough: a full manifest is due anyway after as many manifests as a page has.
+        let page = self
+            .bucket
+            .list_page(MANIFESTS, self.point.header.base.saturating_sub(1))
+            .await?;
+        let names = BTreeSet::from_iter(page.names);
         let mut needed = self.point.header.base..=self.confirmed.number;
         self.needs_full |= needed.any(|number| !names.contains(&manifest_name(number)));
         Ok(())
@@ -251,10 +255,9 @@ pub(crate) async fn claim(bucket: &Bucket, catalog: &CatalogState, now_ms: i64) 
     if History::find(bucket).await?.is_none() {
         // Refuse a prefix that already has data objects. No manifest of this store refers to them, so the backup's
         // clean-up would delete them.
-        if let Some(object) = bucket.list(DATA).await?.first() {
+        if let Some(name) = bucket.list_page(DATA, 0).await?.names.first() {
             return Err(BackupError::Invalid(format!(
-                "the prefix is in use: it has {}. Give --bucket an unused prefix",
-                object.name
+                "the prefix is in use: it has {name}. Give --bucket an unused prefix"
             )));
         }
         check_conditions(bucket).await?;

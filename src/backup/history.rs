@@ -3,9 +3,9 @@
 use crate::blocking;
 use crate::bucket::Bucket;
 use crate::error::{BackupError, Result};
-use crate::manifest::{Header, MANIFESTS, MIRRORS, Manifest, ManifestId, manifest_name, mirror_name, number_in};
+use crate::listing::last_manifest;
+use crate::manifest::{Header, Manifest, ManifestId, manifest_name};
 use crate::restore_point::RestorePoint;
-use futures::future::try_join;
 use futures::{StreamExt, stream};
 use std::ops::RangeInclusive;
 
@@ -98,25 +98,18 @@ impl History {
 
     /// Reads the history. Returns `None` if the bucket has no manifest.
     pub async fn find(bucket: &Bucket) -> Result<Option<Self>> {
-        let (manifests, mirrors) = try_join(bucket.list(MANIFESTS), bucket.list(MIRRORS)).await?;
-        let numbers = manifests.into_iter().chain(mirrors).filter_map(|object| {
-            number_in(&object.name)
-                .filter(|number| [manifest_name(*number), mirror_name(*number)].contains(&object.name))
-        });
-        let mut numbers: Vec<u64> = numbers.collect();
-        numbers.sort_unstable();
-        numbers.dedup();
-        let Some(&last_number) = numbers.last() else {
+        let Some(last_number) = last_manifest(bucket, None).await? else {
             return Ok(None);
         };
         let mut last_header = None;
         let mut newest = LoadedRestorePoint::default();
-        while let Some(number) = numbers.pop() {
+        let mut next = Some(last_number);
+        while let Some(number) = next {
+            let mut base = number;
             let attempt = async {
                 let header = Manifest::read(bucket, number).await?.1.header;
-                let base = header.base;
+                base = header.base.min(number);
                 last_header.get_or_insert(header);
-                numbers.retain(|earlier| *earlier < base);
                 replay(bucket, base, number, None).await
             };
             match attempt.await {
@@ -130,6 +123,7 @@ impl History {
                 Err(damage @ BackupError::Damaged { .. }) => newest.damage = Some(damage),
                 Err(error) => return Err(error),
             }
+            next = last_manifest(bucket, Some(base)).await?;
         }
         let unreadable = || {
             BackupError::Invalid(format!(

@@ -190,8 +190,7 @@ impl BackupLeader {
             self.chain.needs_full = true;
         }
         // Before the logs of a dropped topic are deleted, check that the bucket has all manifests that the restore
-        // point builds on. Postpone the check until that topic is fully uploaded. The upload may take days, and listing
-        // all manifests in each backup round meanwhile would be too slow.
+        // point builds on. Postpone the check until that topic is fully uploaded.
         let catalog = self.backup.broker.catalog().view();
         let has_drops = catalog
             .kept_topics()

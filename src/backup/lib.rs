@@ -23,6 +23,7 @@ mod history;
 mod inspect;
 mod lags;
 mod leader;
+mod listing;
 mod manifest;
 mod messages;
 mod mirror;
@@ -38,7 +39,7 @@ mod round;
 mod status;
 mod upload;
 
-pub use bucket::{ObjectStorage, StoredObject, WriteMode};
+pub use bucket::{NamePage, ObjectStorage, StoredObject, WriteMode};
 pub use check::CheckReport;
 pub use error::{BackupError, Result};
 pub use generated::DroppedTopic;

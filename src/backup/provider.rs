@@ -3,11 +3,11 @@
 //! Requests run on dedicated threads, for two reasons. The CPU time for signing and encryption must not delay clients.
 //! And a bucket in a local directory (a `file://` URL) may hang, which must not block the node's other threads.
 
-use crate::bucket::{ObjectStorage, StoredObject, WriteMode};
+use crate::bucket::{NamePage, ObjectStorage, StoredObject, WriteMode};
 use crate::error::{BackupError, Result};
 use bytes::Bytes;
-use futures::TryStreamExt;
 use futures::future::BoxFuture;
+use futures::{StreamExt, TryStreamExt};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
@@ -29,6 +29,8 @@ use url::Url;
 const MAX_WRITES: usize = 6;
 /// Maximum number of concurrent reads, listings and deletions.
 const MAX_OTHERS: usize = 64;
+/// The number of names that S3 returns for one request.
+const PAGE_NAMES: usize = 1000;
 
 /// The HTTP client's time limit for a transfer. It is generous, because the caller applies its own, shorter limit,
 /// based on the size of the transfer.
@@ -168,6 +170,25 @@ impl ObjectStorage for Provider {
         self.run(&self.others, objects.err_into().try_collect())
     }
 
+    fn list_page(&self, directory: &'static str, after: String) -> BoxFuture<'static, io::Result<NamePage>> {
+        if let Some(root) = self.directory.clone() {
+            return self.run(
+                &self.others,
+                on_files(move || list_file_names(&root, directory, &after)),
+            );
+        }
+        let objects = self.lists.list_with_offset(Some(&directory.into()), &after.into());
+        let names = objects
+            .take(PAGE_NAMES)
+            .map_ok(|meta| String::from(meta.location))
+            .boxed();
+        self.run(&self.others, async move {
+            let names: Vec<_> = names.try_collect().await?;
+            let has_more = names.len() == PAGE_NAMES;
+            Ok(NamePage { names, has_more })
+        })
+    }
+
     fn delete(&self, name: String) -> BoxFuture<'static, io::Result<()>> {
         if let Some(root) = self.directory.clone() {
             return self.run(
@@ -206,6 +227,18 @@ fn list_files(root: &std::path::Path, directory: &str) -> io::Result<Vec<StoredO
         }
     }
     Ok(objects)
+}
+
+/// Returns all names after `after` as one page, because a file system can't begin a listing at a name.
+fn list_file_names(root: &std::path::Path, directory: &str, after: &str) -> io::Result<NamePage> {
+    let mut names = Vec::new();
+    for entry in if_found(fs::read_dir(root.join(directory)))?.into_iter().flatten() {
+        let name = format!("{directory}/{}", entry?.file_name().display());
+        if name.as_str() > after {
+            names.push(name);
+        }
+    }
+    Ok(NamePage { names, has_more: false })
 }
 
 fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {

@@ -22,6 +22,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 /// Clients need these headers, but the backup does not read them.
 const OBJECT_HEADERS: [(&str, &str); 2] = [("etag", "\"0\""), ("last-modified", "Thu, 01 Jan 2026 00:00:00 GMT")];
+/// The number of objects in one page of a listing.
+const PAGE_OBJECTS: usize = 1000;
 
 /// A running server with one bucket. Dropping it ends the server.
 pub struct SlowBucket {
@@ -44,6 +46,7 @@ struct Link {
     /// The method and the object of each request.
     requests: Vec<(Method, String)>,
     received_bytes: u64,
+    listed_objects: usize,
 }
 
 impl SlowBucket {
@@ -118,6 +121,11 @@ impl SlowBucket {
             .count() as u64
     }
 
+    /// The number of objects in all listings so far.
+    pub fn listed_objects(&self) -> usize {
+        self.server.link.lock().listed_objects
+    }
+
     /// The bytes of all uploads so far, including the interrupted ones.
     pub fn received_bytes(&self) -> u64 {
         self.server.link.lock().received_bytes
@@ -141,7 +149,7 @@ async fn respond(
     }
     let path = server.directory.path().join(name);
     let result = match head.method.as_str() {
-        "GET" if name.is_empty() => server.list(query.get("prefix").map_or("", String::as_str)),
+        "GET" if name.is_empty() => server.list(&query),
         "GET" | "HEAD" => server.get(&path, &head.headers).await,
         "PUT" => server.put(&path, &head.headers, body).await,
         "DELETE" => fs::remove_file(path).map(|()| StatusCode::NO_CONTENT.into_response()),
@@ -205,22 +213,34 @@ impl Server {
         Ok((StatusCode::PARTIAL_CONTENT, OBJECT_HEADERS, sent, bytes).into_response())
     }
 
-    /// Lists the objects under `prefix`, which is a directory with its trailing slash.
-    fn list(&self, prefix: &str) -> io::Result<Response> {
-        let mut objects = Vec::new();
+    /// Lists one page of the objects under the query's prefix, which is a directory with its trailing slash.
+    fn list(&self, query: &BTreeMap<String, String>) -> io::Result<Response> {
+        let prefix = query.get("prefix").map_or("", String::as_str);
+        let after = query.get("continuation-token").or_else(|| query.get("start-after"));
+        let mut names = Vec::new();
         for entry in fs::read_dir(self.directory.path().join(prefix)).into_iter().flatten() {
-            let entry = entry?;
+            names.push(format!("{prefix}{}", entry?.file_name().display()));
+        }
+        names.retain(|name| Some(name) > after);
+        names.sort();
+        let mut elements = Vec::new();
+        for name in names.iter().take(PAGE_OBJECTS) {
             // Another request may have deleted the file.
-            let Ok(metadata) = entry.metadata() else { continue };
-            objects.push(format!(
-                "<Contents><Key>{prefix}{}</Key><Size>{}</Size>\
+            let Ok(metadata) = self.directory.path().join(name).metadata() else {
+                continue;
+            };
+            elements.push(format!(
+                "<Contents><Key>{name}</Key><Size>{}</Size>\
                  <LastModified>2026-01-01T00:00:00Z</LastModified></Contents>",
-                entry.file_name().display(),
                 metadata.len()
             ));
         }
-        objects.sort();
-        Ok(format!("<ListBucketResult>{}</ListBucketResult>", objects.concat()).into_response())
+        self.link.lock().listed_objects += elements.len();
+        if names.len() > PAGE_OBJECTS {
+            let last = &names[PAGE_OBJECTS - 1];
+            elements.push(format!("<NextContinuationToken>{last}</NextContinuationToken>"));
+        }
+        Ok(format!("<ListBucketResult>{}</ListBucketResult>", elements.concat()).into_response())
     }
 }
 

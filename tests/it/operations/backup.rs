@@ -1,6 +1,6 @@
 //! The backup and its restores. Here the bucket is a directory.
 //!
-//! * [`deletion`], [`progress`], [`lags`], [`redundancy`]: the rules of rounds and of the bucket;
+//! * [`deletion`], [`progress`], [`lags`], [`listing`], [`redundancy`]: the rules of rounds and of the bucket;
 //! * [`faults`]: damaged, absent and foreign buckets, operator errors, and the cases from other systems;
 //! * [`restores`], [`declarations`]: a restore harms no other topic or user, and says what it does not bring back;
 //! * [`drops`], [`gaps`]: the last records of dropped topics, and offsets whose records are lost;
@@ -12,6 +12,7 @@ mod drops;
 mod faults;
 mod gaps;
 mod lags;
+mod listing;
 mod progress;
 mod redundancy;
 mod restores;

@@ -1,7 +1,7 @@
 //! The requests of one node to the bucket. Each takes the link's latency, and they share its bandwidth.
 
 use super::{Objects, SimulatedBucket, has_records, manifest_number};
-use backup::{ObjectStorage, StoredObject, WriteMode};
+use backup::{NamePage, ObjectStorage, StoredObject, WriteMode};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use rand::seq::SliceRandom;
@@ -14,6 +14,8 @@ use tokio::time::sleep;
 
 /// Milliseconds for which a transfer has the link before the next one gets its turn.
 const TURN_MS: u64 = 10;
+/// The number of names in one page of a listing.
+const PAGE_NAMES: usize = 64;
 
 #[derive(Clone)]
 pub struct NodeAccess {
@@ -141,6 +143,18 @@ impl ObjectStorage for NodeAccess {
             }));
             list.shuffle(&mut rand::rng());
             list
+        }))
+    }
+
+    fn list_page(&self, directory: &'static str, after: String) -> BoxFuture<'static, io::Result<NamePage>> {
+        Box::pin(self.clone().request(move |objects| {
+            let later = objects
+                .stored
+                .keys()
+                .filter(|name| name.starts_with(directory) && **name > after);
+            let names = Vec::from_iter(later.take(PAGE_NAMES).cloned());
+            let has_more = names.len() == PAGE_NAMES;
+            NamePage { names, has_more }
         }))
     }
 
