@@ -155,6 +155,7 @@ impl Chain {
             time_ms: clock_ms.max(self.point.header.time_ms.max(self.last_time_ms) + 1),
             elapsed_ms: self.elapsed_ms(),
             keep: self.keep(catalog),
+            scrub: self.point.header.scrub.clone(),
             ..first_header(catalog, clock_ms)
         }
     }

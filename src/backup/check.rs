@@ -137,7 +137,7 @@ async fn find_damage(bucket: &Bucket, history: &History) -> Result<Damage> {
 }
 
 /// Verifies the checksum of an object, and decodes the given runs in it.
-async fn check_object(bucket: &Bucket, id: ObjectId, bytes: u64, runs: Vec<Run>) -> Result<()> {
+pub(crate) async fn check_object(bucket: &Bucket, id: ObjectId, bytes: u64, runs: Vec<Run>) -> Result<()> {
     let object = bucket.get_whole(&id.name(), bytes).await?;
     blocking(move || {
         ObjectIndex::verify(id, &object)?;

@@ -1,10 +1,11 @@
 //! Deletes the objects that no retained restore point needs. Also repairs objects that are needed, but are missing from
-//! the bucket.
+//! the bucket or were found damaged.
 
 use crate::bucket::{Bucket, StoredObject};
 use crate::error::{Result, separate_damage};
 use crate::manifest::{DATA, MANIFESTS, MIRRORS, Manifest, ObjectId, manifest_name, mirror_name, number_in};
 use crate::restore_point::RestorePoint;
+use crate::scrub::Findings;
 use crate::{Backup, mirror, repair};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,9 +13,6 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 const PARALLEL_DELETES: usize = 8;
-const PARALLEL_PROBES: usize = 16;
-/// Up to this many objects are looked up one by one. For more objects, listing the bucket is quicker.
-const MAX_PROBES: usize = 512;
 
 /// One pass that deletes expired objects from the bucket and looks for lost ones. The fields describe what the retained
 /// restore points need.
@@ -30,6 +28,8 @@ pub(crate) struct CleanUp {
     /// The data objects that the newest restore point needs, each with the size in bytes of the backup runs in it.
     needed: BTreeMap<ObjectId, u64>,
     adopted: Vec<ObjectId>,
+    /// The damage to repair, besides what the listing shows.
+    findings: Findings,
 }
 
 /// The parts of the restore point that the bucket has lost beyond repair: the lost data objects, and whether a manifest
@@ -38,13 +38,18 @@ pub(crate) struct CleanUp {
 pub(crate) struct Losses {
     pub objects: BTreeSet<ObjectId>,
     pub has_manifest: bool,
+    /// The name of a manifest or data object that is beyond repair. Any retained restore point may need it.
+    pub unrepaired: Option<String>,
+    /// The data objects that are intact again. `None` if the repair was interrupted, and must be repeated.
+    pub repaired: Option<BTreeSet<ObjectId>>,
 }
 
 impl CleanUp {
-    pub fn new(point: &RestorePoint, horizon_ms: i64) -> Self {
+    pub fn new(point: &RestorePoint, horizon_ms: i64, findings: Findings) -> Self {
         let oldest = point.kept.first();
         Self {
-            kept: oldest.map_or(point.header.base, |oldest| oldest.number)..=point.header.number,
+            findings,
+            kept: point.oldest_manifest()..=point.header.number,
             may_delete: oldest.is_some_and(|oldest| oldest.elapsed_ms <= horizon_ms),
             base: point.header.base,
             needed: point.objects(),
@@ -69,12 +74,15 @@ impl CleanUp {
         let mut losses = Losses::default();
         for number in self.kept.clone() {
             let size = manifests.get(&manifest_name(number));
-            let is_lost = if size == manifests.get(&mirror_name(number)) {
+            let is_lost = if size == manifests.get(&mirror_name(number)) && !self.findings.manifests.contains(&number) {
                 size.is_none()
             } else {
                 separate_damage(mirror::repair(bucket, number).boxed().await)?.is_err()
             };
             losses.has_manifest |= is_lost && number >= self.base;
+            if is_lost {
+                losses.unrepaired = Some(manifest_name(number));
+            }
         }
         losses.objects = lost_in(&objects, &self.needed);
         if let Some(first) = losses.objects.first() {
@@ -84,18 +92,24 @@ impl CleanUp {
                 first = first.name(),
                 "objects of the backup are lost: uploading them again"
             );
-            if let Err(error) = self.repair(&backup, &mut losses.objects).boxed().await {
-                tracing::warn!(%error, "can't repair the lost objects of the backup");
-            }
+        }
+        if let Err(error) = self.repair(&backup, &mut losses).boxed().await {
+            tracing::warn!(%error, "can't repair the lost or damaged objects of the backup");
         }
         Ok(losses)
     }
 
-    async fn repair(&self, backup: &Backup, lost: &mut BTreeSet<ObjectId>) -> Result<()> {
-        let runs = repair::runs_in(backup.bucket()?, self.kept.clone(), lost).await?;
+    async fn repair(&self, backup: &Backup, losses: &mut Losses) -> Result<()> {
+        let damaged = &losses.objects | &self.findings.objects;
+        let runs = repair::runs_in(backup.bucket()?, self.kept.clone(), &damaged).await?;
         let tried: BTreeSet<_> = runs.keys().copied().collect();
         let left = repair::objects(backup, self.kept.clone(), runs).await?;
-        lost.retain(|object| left.contains(object) || !tried.contains(object));
+        if let Some(object) = left.first() {
+            losses.unrepaired = Some(object.name());
+        }
+        let repaired = &tried - &left;
+        losses.objects.retain(|object| !repaired.contains(object));
+        losses.repaired = Some(repaired);
         Ok(())
     }
 
@@ -127,24 +141,6 @@ impl CleanUp {
         }
         delete_all(bucket, unneeded).await
     }
-}
-
-/// Returns the objects in `needed` that are missing from the bucket or truncated. `needed` maps each object to the size
-/// in bytes of the backup runs in it.
-pub(crate) async fn find_lost(bucket: &Bucket, needed: BTreeMap<ObjectId, u64>) -> Result<BTreeSet<ObjectId>> {
-    if needed.len() > MAX_PROBES {
-        return Ok(lost_in(&sizes(bucket.list(DATA).await?), &needed));
-    }
-    let probes = stream::iter(needed)
-        .map(|(id, bytes)| async move { (id, bucket.get(&id.name(), Some(bytes..bytes + 1)).await) });
-    let mut probes = probes.buffered(PARALLEL_PROBES);
-    let mut lost = BTreeSet::new();
-    while let Some((id, read)) = probes.next().await {
-        if separate_damage(read)?.unwrap_or_default().is_empty() {
-            lost.insert(id);
-        }
-    }
-    Ok(lost)
 }
 
 fn lost_in(listed: &BTreeMap<String, u64>, needed: &BTreeMap<ObjectId, u64>) -> BTreeSet<ObjectId> {

@@ -2,21 +2,23 @@
 //!
 //! A dropped topic stays in the catalog and on disk, hidden from clients. A backup round first tells the topic's ranges
 //! to refuse further writes (it *closes* the topic), and then uploads it like any other topic. Once a restore point in
-//! the bucket has the whole topic, the backup leader removes it from the catalog (*releases* it), and its logs are
-//! deleted.
+//! the bucket has the whole topic, the backup leader verifies its records there. It then removes the topic from the
+//! catalog (*releases* it), and its logs are deleted.
 
 mod closed;
 mod lookup;
+mod verify;
 
-use crate::bucket::Bucket;
+pub(crate) use verify::DropVerifier;
+
 use crate::error::{BackupError, Result, within};
 use crate::generated::{
-    CloseRequest, CloseResponse, ClosedTopic, Manifest, ObjectId, PartitionAddress, QueueStart, SavedReader,
+    CloseRequest, CloseResponse, ClosedTopic, Manifest, PartitionAddress, QueueStart, SavedReader,
     TopicCommittedOffsets, Uploaded,
 };
 use crate::peers::SILENCE_TIMEOUT;
 use crate::restore_point::RestorePoint;
-use crate::{Backup, cleanup, declarations};
+use crate::{Backup, declarations};
 use bytes::Bytes;
 use cluster::catalog::{CatalogState, KeptTopic, SavedRows, Scope, ScopeKey};
 use consumer_groups::group_of_reader;
@@ -139,41 +141,12 @@ impl Drops {
 
     /// The kept topics that `point` has saved completely. `point` must be this backup round's restore point, and its
     /// manifest must already be in the bucket.
-    fn saved_in(&self, point: &RestorePoint) -> BTreeSet<TopicId> {
+    pub fn saved_in(&self, point: &RestorePoint) -> BTreeSet<TopicId> {
         let closed = self.kept.iter().filter(|kept| self.is_closed(kept));
         closed
             .map(|kept| kept.topic.id)
             .filter(|id| !point.lags.has_topic(*id))
             .collect()
-    }
-
-    /// Finds missing or truncated objects of the kept topics that `point` has saved completely. This is the last chance
-    /// to upload them again, before the topics' logs are deleted.
-    pub async fn find_lost(&self, bucket: &Bucket, point: &RestorePoint) -> Result<BTreeSet<ObjectId>> {
-        let runs = self.saved_in(point).into_iter().flat_map(|id| point.runs_of(id));
-        let needed = runs.map(|run| (run.object, run.object_bytes)).collect();
-        cleanup::find_lost(bucket, needed).await
-    }
-
-    /// Lets the ranges delete each kept topic that is completely saved in `point`. Skips the topics whose backup needs
-    /// one of the `damaged` objects.
-    pub async fn release_saved(
-        &self,
-        backup: &Backup,
-        point: &RestorePoint,
-        damaged: &BTreeSet<ObjectId>,
-    ) -> Result<()> {
-        let mut saved = self.saved_in(point);
-        saved.retain(|id| point.runs_of(*id).all(|run| !damaged.contains(&run.object)));
-        if saved.is_empty() {
-            return Ok(());
-        }
-        within(
-            SILENCE_TIMEOUT,
-            "the deletion of a dropped topic",
-            backup.broker.backup.release(saved),
-        )
-        .await
     }
 }
 
@@ -207,6 +180,19 @@ fn declarations_of(kept: &KeptTopic, readers: &[SavedReader], point: &RestorePoi
 }
 
 impl Backup {
+    /// Lets the ranges delete these kept topics.
+    pub(crate) async fn release_topics(&self, topics: BTreeSet<TopicId>) -> Result<()> {
+        if topics.is_empty() {
+            return Ok(());
+        }
+        within(
+            SILENCE_TIMEOUT,
+            "the deletion of a dropped topic",
+            self.broker.backup.release(topics),
+        )
+        .await
+    }
+
     /// Serves a `CloseRequest` on the range's leader: stops all writes to the given dropped topics. Returns their final
     /// committed offsets, and the first unfinished offsets of their queues.
     pub(crate) async fn close_topics(&self, request: CloseRequest) -> Result<CloseResponse> {

@@ -3,6 +3,7 @@
 mod maintenance;
 
 use crate::chain::Chain;
+use crate::drops::DropVerifier;
 use crate::error::{BackupError, Result};
 use crate::generated::{Header, RepairRequest, SaveRequest};
 use crate::history::MAX_SKEW_MS;
@@ -167,6 +168,7 @@ struct BackupLeader {
     chain: Chain,
     baseline: Baseline,
     maintenance: Maintenance,
+    verifier: DropVerifier,
 }
 
 impl BackupLeader {
@@ -177,9 +179,10 @@ impl BackupLeader {
         status.saved_ms = chain.point.header.complete_clock_ms;
         Ok(Self {
             backup: backup.clone(),
+            maintenance: Maintenance::new(&chain.point.header),
             chain,
             baseline: Baseline::default(),
-            maintenance: Maintenance::default(),
+            verifier: DropVerifier::default(),
         })
     }
 
@@ -212,6 +215,7 @@ impl BackupLeader {
             if let Some(number) = self.maintenance.open_since() {
                 round.changes.header.open_since = number;
             }
+            self.maintenance.save_scrub_in(&mut round.changes.header);
             self.chain.append(round.changes).await?;
         } else if round.problem.is_some() {
             // Members refuse to upload if the last manifest is damaged, which may be why this backup round failed.
@@ -219,21 +223,25 @@ impl BackupLeader {
             // reads it from the bucket again.
             self.chain.check_confirmed().await?;
         }
-        let lost = round
-            .drops
-            .find_lost(&self.chain.bucket, &self.chain.point)
-            .boxed()
-            .await;
-        self.maintenance.damaged.extend(lost.iter().flatten());
+        let mut saved = round.drops.saved_in(&self.chain.point);
+        let interval = Duration::from_millis(schedule.every_ms);
+        let step = self
+            .verifier
+            .step(&self.chain, &saved, &self.maintenance.damaged, interval);
+        let step = step.boxed().await;
+        self.maintenance.note_damage(step.findings);
         self.maintenance
             .start(&self.backup, &self.chain, schedule, self.horizon_ms());
         self.publish();
-        lost?;
-        round
-            .drops
-            .release_saved(&self.backup, &self.chain.point, &self.maintenance.damaged)
-            .boxed()
-            .await?;
+        saved.retain(|topic| {
+            self.verifier
+                .is_intact(&self.chain.point, *topic, &self.maintenance.damaged)
+        });
+        self.backup.release_topics(saved).boxed().await?;
+        step.error.map_or(Ok(()), Err)?;
+        if step.has_more {
+            self.backup.inbox.changed.notify_one();
+        }
         if let Some(problem) = round.problem {
             return Err(BackupError::Unavailable(problem));
         }
@@ -281,6 +289,9 @@ impl BackupLeader {
     fn publish(&self) {
         let mut status = self.backup.status.lock();
         status.damaged = self.maintenance.damaged.first().map(|object| object.name());
+        self.maintenance
+            .scrub
+            .publish(&mut status, &self.chain, self.backup.broker.now_ms());
         if status.contents.manifest != self.chain.point.header.number {
             // The status reports up to which time the backup is complete, and that time must not go back. It can be
             // ahead of the last manifest, because a backup round that finds no changes advances it without writing a

@@ -36,6 +36,7 @@ mod restore;
 mod restore_point;
 mod rewrites;
 mod round;
+mod scrub;
 mod status;
 mod upload;
 

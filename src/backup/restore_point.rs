@@ -214,6 +214,11 @@ impl RestorePoint {
         }
     }
 
+    /// The number of the oldest manifest that has not expired. It is a full manifest.
+    pub fn oldest_manifest(&self) -> u64 {
+        self.kept.first().map_or(self.header.base, |oldest| oldest.number)
+    }
+
     pub fn runs(&self) -> impl Iterator<Item = &Run> {
         self.partitions.values().flat_map(|partition| &partition.runs)
     }

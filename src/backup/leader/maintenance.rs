@@ -1,16 +1,18 @@
-//! The backup leader's two kinds of background work:
+//! The backup leader's three kinds of background work:
 //!
 //! - Rewrites upload saved records again, to merge or replace their backup runs.
-//! - The clean-up deletes expired objects.
+//! - The clean-up deletes expired objects, and repairs damaged ones.
+//! - The scrub looks for damaged objects.
 //!
-//! At most one task of each kind runs at a time. Both are cancelled when the backup leader stops.
+//! At most one task of each kind runs at a time. All are cancelled when the backup leader stops.
 
 use crate::chain::Chain;
 use crate::cleanup::{CleanUp, Losses};
 use crate::error::Result;
-use crate::generated::{RewriteRequest, Uploaded};
+use crate::generated::{Header, RewriteRequest, Uploaded};
 use crate::manifest::ObjectId;
 use crate::round::{topics_to_save, upload_on_leaders};
+use crate::scrub::{Findings, Scrub};
 use crate::{Backup, rewrites};
 use cluster::catalog::BackupSchedule;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +28,7 @@ const PLAN_ROUNDS: u32 = 8;
 /// How many times per retention period the backup deletes expired objects from the bucket.
 const CLEAN_UPS: u64 = 8;
 /// After a background re-upload of backup runs fails, re-uploads pause for the duration of the failed attempt times
-/// this factor, but at most for `MAX_PAUSE`.
+/// this factor, but at most for `MAX_PAUSE`. Repairs pause in the same way after each attempt.
 const PAUSE_FACTOR: u32 = 8;
 const MAX_PAUSE: Duration = Duration::from_secs(600);
 
@@ -49,9 +51,37 @@ pub(super) struct Maintenance {
     planned: BTreeMap<PartitionId, u64>,
     clean_up: JoinSet<Result<Losses>>,
     cleaned_up: Option<Instant>,
+    pub scrub: Scrub,
+    /// The damage that waits for a clean-up to repair it.
+    findings: Findings,
+    /// The damage that the running clean-up repairs.
+    repairing: Findings,
+    repairs_paused_until: Option<Instant>,
 }
 
 impl Maintenance {
+    /// `header` belongs to the last manifest.
+    pub fn new(header: &Header) -> Self {
+        Self {
+            scrub: Scrub::resume(header),
+            ..Self::default()
+        }
+    }
+
+    /// Has the records of damaged objects uploaded again for new restore points, and the objects repaired for earlier
+    /// ones.
+    pub fn note_damage(&mut self, findings: Findings) {
+        self.damaged.extend(&findings.objects);
+        self.findings.extend(findings);
+    }
+
+    /// Records the scrub's progress, unless damage waits for its repair. A new backup leader must find that again.
+    pub fn save_scrub_in(&self, header: &mut Header) {
+        if self.findings.is_empty() && self.repairing.is_empty() {
+            self.scrub.save_in(header);
+        }
+    }
+
     /// Returns the manifest number in the names of the objects that a background re-upload is writing, or `None` if no
     /// re-upload is running. No manifest refers to these objects yet, so the clean-up must spare all objects with this
     /// number or a later one.
@@ -87,19 +117,36 @@ impl Maintenance {
                 chain.stage(update);
             }
         }
-        match self.clean_up.try_join_next() {
-            Some(Ok(Ok(losses))) => {
-                self.damaged.extend(losses.objects);
-                chain.needs_full |= losses.has_manifest;
-            }
-            Some(Ok(Err(error))) => tracing::warn!(%error, "can't list the objects of the backup, will retry"),
-            Some(Err(_)) | None => {}
+        if let Some(Ok(result)) = self.clean_up.try_join_next() {
+            self.collect_clean_up(chain, result);
+        }
+        let findings = self.scrub.collect(chain);
+        self.note_damage(findings);
+    }
+
+    fn collect_clean_up(&mut self, chain: &mut Chain, result: Result<Losses>) {
+        let losses = result
+            .inspect_err(|error| tracing::warn!(%error, "can't list the objects of the backup, will retry"))
+            .unwrap_or_default();
+        let findings = std::mem::take(&mut self.repairing);
+        if let Some(begun) = self.cleaned_up
+            && !findings.is_empty()
+        {
+            self.repairs_paused_until = Some(Instant::now() + MAX_PAUSE.min(PAUSE_FACTOR * begun.elapsed()));
+        }
+        match losses.repaired {
+            Some(repaired) => self.damaged.retain(|object| !repaired.contains(object)),
+            None => self.findings.extend(findings),
+        }
+        self.damaged.extend(losses.objects);
+        chain.needs_full |= losses.has_manifest;
+        if let Some(name) = losses.unrepaired {
+            self.scrub.note_unrepaired(name, chain.confirmed.number);
         }
     }
 
-    /// Starts two background tasks, if they are due. One uploads backup runs again, so that their old objects are no
-    /// longer needed. The other deletes expired objects. `chain` must have no unwritten changes. Restore points from
-    /// before `old_ms`, on the backup's clock, have expired.
+    /// Starts the background tasks that are due. `chain` must have no unwritten changes. Restore points from before
+    /// `old_ms`, on the backup's clock, have expired.
     pub fn start(&mut self, backup: &Arc<Backup>, chain: &Chain, schedule: BackupSchedule, old_ms: i64) {
         let point = &chain.point;
         if !self.damaged.is_empty() {
@@ -112,10 +159,18 @@ impl Maintenance {
             self.rounds_since_plan = 0;
             self.start_rewrites(backup.clone(), chain, old_ms);
         }
+        self.scrub.start(chain, schedule);
+        // A repair waits for the rewrite of the damaged runs. It can then use the new runs if the logs are deleted.
+        let repairs = !self.findings.is_empty()
+            && (self.damaged.is_empty() || self.rewrite.is_empty())
+            && self.repairs_paused_until.is_none_or(|end| end <= Instant::now());
         let interval = Duration::from_millis(schedule.keep_ms / CLEAN_UPS);
-        if self.clean_up.is_empty() && self.cleaned_up.is_none_or(|last| last.elapsed() >= interval) {
+        if self.clean_up.is_empty() && (repairs || self.cleaned_up.is_none_or(|last| last.elapsed() >= interval)) {
             self.cleaned_up = Some(Instant::now());
-            let clean_up = CleanUp::new(point, old_ms).run(backup.clone());
+            if repairs {
+                self.repairing = std::mem::take(&mut self.findings);
+            }
+            let clean_up = CleanUp::new(point, old_ms, self.repairing.clone()).run(backup.clone());
             tasks::spawn_in(&mut self.clean_up, "backup-clean-up", clean_up);
         }
     }

@@ -98,9 +98,13 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
         (None, false) => "degraded",
     };
     let mut backup_lag = Value::None;
+    let mut backup_scrub_age = Value::None;
     if permissions.sees(AccessTarget::Store) {
         let scheduled = permissions.state.backup_schedule().and(backup.as_ref());
         backup_lag = scheduled.map(super::backups::lag).into();
+        backup_scrub_age = scheduled
+            .and_then(|status| backups::scrub_age(status, broker.now_ms()))
+            .into();
         problems.extend(members);
     }
     match no_majority {
@@ -125,6 +129,7 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
     });
     Value::object([
         ("backup_lag", backup_lag),
+        ("backup_scrub_age", backup_scrub_age),
         ("problems", Value::Array(problems.collect())),
         ("state", state.into()),
     ])

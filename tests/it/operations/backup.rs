@@ -4,6 +4,7 @@
 //! * [`faults`]: damaged, absent and foreign buckets, operator errors, and the cases from other systems;
 //! * [`restores`], [`declarations`]: a restore harms no other topic or user, and says what it does not bring back;
 //! * [`drops`], [`gaps`]: the last records of dropped topics, and offsets whose records are lost;
+//! * [`scrub`]: damage in the bucket is found without a statement;
 //! * [`s3`]: a real S3 server, and the loss of a whole cluster.
 
 mod declarations;
@@ -17,6 +18,7 @@ mod progress;
 mod redundancy;
 mod restores;
 mod s3;
+mod scrub;
 
 use crate::support::requests::{batch, fetch_one, large, list_offset, produce_one, records, topic_id};
 use crate::support::scripts::{assert_fails, assert_says, until_says};
@@ -254,13 +256,16 @@ fn idle_rounds_send_no_request_and_quiet_partitions_share_theirs() {
     assert!(cost(2) >= cost(200));
 
     node.script("ALTER STORE BACKUP EVERY 100ms; BACKUP STORE");
-    let before = requests(&node);
-    let mut seen = std::collections::BTreeSet::new();
-    until("twenty rounds have passed", || {
-        seen.insert(node.script("INFO FOR BACKUP"));
-        seen.len() > 20
+    // A pass of the scrub may fall into one attempt.
+    until("twenty rounds send no request", || {
+        let before = requests(&node);
+        let mut seen = std::collections::BTreeSet::new();
+        until("twenty rounds have passed", || {
+            seen.insert(node.script("INFO FOR BACKUP"));
+            seen.len() > 20
+        });
+        requests(&node) == before
     });
-    assert_eq!(requests(&node), before);
     assert_says(&node, "INFO FOR HEALTH", "backup_lag");
 }
 

@@ -3,8 +3,10 @@
 use super::{Problem, WARNING};
 use crate::exec::Engine;
 use crate::exec::backups::lag;
+use crate::value::Value;
 use backup::Status;
 use cluster::catalog::{CatalogState, RestoreState};
+use std::time::Duration;
 
 /// The status of the backup. `None` if neither the backup nor a restore runs, or if the catalog's leader does not
 /// respond. An unreachable leader is reported as a separate problem.
@@ -29,6 +31,12 @@ pub(super) fn missing(catalog: &CatalogState) -> Option<Problem> {
     })
 }
 
+/// The time since the scrub last verified the whole backup, in whole seconds.
+pub(super) fn scrub_age(status: &Status, now_ms: i64) -> Option<Value> {
+    let age_ms = now_ms.abs_diff(status.scrubbed_ms?);
+    Some(Value::Duration(Duration::from_secs(age_ms / 1000)))
+}
+
 pub(super) fn problems(status: &Status) -> Vec<Problem> {
     let mut problems = Vec::new();
     if status.is_late {
@@ -39,6 +47,16 @@ pub(super) fn problems(status: &Status) -> Vec<Problem> {
     if let Some(object) = &status.damaged {
         let what = format!("the object {object} of the backup is lost or damaged");
         let advice = "The members upload its records again. Find out what else changes the bucket.";
+        problems.push(Problem::new(WARNING, "backup", what, advice));
+    }
+    if let Some(object) = &status.unrepaired {
+        let what = format!("the object {object} of the backup is lost or damaged, and could not be repaired");
+        let advice = "Some earlier restore points need SKIP DAMAGED until they expire. CHECK BACKUP lists the damage.";
+        problems.push(Problem::new(WARNING, "backup", what, advice));
+    }
+    if status.is_scrub_stuck() {
+        let what = "the scrub can't read the backup".to_owned();
+        let advice = "CHECK BACKUP says why. Check the bucket's permissions and lifecycle rules.";
         problems.push(Problem::new(WARNING, "backup", what, advice));
     }
     if status.restore.why.is_some() {
