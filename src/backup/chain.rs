@@ -17,6 +17,7 @@ use bytes::Bytes;
 use cluster::catalog::{CatalogState, Topic};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use storage::ids::PartitionId;
 use storage::planted::{self, Bug};
 use storage::version::FIRST_STORE_VERSION;
 use tokio::time::Instant;
@@ -30,6 +31,9 @@ pub(crate) struct Chain {
     pub confirmed: ManifestId,
     /// Set if the next manifest must be full, so that it does not depend on earlier manifests.
     pub needs_full: bool,
+    /// The saved partitions whose logs were not compared with the backup since the chain was opened. The store may have
+    /// been restored from a snapshot of its volumes before that, and have other records at the same offsets.
+    pub uncompared: BTreeSet<PartitionId>,
     /// The partition updates that wait to be added to the next manifest.
     staged: Vec<PartitionUpdate>,
     /// The encoded next manifest, while it is unknown whether its write has reached the bucket. A retry writes the same
@@ -83,6 +87,7 @@ impl Chain {
             opened: (Instant::now(), last.elapsed_ms),
             last_time_ms: last.time_ms,
             bucket: bucket.clone(),
+            uncompared: read.point.partitions.keys().copied().collect(),
             point: read.point,
             confirmed: read.id,
             needs_full: read.damage.is_some(),
@@ -131,7 +136,20 @@ impl Chain {
         }
     }
 
+    /// Notes the partitions that a backup round has compared: those that it has saved completely or in part.
+    pub fn note_compared(&mut self, changes: &Manifest) {
+        let lags = changes.lags.partitions.iter();
+        let lagging: BTreeSet<_> = lags.map(|lag| PartitionId::new(lag.topic, lag.index)).collect();
+        self.uncompared.retain(|id| lagging.contains(id));
+        for (id, _) in changes.runs() {
+            self.uncompared.remove(&id);
+        }
+    }
+
     pub fn stage(&mut self, update: PartitionUpdate) {
+        if update.is_whole() {
+            self.uncompared.remove(&update.partition());
+        }
         self.point.update(&update);
         self.staged.push(update);
     }

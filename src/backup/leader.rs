@@ -146,6 +146,7 @@ async fn make_round(
 
 fn report(backup: &Backup, result: &Result<i64>) {
     let mut status = backup.status.lock();
+    status.is_stopped = Some(matches!(result, Err(BackupError::Invalid(_))));
     match result {
         Ok(time_ms) => {
             status.contents.newest_ms = Some(*time_ms);
@@ -205,6 +206,7 @@ impl BackupLeader {
 
         let overwrites = requests.iter().any(|request| request.overwrites);
         let mut round = Round::collect(&self.backup, &self.chain, &mut self.baseline, overwrites).await?;
+        self.chain.note_compared(&round.changes);
         let Header { time_ms, clock_ms, .. } = round.changes.header;
         self.maintenance
             .overtaken

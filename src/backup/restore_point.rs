@@ -73,6 +73,7 @@ impl UploadTask {
             last: saved.and_then(|saved| saved.runs.last()?.last),
             compacted_end: compacted_end.or_else(|| topic.cleanup.policy.compacts().then_some(0)),
             start,
+            needs_comparison: None,
         }
     }
 }

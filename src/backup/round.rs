@@ -121,7 +121,7 @@ impl Round {
         baseline.has_diverged = uploaded.diverged.is_some();
         if let Some(partition) = uploaded.diverged {
             return Err(BackupError::diverged(format!(
-                "the backup has records that {partition} has lost"
+                "the backup has records that {partition} has lost, or a deletion that was undone there"
             )));
         }
         if planted::has(Bug::ReadsOffsetsLast) {
@@ -249,6 +249,7 @@ async fn upload(
                 task.partition,
                 UploadTask {
                     start: start.max(task.start),
+                    needs_comparison: (mode != UploadMode::Append || chain.uncompared.contains(id)).then_some(true),
                     ..*task
                 },
             )),

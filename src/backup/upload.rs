@@ -36,7 +36,8 @@ enum TaskError {
     /// The log has lost records that the backup has already saved, so new records can't be added after them.
     Diverged,
     /// Compaction may have removed a tombstone before the backup saved it, so the backup may still have the deleted
-    /// key. To fix that, the whole partition must be uploaded again.
+    /// key. Or it has removed the batch by which the log is compared with the backup. In both cases, the whole
+    /// partition must be uploaded again.
     Overtaken,
     /// Records were deleted before the upload, and no hold kept them readable.
     Deleted,
@@ -112,7 +113,11 @@ pub(crate) async fn upload(backup: &Backup, request: UploadRequest) -> Result<Up
             holds.remove(&task.partition.id()),
         ) {
             Ok(source) if is_due || source.offsets.end != task.saved_end => sources.push(source),
-            Ok(_) => {}
+            Ok(source) => {
+                if task.needs_comparison() && source.check_continues().await.is_err() {
+                    sources.push(source);
+                }
+            }
             Err(error) => uploaded.note_failure(context, task.partition, None, TaskError::Log(error)),
         }
     }
@@ -177,10 +182,12 @@ impl Upload<'_> {
     }
 
     async fn copy(&mut self, source: &mut Source, update: &mut PartitionUpdate) -> TaskResult<()> {
-        if let Err(diverged) = source.check_continues().await {
-            if self.mode != UploadMode::Overwrite {
-                return Err(diverged);
-            }
+        let mut result = source.check_continues().await;
+        if self.mode == UploadMode::Compare && matches!(result, Err(TaskError::Overtaken)) {
+            return result;
+        }
+        if self.mode == UploadMode::Overwrite && matches!(result, Err(TaskError::Diverged)) {
+            result = Ok(());
             source.task.start = source.offsets.start;
             source.task.saved_start = source.offsets.start;
             source.task.saved_end = source.offsets.start;
@@ -192,7 +199,10 @@ impl Upload<'_> {
                 .map_or(0, |log| log.log_start().0)
                 .clamp(0, source.offsets.end);
         }
-        match self.append(source, update).await {
+        if result.is_ok() {
+            result = self.append(source, update).await;
+        }
+        match result {
             Err(TaskError::Overtaken) if rewrite::is_small(source) && !update.is_forced() => {
                 *update = rewrite::copy_whole(&mut self.packer, source, update.start).await?;
                 Ok(())

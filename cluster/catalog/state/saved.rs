@@ -180,7 +180,7 @@ impl CatalogState {
     /// Whether this state could have evolved from the state `earlier`, judging by their topic ids. False suggests that
     /// the store was rolled back to an old data directory.
     pub fn follows(&self, earlier: &Self) -> bool {
-        let is_same = |old: &Arc<Topic>| self.topic_by_id(old.id).is_none_or(|now| now.uuid == old.uuid);
+        let is_same = |old: &Arc<Topic>| self.stored_topic(old.id).is_none_or(|now| now.uuid == old.uuid);
         self.next.topic >= earlier.next.topic && earlier.topics().all(is_same)
     }
 

@@ -62,15 +62,26 @@ impl Source {
     /// Checks that the partition's log continues what the backup has saved. Fails with `Diverged` if the log ends
     /// before the saved end offset, or if the last saved batch differs from the log's batch at the same offset. If the
     /// log's batch was deleted, compacted or damaged, the two can't be compared, and the check passes.
+    ///
+    /// But a compacted batch gives `Overtaken` if the task needs a comparison. The saved runs might have keys that this
+    /// log never had, so they must be replaced.
     pub async fn check_continues(&self) -> TaskResult<()> {
         let end = self.task.saved_end;
-        if self.offsets.end < end {
+        // A log start never goes back, unless the store has returned to a state from before a deletion.
+        let has_regained_records = self.task.needs_comparison() && self.offsets.start < self.task.saved_start;
+        if self.offsets.end < end || has_regained_records {
             return Err(TaskError::Diverged);
         }
         if let Some(saved) = self.task.last
             && let Ok(Some(chunk)) = self.read(end - 1..end, 1).await
-            && let Some(found) = chunk.last
         {
+            let Some(found) = chunk.last else {
+                let is_compacted = self.log().is_some_and(|log| end <= log.compacted_end().0);
+                if is_compacted && self.task.needs_comparison() {
+                    return Err(TaskError::Overtaken);
+                }
+                return Ok(());
+            };
             let has_other_time =
                 found.append_ms != saved.append_ms && ![found.append_ms, saved.append_ms].contains(&UNKNOWN_TIME);
             if chunk.offsets.end != end || found.leader_epoch != saved.leader_epoch || has_other_time {

@@ -5,6 +5,7 @@
 //! * [`restores`], [`declarations`]: a restore harms no other topic or user, and says what it does not bring back;
 //! * [`drops`], [`gaps`]: the last records of dropped topics, and offsets whose records are lost;
 //! * [`scrub`]: damage in the bucket is found without a statement;
+//! * [`snapshots`]: a store returns to an earlier state, and its bucket is ahead;
 //! * [`s3`]: a real S3 server, and the loss of a whole cluster.
 
 mod declarations;
@@ -19,6 +20,7 @@ mod redundancy;
 mod restores;
 mod s3;
 mod scrub;
+mod snapshots;
 
 use crate::support::requests::{batch, fetch_one, large, list_offset, produce_one, records, topic_id};
 use crate::support::scripts::{assert_fails, assert_says, until_says};
