@@ -80,7 +80,7 @@ impl ConsumerOffsets {
     }
 
     /// The reader's committed offsets in one topic.
-    pub(super) fn in_topic(&self, topic: TopicId) -> impl Iterator<Item = (&PartitionId, &CommittedOffset)> {
+    pub fn in_topic(&self, topic: TopicId) -> impl Iterator<Item = (&PartitionId, &CommittedOffset)> {
         self.committed_offsets
             .range(PartitionId { topic, index: 0 }..=PartitionId { topic, index: u32::MAX })
     }

@@ -15,7 +15,7 @@ use broker::{CommittedOffset, MemberRows, ReaderChange};
 use cluster::lease::Origin;
 use partition_log::Offset;
 use std::collections::{BTreeMap, BTreeSet};
-use storage::ids::PartitionId;
+use storage::ids::{PartitionId, TopicId};
 
 /// A partition in an OffsetCommit request.
 #[derive(Clone, Debug)]
@@ -138,6 +138,11 @@ impl Coordinator {
             stored.group.is_some() || commits.iter().any(moves_back)
         };
         self.local(address, is_reset).unwrap_or(false)
+    }
+
+    /// Whether the group's last commit in `topic` named the topic without its database. `None` if that is not known.
+    pub fn has_short_name(&self, address: &GroupAddress, topic: TopicId) -> Option<bool> {
+        self.local(address, |stored| stored.in_topic(topic).next()?.1.has_short_name)?
     }
 
     /// About how many bytes [`Self::offsets`] returns.

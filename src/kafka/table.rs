@@ -109,12 +109,14 @@ pub const TABLE: &[Api] = &[
     api(ApiKey::Metadata, 0, 13, 9, &[
         array(&[UUID.since(10), TEXT]), I8.since(4), I8.since(8).until(10), I8.since(8),
     ]),
-    api(ApiKey::OffsetCommit, 2, 9, 8, &[
-        TEXT, I32, TEXT, TEXT.since(7), I64.until(4), array(&[TEXT, array(&[I32, I64, I32.since(6), TEXT])]),
+    api(ApiKey::OffsetCommit, 2, 10, 8, &[
+        TEXT, I32, TEXT, TEXT.since(7), I64.until(4),
+        array(&[TEXT.until(9), UUID.since(10), array(&[I32, I64, I32.since(6), TEXT])]),
     ]),
-    api(ApiKey::OffsetFetch, 1, 9, 6, &[
+    api(ApiKey::OffsetFetch, 1, 10, 6, &[
         TEXT.until(7), array(&[TEXT, I32S]).until(7),
-        array(&[TEXT, TEXT.since(9), I32.since(9), array(&[TEXT, I32S])]).since(8), I8.since(7),
+        array(&[TEXT, TEXT.since(9), I32.since(9), array(&[TEXT.until(9), UUID.since(10), I32S])]).since(8),
+        I8.since(7),
     ]),
     api(ApiKey::FindCoordinator, 0, 6, 3, &[TEXT.until(3), I8.since(1), TEXTS.since(4)]),
     api(ApiKey::JoinGroup, 0, 9, 6, &[

@@ -12,14 +12,18 @@ use kafka_protocol::protocol::StrBytes;
 const METADATA_VERSION: &str = "metadata.version";
 /// The levels of `metadata.version` in Kafka 4.4: the oldest supported level and the current level.
 const METADATA_VERSION_LEVELS: (i16, i16) = (7, 33);
+/// The store version from which all members serve OffsetCommit and OffsetFetch 10. It is not safe to report these
+/// versions earlier, because a request may be forwarded to a coordinator that can't decode it.
+const OFFSETS_BY_TOPIC_ID_VERSION: u32 = 2;
 
 /// Reports all served APIs, and `metadata.version` as the only feature. `transaction.version` is left out on purpose,
 /// because reporting it as finalized would change what producers send (KIP-890).
 pub(crate) async fn api_versions(call: &KafkaCall, request: ApiVersionsRequest) -> ApiVersionsResponse {
     let response = ApiVersionsResponse::default();
+    let store_version = call.view().store_version();
     if call.version < 3 {
         call.peer.library.get_or_init(|| ClientLibrary::Other);
-        return response.with_api_keys(TABLE.iter().map(row).collect());
+        return response.with_api_keys(rows(store_version));
     }
     if !is_name(&request.client_software_name) || !is_name(&request.client_software_version) {
         return response.with_error_code(ResponseError::InvalidRequest.code());
@@ -37,7 +41,7 @@ pub(crate) async fn api_versions(call: &KafkaCall, request: ApiVersionsRequest) 
         .with_min_version_level(current)
         .with_max_version_level(current);
     response
-        .with_api_keys(TABLE.iter().map(row).collect())
+        .with_api_keys(rows(store_version))
         .with_supported_features(vec![supported])
         .with_finalized_features_epoch(0)
         .with_finalized_features(vec![finalized])
@@ -49,6 +53,16 @@ pub(crate) fn unsupported() -> ApiVersionsResponse {
     ApiVersionsResponse::default()
         .with_error_code(ResponseError::UnsupportedVersion.code())
         .with_api_keys(Vec::from_iter(Api::of(ApiKey::ApiVersions as i16).map(row)))
+}
+
+fn rows(store_version: u32) -> Vec<ApiVersion> {
+    let rows = TABLE.iter().map(|api| match api.key {
+        ApiKey::OffsetCommit | ApiKey::OffsetFetch if store_version < OFFSETS_BY_TOPIC_ID_VERSION => {
+            row(api).with_max_version(9)
+        }
+        _ => row(api),
+    });
+    rows.collect()
 }
 
 fn row(api: &Api) -> ApiVersion {
@@ -70,6 +84,14 @@ fn is_name(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn offsets_by_topic_id_wait_for_the_store_version() {
+        for key in [ApiKey::OffsetCommit, ApiKey::OffsetFetch] {
+            let find = |version| rows(version).into_iter().find(|row| row.api_key == key as i16);
+            assert_eq!([1, 2].map(|version| find(version).unwrap().max_version), [9, 10]);
+        }
+    }
 
     #[test]
     fn software_names() {

@@ -1,11 +1,14 @@
 //! A topic is dropped and declared again under the same name, while clients write to it and read from it.
 
-use crate::support::requests::{batch, create, produce_one};
+use crate::support::requests::{batch, create, produce_one, text, topic_id};
 use crate::support::watcher::Watcher;
+use differential::scenarios::requests::{commit, offsets};
 use harness::cluster::Cluster;
 use harness::process::Process;
-use harness::wait::{TIMEOUT, until};
+use harness::wait::{TIMEOUT, until, until_some};
 use harness::wire::Wire;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::{ApiKey, OffsetCommitResponse, OffsetFetchResponse, TopicName};
 use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
@@ -16,6 +19,7 @@ use rdkafka::{ClientContext, Message};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use uuid::Uuid;
 
 const TOPIC: &str = "shop.orders.again";
 const DECLARE: &str = "DEFINE TOPIC again PARTITIONS 4 BY id;";
@@ -156,4 +160,74 @@ fn a_java_consumer_of_kip_848_reads_the_new_topic() {
     node.script("USE shop.orders; BEGIN; DROP TOPIC again; DEFINE TOPIC again PARTITIONS 2; COMMIT");
     node.script("PRODUCE INTO shop.orders.again { value: 'new', partition: 1 }");
     until("the new topic is read", || next(1) == Some(1));
+}
+
+/// Commits `offset` in partition 0 for the group `g`, and returns the error code.
+fn commit_by_id(node: &Process, id: Uuid, offset: i64) -> Option<i16> {
+    let mut request = commit(&text("g"), &TopicName::default(), &[(0, offset)]);
+    request.topics[0].topic_id = id;
+    let response: OffsetCommitResponse = Wire::connect(node.kafka).ask(ApiKey::OffsetCommit, 10, &request)?;
+    assert_eq!(response.topics[0].topic_id, id);
+    Some(response.topics[0].partitions[0].error_code)
+}
+
+/// The topic id, error code and offset of the group `g` in partition 0 of one topic, or of all its topics.
+fn fetch_by_id(node: &Process, id: Option<Uuid>) -> Vec<(Uuid, i16, i64)> {
+    let mut request = offsets(&text("g"), Some(&[(TopicName::default(), vec![0])]), 10);
+    let topics = &mut request.groups[0].topics;
+    *topics = topics
+        .take()
+        .zip(id)
+        .map(|(mut topics, id)| vec![topics.remove(0).with_topic_id(id)]);
+    let group = until_some("the coordinator responds", || {
+        let mut response: OffsetFetchResponse = Wire::connect(node.kafka).ask(ApiKey::OffsetFetch, 10, &request)?;
+        response.groups.pop().filter(|group| group.error_code == 0)
+    });
+    let topics = group.topics.iter();
+    topics
+        .map(|t| (t.topic_id, t.partitions[0].error_code, t.partitions[0].committed_offset))
+        .collect()
+}
+
+#[test]
+fn no_member_takes_an_offset_of_a_dropped_topic_for_one_of_its_successor() {
+    let cluster = Cluster::form(3);
+    let define = || {
+        cluster.define_topic("again", 1);
+        topic_id(&mut Wire::connect(cluster.nodes[0].kafka), TOPIC)
+    };
+    let old = define();
+    until("the commit is accepted", || {
+        commit_by_id(&cluster.nodes[0], old, 90) == Some(0)
+    });
+    cluster.anywhere(
+        &[0],
+        "USE shop.orders; DEFINE TOPIC IF NOT EXISTS again; DROP TOPIC again",
+    );
+    let new = define();
+    let unknown = ResponseError::UnknownTopicId.code();
+    for node in &cluster.nodes {
+        assert_eq!(fetch_by_id(node, Some(old)), [(old, unknown, -1)]);
+        until("the commit is refused", || {
+            commit_by_id(node, old, 100) == Some(unknown)
+        });
+        assert_eq!(fetch_by_id(node, Some(new)), [(new, 0, -1)]);
+    }
+    for (node, offset) in cluster.nodes.iter().zip(1..) {
+        until("the commit is accepted", || commit_by_id(node, new, offset) == Some(0));
+        assert_eq!(fetch_by_id(node, None), [(new, 0, offset)]);
+    }
+}
+
+#[test]
+fn a_commit_by_id_keeps_the_name_under_which_tools_see_the_topic() {
+    let node = Process::with_database();
+    let mut wire = Wire::connect(node.kafka);
+    let id = create(&mut wire, "again", 1, &[]);
+    for name in [TOPIC, "again"].map(|name| TopicName(text(name))) {
+        let _: OffsetCommitResponse = wire.call(ApiKey::OffsetCommit, 9, &commit(&text("g"), &name, &[(0, 1)]));
+        assert_eq!(commit_by_id(&node, id, 2), Some(0));
+        let response: OffsetFetchResponse = wire.call(ApiKey::OffsetFetch, 7, &offsets(&text("g"), None, 7));
+        assert_eq!(response.topics[0].name, name);
+    }
 }

@@ -8,11 +8,12 @@ use crate::errors;
 use crate::partitions;
 use auth::{AccessTarget, Action};
 use broker::CommittedOffset;
-use cluster::catalog::CatalogState;
-use consumer_groups::{GroupError, PartitionCommit};
+use cluster::catalog::{CatalogState, Topic};
+use consumer_groups::{GroupAddress, GroupError, PartitionCommit};
 use itertools::Itertools;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopics;
 use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions, OffsetFetchResponseTopic,
     OffsetFetchResponseTopics,
@@ -22,6 +23,11 @@ use kafka_protocol::protocol::StrBytes;
 use partition_log::Offset;
 use std::collections::BTreeMap;
 use storage::ids::{PartitionId, TopicId};
+use uuid::Uuid;
+
+/// The first version of OffsetCommit and OffsetFetch that identifies topics by id. A recreated topic has a new id, so
+/// an offset of the dropped topic can't be taken for one of its successor.
+const TOPIC_IDS_FROM: i16 = 10;
 
 /// Finds a partition and checks the permission to `action`. An invalid topic name is reported as an unknown topic.
 pub(super) fn partition(
@@ -30,10 +36,31 @@ pub(super) fn partition(
     topic: &str,
     index: i32,
 ) -> Result<PartitionId, ResponseError> {
-    let topic = access.topic(action, topic).map_err(|error| match error {
-        ResponseError::InvalidTopicException => ResponseError::UnknownTopicOrPartition,
-        error => error,
-    })?;
+    partition_of(named_topic(access, action, topic)?, index)
+}
+
+fn named_topic<'s>(access: &Access<'s>, action: Action, name: &str) -> Result<&'s Topic, ResponseError> {
+    match access.topic(action, name) {
+        Err(ResponseError::InvalidTopicException) => Err(ResponseError::UnknownTopicOrPartition),
+        found => Ok(found?),
+    }
+}
+
+/// Finds a topic by `name` or by `id`, whichever the request's version has, and checks the permission to `action`.
+fn requested_topic<'s>(
+    call: &KafkaCall,
+    access: &Access<'s>,
+    action: Action,
+    name: &str,
+    id: Uuid,
+) -> Result<&'s Topic, ResponseError> {
+    if call.version < TOPIC_IDS_FROM {
+        return named_topic(access, action, name);
+    }
+    Ok(access.topic_by_id(action, id)?)
+}
+
+fn partition_of(topic: &Topic, index: i32) -> Result<PartitionId, ResponseError> {
     let index = partitions::index(topic, index)?;
     Ok(PartitionId { topic: topic.id, index })
 }
@@ -62,9 +89,10 @@ pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest
     let mut verdicts: Vec<Option<ResponseError>> = Vec::new();
     for topic in &request.topics {
         let has_short_name = access.names.is_short(&topic.name);
+        let found = requested_topic(call, &access, Action::Read, &topic.name, topic.topic_id);
         for p in &topic.partitions {
             let metadata = p.committed_metadata.as_deref().unwrap_or_default();
-            verdicts.push(match partition(&access, Action::Read, &topic.name, p.partition_index) {
+            verdicts.push(match found.and_then(|topic| partition_of(topic, p.partition_index)) {
                 Err(error) => Some(error),
                 Ok(_) if metadata.encode_utf16().count() > longest => Some(ResponseError::OffsetMetadataTooLarge),
                 Ok(partition) => {
@@ -90,6 +118,9 @@ pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest
             None
         }
         Ok(address) if verdicts.iter().any(is_valid) => {
+            if call.version >= TOPIC_IDS_FROM && access.names.plain_database().is_none() {
+                infer_name_forms(call, &access, address, &mut commits).await;
+            }
             let generation = request.generation_id_or_member_epoch;
             let claim = claim(&request.member_id, &request.group_instance_id, generation);
             // Decide whether to audit this commit as an offset reset. Admin tools reset offsets with a negative
@@ -114,10 +145,9 @@ pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest
         Ok(_) => None,
     };
     let mut verdicts = verdicts.into_iter();
-    let requested = request
-        .topics
-        .into_iter()
-        .filter(|t| !t.partitions.is_empty() || !exists(&access, &t.name));
+    let requested = request.topics.into_iter().filter(|t| {
+        !t.partitions.is_empty() || requested_topic(call, &access, Action::Read, &t.name, t.topic_id).is_err()
+    });
     let topics = requested.map(|topic| {
         let partitions = topic.partitions.iter().map(|p| {
             let verdict = verdicts.next().flatten();
@@ -129,21 +159,48 @@ pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest
         OffsetCommitResponseTopic::default()
             .with_partitions(partitions.collect())
             .with_name(topic.name)
+            .with_topic_id(topic.topic_id)
     });
     OffsetCommitResponse::default().with_topics(topics.collect())
 }
 
+/// Sets `has_short_name` in commits that identify their topics by id. A topic keeps the name of the group's earlier
+/// commits. In the first commit, it gets its short name if it has one, unless the group subscribes to its full name.
+async fn infer_name_forms(
+    call: &KafkaCall,
+    access: &Access<'_>,
+    address: &GroupAddress,
+    commits: &mut [PartitionCommit],
+) {
+    let groups = &call.shared.groups;
+    let mut first_commits = Vec::new();
+    for commit in commits {
+        let topic = access.state().topic_by_id(commit.partition.topic);
+        match topic.filter(|topic| access.names.short_name(topic).is_some()) {
+            None => commit.has_short_name = false,
+            Some(topic) => match groups.has_short_name(address, topic.id) {
+                Some(has_short_name) => commit.has_short_name = has_short_name,
+                None => first_commits.push((commit, topic)),
+            },
+        }
+    }
+    if first_commits.is_empty() {
+        return;
+    }
+    let subscribed = groups.subscribed(address).await.ok().flatten().unwrap_or_default();
+    for (commit, topic) in first_commits {
+        commit.has_short_name = !subscribed.contains(&topic.full_name());
+    }
+}
+
 /// The topics and partitions for which a request asks for a group's committed offsets. `None` means all of them.
-type RequestedTopics = Option<Vec<(TopicName, Vec<i32>)>>;
+type RequestedTopics = Option<Vec<OffsetFetchRequestTopics>>;
 
 pub(crate) async fn offset_fetch(call: &KafkaCall, request: OffsetFetchRequest) -> OffsetFetchResponse {
     if call.version >= 8 {
         let mut groups = Vec::with_capacity(request.groups.len());
         for group in request.groups {
-            let topics = group.topics;
-            let requested: RequestedTopics =
-                topics.map(|topics| topics.into_iter().map(|t| (t.name, t.partition_indexes)).collect());
-            let found = fetch(call, &group.group_id, requested).await;
+            let found = fetch(call, &group.group_id, group.topics).await;
             let response = OffsetFetchResponseGroup::default()
                 .with_error_code(found.as_ref().map_or_else(ResponseError::code, |_| 0))
                 .with_group_id(group.group_id);
@@ -151,9 +208,14 @@ pub(crate) async fn offset_fetch(call: &KafkaCall, request: OffsetFetchRequest) 
         }
         return OffsetFetchResponse::default().with_groups(groups);
     }
-    let topics = request.topics;
-    let requested: RequestedTopics =
-        topics.map(|topics| topics.into_iter().map(|t| (t.name, t.partition_indexes)).collect());
+    let requested: RequestedTopics = request.topics.map(|topics| {
+        let topics = topics.into_iter().map(|topic| {
+            OffsetFetchRequestTopics::default()
+                .with_name(topic.name)
+                .with_partition_indexes(topic.partition_indexes)
+        });
+        topics.collect()
+    });
     let names = requested.clone();
     match fetch(call, &request.group_id, requested).await {
         Ok(found) => OffsetFetchResponse::default().with_topics(found.into_iter().map(before_version_8).collect()),
@@ -162,7 +224,7 @@ pub(crate) async fn offset_fetch(call: &KafkaCall, request: OffsetFetchRequest) 
             // In version 1, the response has no top-level error code, so report the error for each partition.
             let each = names.filter(|_| call.version < 2).into_iter().flatten();
             let none =
-                each.map(|(name, indexes)| topic_offsets(name, indexes.into_iter().map(|i| offset(i, Err(error)))));
+                each.map(|t| topic_offsets(t.name, t.partition_indexes.into_iter().map(|i| offset(i, Err(error)))));
             response.with_topics(none.map(before_version_8).collect())
         }
     }
@@ -202,11 +264,12 @@ async fn read(
     let Some(requested) = requested else {
         return Ok(all_offsets(&access, committed_offsets));
     };
+    let find = |t: &OffsetFetchRequestTopics| requested_topic(call, &access, Action::Describe, &t.name, t.topic_id);
     // Reserve memory for the committed metadata once for each mention of a partition. A request can name a partition
     // many times, and the response then repeats its metadata.
     let named = requested
         .iter()
-        .filter_map(|(name, indexes)| Some((access.names.topic(&state, name).ok()?.id, indexes)));
+        .filter_map(|topic| Some((find(topic).ok()?.id, &topic.partition_indexes)));
     let ids = named.flat_map(|(topic, indexes)| {
         indexes
             .iter()
@@ -216,17 +279,18 @@ async fn read(
         .filter_map(|id| Some(committed_offsets.get(&id)?.metadata.len()))
         .sum();
     call.reservation.try_reserve(2 * metadata).map_err(errors::no_memory)?;
-    let topics = requested.into_iter().map(|(name, indexes)| {
-        let partitions = indexes.into_iter().map(|index| {
-            let committed = match partition(&access, Action::Describe, &name, index) {
+    let topics = requested.into_iter().map(|topic| {
+        let found = find(&topic);
+        let partitions = topic.partition_indexes.into_iter().map(|index| {
+            let committed = match found.and_then(|topic| partition_of(topic, index)) {
                 Ok(id) => Ok(committed_offsets.get(&id).cloned()),
-                // A missing topic has no offset, which is not an error.
+                // An unknown name or partition has no offset, which is not an error. An unknown id is one.
                 Err(ResponseError::UnknownTopicOrPartition) => Ok(None),
                 Err(error) => Err(error),
             };
             offset(index, committed)
         });
-        topic_offsets(name.clone(), partitions)
+        topic_offsets(topic.name, partitions).with_topic_id(topic.topic_id)
     });
     Ok(topics.collect())
 }
@@ -251,7 +315,7 @@ fn all_offsets(
         let partitions = committed_offsets
             .into_iter()
             .map(|(index, p)| offset(index, Ok(Some(p))));
-        Some(topic_offsets(TopicName(StrBytes::from_string(name)), partitions))
+        Some(topic_offsets(TopicName(StrBytes::from_string(name)), partitions).with_topic_id(topic.uuid))
     });
     let mut topics: Vec<_> = topics.collect();
     topics.sort_by(|a, b| a.name.cmp(&b.name));

@@ -113,7 +113,10 @@ fn no_kafka_request_exhausts_the_node() {
     });
     for api in apis {
         // Later versions name topics by id.
-        let version = api.max.min(12);
+        let version = match api.key {
+            ApiKey::OffsetCommit | ApiKey::OffsetFetch => 9,
+            _ => api.max.min(12),
+        };
         for (text, code) in [(BIG, 1), (BIG, 2), (&longest, 2)] {
             for (list, frame) in largest_frames(api, version, filling(api.key, text, code)).enumerate() {
                 tenants.endure(&format!("{:?}, list {list}, {text:.3}, {code}", api.key), |store| {
