@@ -53,12 +53,20 @@ impl ScriptRun<'_> {
         };
         let mut is_of_group = false;
         let mut wake_permit = None;
+        let mut first_topic = None;
         loop {
             // Read the catalog again for each attempt, because the topic and the caller's permissions may have changed
             // during the wait.
             let view = broker.catalog().view();
             let permissions = self.engine.permissions(self.caller, &self.session, &view)?;
             let topic = permissions.topic(&read.topic, Action::Read)?;
+            // An anonymous READ continues at the positions of its last attempt, which mean nothing in another topic.
+            if *first_topic.get_or_insert(topic.id) != topic.id && read.consumer.is_none() {
+                return Err(ErrorKind::InvalidPosition(format!(
+                    "the topic {} was dropped and created again during the wait; read the new topic from its start",
+                    topic.name
+                )));
+            }
             let indexes = partitions(topic, read.partition)?;
             if partitions_permit.is_none() && read.wait.is_some() {
                 partitions_permit = Some(engine.waits.try_take(account, indexes.len()).ok_or_else(too_many)?);

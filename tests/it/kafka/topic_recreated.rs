@@ -231,3 +231,18 @@ fn a_commit_by_id_keeps_the_name_under_which_tools_see_the_topic() {
         assert_eq!(response.topics[0].name, name);
     }
 }
+
+#[test]
+fn a_waiting_read_does_not_carry_its_position_into_a_new_topic() {
+    let node = Process::with_database();
+    node.script("DEFINE TOPIC shop.orders.again");
+    std::thread::scope(|threads| {
+        let read = threads.spawn(|| node.try_script("READ FROM shop.orders.again WAIT 20s"));
+        until("the read ends", || {
+            node.script("USE shop.orders; BEGIN; DROP TOPIC again; DEFINE TOPIC again; COMMIT");
+            read.is_finished()
+        });
+        let (status, response) = read.join().unwrap();
+        assert_ne!(status, 200, "{response}");
+    });
+}
