@@ -84,6 +84,13 @@ pub enum ErrorKind {
     InvalidPosition(String),
     #[error("the group {0} does not exist")]
     NoSuchGroup(String),
+    /// A group id that means no group in the caller's scope, but that a group of another scope has. Both fields are
+    /// full names.
+    #[error(
+        "the group {own} does not exist, but {other} reads this topic; write 'kafka:{other}' to continue that group, \
+         or 'kafka:{own}' to begin a new one"
+    )]
+    GroupInOtherScope { own: String, other: String },
     #[error("the group {0} already exists")]
     GroupExists(String),
     #[error("{0} is not a group on this topic; DEFINE GROUP declares one")]

@@ -8,6 +8,7 @@ use super::RESPONSE_BYTES;
 use super::leader_retry::retry_without_leader;
 use super::permissions::StatementPermissions;
 use crate::MessagePosition;
+use auth::group_names::{full_name, is_full_name};
 use auth::topic_names::NameError;
 use auth::topic_names::TopicNames;
 use auth::{AccessTarget, Action};
@@ -256,6 +257,38 @@ impl GroupDirectory {
             }
         }
         Err(ErrorKind::NoSuchGroup(name.to_owned()))
+    }
+
+    /// Fails if reading as the group `name` would create a group, although the caller probably means an existing one:
+    /// a group of another scope that has this id, reads `topic`, and is visible to the caller. A full name passes.
+    pub(super) async fn check_unambiguous(
+        &self,
+        name: &str,
+        topic: &Topic,
+        permissions: &StatementPermissions<'_>,
+    ) -> Result<(), ErrorKind> {
+        let (own_scope, id) = resolve(name, permissions)?;
+        if is_full_name(name) || self.describe(id, own_scope).await?.is_some() {
+            return Ok(());
+        }
+        let is_meant = |group: &&GroupSummary| {
+            group_scope_of(group) != own_scope
+                && is_visible(group, permissions)
+                && topics_of(group, permissions).iter().any(|read| read.id == topic.id)
+        };
+        let mut pages = self
+            .coordinator
+            .pages(permissions.access.scope(), Some(id))
+            .map_err(list_error)?;
+        while let Some(groups) = next_page(&mut pages, permissions).await? {
+            if let Some(other) = groups.iter().find(is_meant) {
+                return Err(ErrorKind::GroupInOtherScope {
+                    own: full_name(permissions.state, own_scope, id),
+                    other: full_name(permissions.state, group_scope_of(other), id),
+                });
+            }
+        }
+        Ok(())
     }
 
     /// Fails if the group has members, because its committed offsets must not be changed then. Kafka has the same rule.

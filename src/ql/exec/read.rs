@@ -7,7 +7,7 @@ use super::super::ast::{Read, ReadStart};
 use super::super::error::ErrorKind;
 use super::ResultBudget;
 use super::check_writable;
-use super::groups::GroupDirectory;
+use super::groups::{GroupDirectory, group_name};
 use super::leader_retry::{retry_without_leader, wait_for_leaders, with_commit_timeout};
 use super::message::MessageFilter;
 use super::outcome::{Note, Outcome, ResultRecord};
@@ -20,6 +20,7 @@ use auth::Action;
 use broker::{Broker, OffsetStoreError, ReaderChange};
 use cluster::catalog::{ScopeKey, Topic};
 use consumer_groups::group_of_reader;
+use futures::FutureExt;
 use partition_log::Offset;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -126,6 +127,10 @@ impl MessageReader {
         let (group_scope, reader) = find_reader(consumer, topic, work.permissions)?;
         if let Some(group) = group_of_reader(&reader) {
             work.permissions.may_move(group_scope, group, consumer)?;
+            self.groups
+                .check_unambiguous(group_name(consumer), topic, work.permissions)
+                .boxed()
+                .await?;
         }
         self.groups.check_movable(&reader, group_scope).await?;
         for _ in 0..MAX_MOVE_RETRIES {

@@ -89,3 +89,27 @@ fn kafka_clients_find_the_committed_offsets_that_statements_set() {
     }
     assert_eq!(committed_topics(&mut store.wire("root"), "g"), topics);
 }
+
+#[test]
+fn a_read_begins_no_second_group_where_the_group_of_a_team_may_be_meant() {
+    let store = SharedStore::start(&[]);
+    store.own("INSERT INTO shop.db.t (n) VALUES (1), (2), (3)");
+    let mut team = store.user("team", "ON shop.db ROLE viewer");
+    assert_eq!(offset_commit(&mut team, "billing", "shop.db.t"), 0);
+    let read = |group| format!("READ FROM shop.db.t FOR CONSUMER 'kafka:{group}'");
+    let (status, response) = store.try_as("root", &read("billing"));
+    assert!(
+        status == 400 && response.contains("kafka:@shop.db:billing"),
+        "{response}"
+    );
+    assert_eq!(listed_groups(&mut store.wire("root")), ["@shop.db:billing"]);
+
+    // The team's group does not count in another topic, or for a user who may not see it.
+    store.own("READ FROM shop.other.t FOR CONSUMER 'kafka:billing'");
+    store.user("app", "ON NAMESPACE shop ROLE none");
+    store.own("GRANT read ON shop.db.t TO app; GRANT read ON GROUP 'billing' TO app");
+    assert_eq!(store.try_as("app", &read("billing")).0, 200);
+
+    let count = |group| store.own(&read(group)).matches("position:").count();
+    assert_eq!(["@shop.db:billing", "@:billing", "billing"].map(count), [2, 3, 0]);
+}
