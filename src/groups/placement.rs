@@ -141,6 +141,13 @@ impl GroupPlacement {
         Ok(nodes)
     }
 
+    /// Whether all coordinator ranges within `scope` have a majority. Lists leave out the groups of the other ranges.
+    pub fn can_list_all(&self, scope: Scope) -> bool {
+        let group_scopes = self.group_scopes(scope).into_iter();
+        let mut ranges = group_scopes.filter_map(|group_scope| self.coordinator_range(group_scope));
+        ranges.all(|range| self.has_majority(range))
+    }
+
     /// Whether enough members are live to elect a coordinator for the group scope.
     pub(super) fn can_be_coordinated(&self, group_scope: Scope) -> bool {
         self.coordinator_range(group_scope)

@@ -61,6 +61,8 @@ pub enum Statement {
     Read(Read),
     /// `RESET GROUP`.
     Reset(ResetGroup),
+    /// `COPY GROUP`.
+    Copy(CopyGroups),
     /// Defines, alters or drops a queue (a "message group" in TessariQL), or acknowledges its messages.
     Queue(QueueStatement),
     /// `INFO FOR`.
@@ -221,6 +223,20 @@ pub struct Filter {
     pub key: Option<Value>,
     /// A text that the message's value must contain.
     pub contains: Option<String>,
+}
+
+/// `COPY GROUP`: gives Kafka groups the offsets of other groups.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CopyGroups {
+    /// The names of each source and its target, with or without the prefix `kafka:`.
+    pub pairs: Vec<(String, String)>,
+    /// Overwrite the offsets that a target already has.
+    pub replace: bool,
+}
+
+impl CopyGroups {
+    /// Maximum number of groups that one statement copies.
+    pub const MAX_PAIRS: usize = 100;
 }
 
 /// `RESET GROUP`: sets the committed offsets of a Kafka consumer group in a topic.

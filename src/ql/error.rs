@@ -118,6 +118,8 @@ pub enum ErrorKind {
     MovesGroup(String),
     #[error("{0} has members, which would not notice new offsets; stop its consumers first")]
     GroupHasMembers(String),
+    #[error("the group {0} already has other offsets; add REPLACE to overwrite them")]
+    GroupHasOffsets(String),
     #[error("the role {role} does not allow this")]
     RoleForbids { role: &'static str },
     #[error("this is outside the scope of user {0}")]
@@ -175,6 +177,7 @@ impl ErrorKind {
             | Self::GroupExists(_)
             | Self::NotEmpty(_)
             | Self::GroupHasMembers(_)
+            | Self::GroupHasOffsets(_)
             | Self::NodeTombstoned(_)
             | Self::NoCapacity(_)
             | Self::Backup(_)

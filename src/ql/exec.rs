@@ -7,7 +7,9 @@ mod append;
 mod backups;
 mod barrier;
 mod compaction;
+mod copy_group;
 mod declare;
+mod detached_groups;
 mod explain;
 mod failure;
 mod grant_notes;
@@ -60,6 +62,7 @@ use cluster::catalog::{
 use cluster::membership::{LoadSource, Membership};
 use consumer_groups::Coordinator;
 use declare::DeclarationGroup;
+use detached_groups::ScopeChange;
 use futures::future::{BoxFuture, FutureExt};
 use groups::GroupDirectory;
 use implied_database::ImpliedDatabase;
@@ -69,6 +72,7 @@ use members::MemberDirectory;
 use permissions::StatementPermissions;
 use queues::QueuePlan;
 use read::MessageReader;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage::ids::NodeId;
 use tokio::time::Instant;
@@ -145,6 +149,7 @@ impl Scripts for Engine {
                 session: user.map_or_else(ScriptSession::default, |user| ScriptSession::of(user, &view)),
                 group: None,
                 barrier: None,
+                scope_changes: BTreeSet::new(),
                 budget: ResultBudget {
                     size: self.response_bytes,
                     left: self.response_bytes,
@@ -298,6 +303,8 @@ struct ScriptRun<'e> {
     budget: ResultBudget,
     /// The result of the read barrier on the catalog, if one has run. One barrier covers the whole script.
     barrier: Option<Result<(), Unconfirmed>>,
+    /// The changes of users whose groups this script has looked for. Many users of one scope cost only one search.
+    scope_changes: BTreeSet<ScopeChange>,
     /// The deadline for all READs with WAIT in this script.
     waits_until: Instant,
 }
@@ -363,6 +370,11 @@ impl ScriptRun<'_> {
                 let value = audited(entry, reset.boxed()).await?;
                 return Ok(Outcome::Value(value));
             }
+            Statement::Copy(copy) => {
+                let entry = self.begin_audit(Statement::Copy(copy.clone()).to_string());
+                let copied = copy_group::copy_groups(engine, &copy, &permissions);
+                return Ok(Outcome::Value(audited([entry], copied.boxed()).await?));
+            }
             Statement::Queue(statement) => {
                 let line = permissions.audit_line(Statement::Queue(statement.clone()));
                 match queues::plan(&engine.broker, &statement, &permissions).boxed().await? {
@@ -409,7 +421,14 @@ impl ScriptRun<'_> {
                 if let Some(note) = &note {
                     permissions.memory.try_reserve(OBJECT_BYTES + note.len())?;
                 }
+                let scope_change = ScopeChange::of(&command, &permissions);
                 self.apply(by, command, implied, line).await?;
+                if let Some(change) = scope_change
+                    && self.scope_changes.insert(change)
+                    && let Some(report) = self.report_detached_groups(change, &view).boxed().await
+                {
+                    return Ok(Outcome::Value(report));
+                }
                 if let Some(note) = note {
                     return Ok(Outcome::Value(Value::object([("note", note.into())])));
                 }

@@ -38,9 +38,9 @@ pub const MAX_STATEMENTS: usize = 100_000;
 pub const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// The first words of all statements.
-const VERBS: [&str; 23] = [
+const VERBS: [&str; 24] = [
     "USE", "DEFINE", "ALTER", "DROP", "CREATE", "INSERT", "UPDATE", "UPSERT", "DELETE", "PRODUCE", "READ", "RESET",
-    "GRANT", "REVOKE", "INFO", "BEGIN", "COMMIT", "CANCEL", "BACKUP", "CHECK", "RESTORE", "ACK", "NACK",
+    "GRANT", "REVOKE", "INFO", "BEGIN", "COMMIT", "CANCEL", "BACKUP", "CHECK", "RESTORE", "ACK", "NACK", "COPY",
 ];
 
 /// Values of `$name`, by name.
@@ -238,6 +238,7 @@ impl<'s> Parser<'s> {
             "PRODUCE" => self.produce(),
             "READ" => self.read(),
             "RESET" => self.reset(),
+            "COPY" => self.copy_groups(),
             "ACK" => self.ack().map(Statement::Queue),
             "NACK" => self.nack().map(Statement::Queue),
             "GRANT" => Ok(Statement::Administer(Administration::Grant(self.grant("TO")?))),

@@ -77,6 +77,12 @@ impl Display for Statement {
                 }
                 f.write_str(if reset.preview { " PREVIEW" } else { "" })
             }
+            Self::Copy(copy) => {
+                f.write_str("COPY GROUP ")?;
+                let pairs = copy.pairs.iter();
+                list(f, pairs.map(|(from, to)| format!("{} TO {}", Quoted(from), Quoted(to))))?;
+                f.write_str(if copy.replace { " REPLACE" } else { "" })
+            }
             Self::Info(info) => match info {
                 Info::Store => f.write_str("INFO FOR STORE"),
                 Info::Namespace => f.write_str("INFO FOR NAMESPACE"),

@@ -92,7 +92,7 @@ const define = (done) => form({
     const where = on && ` ON ${parts.length > 1 ? "DATABASE" : "NAMESPACE"} ${parts.map(name).join(".")}`;
     return user && password && `DEFINE USER ${name(user)}${where} ROLE ${role} PASSWORD ${string(password)}`;
   },
-  done: (_, values) => (toast(`${values.user} can sign in`), done()),
+  done: (results, values) => (report(`${values.user} can sign in`, results), done()),
 });
 
 const within = () =>
@@ -120,7 +120,7 @@ export const changePassword = (user) => form({
   },
 });
 
-/** Confirms a GRANT or a REVOKE, with the store's note if it has one. */
+/** Confirms a change, with the store's note if it has one. */
 function report(what, results) {
   const note = results.at(-1)?.value?.note;
   if (note) toast(`${what}. ${note}`, "warning");
@@ -159,5 +159,8 @@ const drop = (user, done) => confirm({
   text: "Ends its connections and sessions at once.",
   submit: "Drop the user",
   script: `DROP USER ${name(user.name)}`,
-  done,
+  done(results) {
+    if (results.at(-1)?.value?.note) report("Dropped", results);
+    done();
+  },
 });

@@ -40,6 +40,7 @@ fn consistency(statement: &Statement, permissions: &StatementPermissions<'_>) ->
                 && may_read(permissions, &queue.topic, queue.partition, Some(&queue.group))
         }
         Statement::Reset(_)
+        | Statement::Copy(_)
         | Statement::Declare(_)
         | Statement::Administer(_)
         | Statement::Backup(_)

@@ -304,7 +304,11 @@ impl GroupDirectory {
     }
 
     /// Requests the group's description from its coordinator. `None` if the group does not exist.
-    async fn describe(&self, group: &str, group_scope: Scope) -> Result<Option<GroupDescription>, ErrorKind> {
+    pub(super) async fn describe(
+        &self,
+        group: &str,
+        group_scope: Scope,
+    ) -> Result<Option<GroupDescription>, ErrorKind> {
         let address = GroupAddress::new(group, group_scope);
         retry_without_leader(&self.broker, || async {
             match self.coordinator.describe_anywhere(&address).await {

@@ -1,6 +1,8 @@
 //! Parses statements that read or append messages, or that reset a reader's committed offsets.
 
-use super::super::ast::{Filter, PointInTime, Produce, Read, ReadStart, ResetGroup, ResetTarget, Statement};
+use super::super::ast::{
+    CopyGroups, Filter, PointInTime, Produce, Read, ReadStart, ResetGroup, ResetTarget, Statement,
+};
 use super::super::error::{Error, ErrorKind};
 use super::super::value::{Object, Value};
 use super::budget::{ScriptSize, VALUES_PER_OBJECT};
@@ -201,6 +203,25 @@ impl Parser<'_> {
             to,
             preview: self.eat("PREVIEW")?,
         }))
+    }
+
+    pub(super) fn copy_groups(&mut self) -> Result<Statement, Error> {
+        self.expect("GROUP")?;
+        let mut count = 0;
+        let pairs = self.list(|parser| {
+            let from = parser.string()?;
+            count += 1;
+            if count > CopyGroups::MAX_PAIRS {
+                let most = CopyGroups::MAX_PAIRS;
+                return Err(parser.invalid(format!(
+                    "COPY GROUP takes at most {most} groups; use several statements"
+                )));
+            }
+            parser.expect("TO")?;
+            Ok((from, parser.string()?))
+        })?;
+        let replace = self.eat("REPLACE")?;
+        Ok(Statement::Copy(CopyGroups { pairs, replace }))
     }
 
     /// Parses the name of a reader, which must not be empty.

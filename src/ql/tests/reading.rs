@@ -80,6 +80,10 @@ fn statements_print_in_their_full_form() {
         ),
         ("PRODUCE INTO t { key: NONE, headers: {} }", "PRODUCE INTO t {}"),
         (
+            "copy group 'a' to 'b','c' to 'd' replace",
+            "COPY GROUP 'a' TO 'b', 'c' TO 'd' REPLACE",
+        ),
+        (
             "reset group 'billing' on shop.orders.payments to time 2h preview",
             "RESET GROUP 'billing' ON shop.orders.payments TO TIME 2h PREVIEW",
         ),
