@@ -71,15 +71,17 @@ impl Verdict {
         match status {
             200..=299 => Self::Accepted { run },
             409 | 425 => Self::Busy(failure),
-            408 | 429 | 502..=504 => Self::Unavailable(failure),
+            429 | 503 => Self::Unavailable(failure),
             // Some services report rate limiting as 403 with `Retry-After`.
             403 if retry_after.is_some() => Self::Unavailable(failure),
             401 | 403 | 404 | 405 | 407 | 410 | 421 => Self::Misconfigured(failure),
             // These statuses concern the form of the request, which is the same for all records.
             402 | 406 | 411 | 414 | 415 | 417 | 426 | 428 | 431 => Self::Misconfigured(failure),
+            408 | 500..=599 if retry_after.is_some() => Self::Unavailable(failure),
+            // A gateway sends 408, 502 or 504 during an outage, but also if one record hangs or crashes the handler.
+            408 | 500..=599 => Self::Failed(failure),
+            400..=499 if retry_after.is_some() => Self::Busy(failure),
             400..=499 => Self::Refused(failure),
-            500..=599 if retry_after.is_some() => Self::Unavailable(failure),
-            500..=599 => Self::Failed(failure),
             // Redirects are not followed, so that records never go to another address without the operator's knowledge.
             _ => Self::Misconfigured(failure),
         }
@@ -157,8 +159,8 @@ mod tests {
             (&[200, 201, 202, 204], "accepted"),
             (&[400, 413, 418, 422, 451], "refused"),
             (&[409, 425], "busy"),
-            (&[500, 501, 599], "failed"),
-            (&[408, 429, 502, 503, 504], "unavailable"),
+            (&[408, 500, 501, 502, 504, 599], "failed"),
+            (&[429, 503], "unavailable"),
             (
                 &[301, 302, 307, 308, 401, 403, 404, 405, 406, 407, 410, 415, 421],
                 "misconfigured",

@@ -204,7 +204,8 @@ impl Dispatcher {
         if let Some(failure) = verdict.failure() {
             note(&mut item, failure);
             partition.failed_keys.insert(item.queue);
-            partition.needs_other_key = self.work.dead_letters.is_some() && !matches!(verdict, Verdict::Unavailable(_));
+            let may_count = !matches!(verdict, Verdict::Unavailable(_)) && failure.retry_after.is_none();
+            partition.needs_other_key = self.work.dead_letters.is_some() && may_count;
         }
         match &verdict {
             Verdict::Accepted { .. } => {
@@ -309,7 +310,8 @@ impl Dispatcher {
 
     /// Handles a failed delivery for which the record itself may be at fault. Retries the record, or gives it up after
     /// `retry.attempts` attempts if there is a dead-letter topic. An attempt counts only if other records have shown
-    /// that the handler works since this record's last failure (see `Evidence::has_worked_since`).
+    /// that the handler works since this record's last failure (see `Evidence::has_worked_since`). A response with
+    /// `Retry-After` never counts.
     fn retry_or_give_up(&mut self, mut item: Item, failure: &Failure, partition: &mut Partition) {
         let is_outage = self.breaker.open().is_some();
         // Do not update the record's failure time (`failed_at`) on every retry. The record can be blamed only once the
@@ -318,7 +320,7 @@ impl Dispatcher {
         if item.failed_at.is_none() || item.was_overtaken || is_outage {
             item.failed_at = Some(self.evidence.fail(Instant::now()));
         }
-        if item.is_suspect && !is_outage {
+        if item.is_suspect && !is_outage && failure.retry_after.is_none() {
             let ledger = &mut partition.ledger;
             let offset = item.record.offset;
             // The record's first failure was not counted, because the handler might have been at fault. This failure

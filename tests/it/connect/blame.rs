@@ -151,3 +151,59 @@ fn a_run_that_flaps_costs_no_record() {
 fn a_run_that_sheds_a_share_of_its_requests_costs_no_record() {
     costs_no_record("shedding", 5, |n| [202, 403, 429, 202, 500, 503][n % 6]);
 }
+
+#[test]
+#[ignore = "slow"]
+fn an_outage_behind_a_gateway_costs_no_record() {
+    costs_no_record("gateway", 1, |n| if (100..200).contains(&n) { 504 } else { 202 });
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_record_that_always_fails_behind_a_gateway_uses_up_its_attempts() {
+    let broker = Broker::start();
+    let topic = broker.topic("hanging", 1);
+    let dead = broker.topic("hanging_dead", 1);
+    let statuses = [408, 502, 504];
+    broker.produce(&topic, records(statuses.len()));
+    let run = Run::judging(move |event| {
+        let value = event["data"]["value"].as_u64().expect("a number");
+        Reply::Status(*statuses.get(value as usize).unwrap_or(&202))
+    });
+    let connector = Connector::start(&broker, "hanging", &file(&topic, &run.url, &dead));
+    produce_until_dead(&broker, &topic, &connector, statuses.len());
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_request_to_retry_later_uses_up_no_attempt() {
+    use Reply::{RetryAfter, Status};
+    const REPLIES: [Reply; 5] = [
+        Status(429),
+        Status(503),
+        RetryAfter(409),
+        RetryAfter(413),
+        RetryAfter(504),
+    ];
+    static ATTEMPTS: [AtomicUsize; 5] = [const { AtomicUsize::new(0) }; 5];
+    let broker = Broker::start();
+    let topic = broker.topic("later", 1);
+    let dead = broker.topic("later_dead", 1);
+    broker.produce(&topic, records(REPLIES.len()));
+    let run = Run::judging(|event| {
+        let value = event["data"]["value"].as_u64().expect("a number") as usize;
+        let Some(reply) = REPLIES.get(value) else {
+            return Status(202);
+        };
+        ATTEMPTS[value].fetch_add(1, Ordering::Relaxed);
+        *reply
+    });
+    let connector = Connector::start(&broker, "later", &file(&topic, &run.url, &dead));
+    connector.wait("it runs", |_| true);
+    let mut good = records(usize::MAX).skip(10_000);
+    until("each record is retried beyond the limit", || {
+        broker.produce(&topic, good.next());
+        assert_eq!(connector.metric(DEAD_LETTERS), 0.0);
+        ATTEMPTS.iter().all(|count| count.load(Ordering::Relaxed) > 8)
+    });
+}

@@ -17,6 +17,8 @@ use tokio::runtime::Runtime;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reply {
     Status(u16),
+    /// This status, with `Retry-After: 0`.
+    RetryAfter(u16),
     Reset,
     /// Responds after the connector's timeout.
     Late,
@@ -149,6 +151,9 @@ async fn take(State(shared): State<Arc<Shared>>, headers: HeaderMap, body: Bytes
     }
     let mut book = shared.book.lock().expect("no panic");
     *book.busy.entry(key.clone()).or_default() -= 1;
+    if let Reply::RetryAfter(status) = reply {
+        return (StatusCode::from_u16(status).expect("a status"), [("retry-after", "0")]).into_response();
+    }
     let Reply::Status(status) = reply else {
         drop(book);
         // A panic closes the connection, like a crash of the run.

@@ -190,7 +190,7 @@ fn records_that_keep_failing_hold_up_no_other_key() {
     let topic = broker.topic("failing", 1);
     let run = Run::judging(|event| match event["data"]["value"].as_i64() {
         Some(..80) => Reply::Status(500),
-        Some(..100) => Reply::Status(504),
+        Some(..100) => Reply::Status(503),
         _ => Reply::Status(202),
     });
     // If each of them doubled the pause between probes, the last record would wait for hours.
