@@ -1,14 +1,14 @@
-//! The content of dead letters. If a record is too large for the dead-letter topic, its dead letter only says where the
-//! record is.
+//! The content of dead letters. If a record is too large for the dead-letter topic, or has been deleted, its dead
+//! letter has only the record's position.
 
 use crate::DeadLetterWriter;
 use broker::AppendBatch;
-use broker::queues::{QueueError, QueueRecord, RecordState, Records};
+use broker::queues::{FoundRecords, QueueError, QueueRecord, RecordState, Span};
 use cluster::catalog::{CatalogState, GroupSetting, Queue, Topic};
 use ql::exec::{record_memory, record_value};
 use ql::json::{Document, TYPES_HEADER};
 use ql::{MessagePosition, Object};
-use record::{BatchBuilder, BatchHeader, BuildError, NewRecord};
+use record::{BatchBuilder, BatchHeader, BuildError, NewRecord, Offset};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use storage::ids::PartitionId;
@@ -43,6 +43,30 @@ enum Layout {
     /// A TessariQL message that describes the failed record. It names the record's partition if `has_partition`, which
     /// is set for source topics with several partitions.
     Message { has_partition: bool },
+}
+
+/// A record that needs a dead letter.
+struct FailedRecord<'a> {
+    offset: Offset,
+    span: Span,
+    /// `None` if the record has been deleted from the log.
+    content: Option<QueueRecord<'a>>,
+}
+
+/// The records of `spans` that `found` reports as deleted, in ascending order.
+fn deleted_records(found: &FoundRecords, spans: &[Span]) -> impl Iterator<Item = FailedRecord<'static>> {
+    let offsets = found
+        .runs
+        .iter()
+        .filter(|run| run.is_gone)
+        .flat_map(|run| run.offsets());
+    offsets.filter_map(|offset| {
+        Some(FailedRecord {
+            offset: Offset(offset),
+            span: *spans.get(spans.partition_point(|span| span.end <= offset))?,
+            content: None,
+        })
+    })
 }
 
 impl DeadLetterFormat {
@@ -84,24 +108,45 @@ impl DeadLetterFormat {
         }
     }
 
-    /// Encodes dead letters for as many records of `found` as fit into one batch. This can take long.
+    /// Encodes dead letters for as many records of `found` as fit into one batch. `found` is the result of reading
+    /// `spans`. This can take long.
     ///
     /// Returns the batch, or `None` if no record was encoded. Also returns the offset of the first record that did not
     /// fit, or `i64::MAX` if all records fit.
-    pub fn encode(&self, found: &Records) -> Result<(Option<AppendBatch>, i64), QueueError> {
+    pub fn encode(&self, found: &FoundRecords, spans: &[Span]) -> Result<(Option<AppendBatch>, i64), QueueError> {
         let mut builder = BatchBuilder::new().append_time(self.now_ms);
         if matches!(self.layout, Layout::Message { .. }) {
             builder = builder.attributes(BatchHeader::DOCUMENTS);
         }
-        let rest = found.visit(|record| {
-            let pushed = match self.layout {
-                _ if builder.uncompressed_len() >= BATCH_BYTES => return ControlFlow::Break(()),
-                Layout::Share { copies_record } => self.push_record(&mut builder, &record, copies_record),
-                Layout::Message { has_partition } => self.push_message(&mut builder, &record, has_partition),
+        let mut end = i64::MAX;
+        let mut push = |failed: FailedRecord<'_>| {
+            let is_pushed = match self.layout {
+                _ if builder.uncompressed_len() >= BATCH_BYTES => false,
+                Layout::Share { copies_record } => self.push_record(&mut builder, &failed, copies_record).is_ok(),
+                Layout::Message { has_partition } => self.push_message(&mut builder, &failed, has_partition).is_ok(),
             };
-            pushed.map_or(ControlFlow::Break(()), ControlFlow::Continue)
+            if is_pushed {
+                return ControlFlow::Continue(());
+            }
+            end = failed.offset.0;
+            ControlFlow::Break(())
+        };
+        let mut deleted = deleted_records(found, spans).peekable();
+        let rest = found.records.visit(|stored| {
+            let offset = stored.record.offset;
+            while let Some(earlier) = deleted.next_if(|failed| failed.offset < offset) {
+                push(earlier)?;
+            }
+            push(FailedRecord {
+                offset,
+                span: stored.span,
+                content: Some(stored),
+            })
         })?;
-        let end = rest.first().map_or(i64::MAX, |rest| rest.start);
+        if rest.is_empty() {
+            // If the batch fills up, `push` sets `end`.
+            let _ = deleted.try_for_each(push);
+        }
         if builder.count() == 0 {
             return Ok((None, end));
         }
@@ -124,27 +169,30 @@ impl DeadLetterFormat {
     fn push_record(
         &self,
         builder: &mut BatchBuilder,
-        found: &QueueRecord<'_>,
+        failed: &FailedRecord<'_>,
         copies_record: bool,
     ) -> Result<(), BuildError> {
-        let record = found.record;
-        let cause = match found.span.state() {
+        let (key, value) = failed
+            .content
+            .as_ref()
+            .map_or((None, None), |found| (found.record.key, found.record.value));
+        let cause = match failed.span.state() {
             RecordState::Rejected => "Offset rejected by client.",
             _ => "Offset delivery count exceeded the threshold.",
         };
         let headers = [
             ("__dlq.errors.topic", self.source.clone()),
             ("__dlq.errors.partition", self.partition.to_string()),
-            ("__dlq.errors.offset", record.offset.to_string()),
+            ("__dlq.errors.offset", failed.offset.to_string()),
             ("__dlq.errors.group", self.group.to_string()),
-            ("__dlq.errors.delivery.count", found.span.deliveries.to_string()),
+            ("__dlq.errors.delivery.count", failed.span.deliveries.to_string()),
             ("__dlq.errors.message", cause.to_owned()),
         ];
-        let bytes: usize = [record.key, record.value].into_iter().flatten().map(<[u8]>::len).sum();
+        let bytes: usize = [key, value].into_iter().flatten().map(<[u8]>::len).sum();
         let is_copied = copies_record && self.stays_in_database && bytes <= self.max_bytes;
         builder.push(NewRecord {
-            key: record.key.filter(|_| is_copied),
-            value: record.value.filter(|_| is_copied),
+            key: key.filter(|_| is_copied),
+            value: value.filter(|_| is_copied),
             headers: &headers.each_ref().map(|(name, value)| (*name, Some(value.as_bytes()))),
             ..NewRecord::default()
         })
@@ -153,18 +201,21 @@ impl DeadLetterFormat {
     fn push_message(
         &self,
         builder: &mut BatchBuilder,
-        found: &QueueRecord<'_>,
+        failed: &FailedRecord<'_>,
         has_partition: bool,
     ) -> Result<(), BuildError> {
         let mut reference = Object::from([
-            ("deliveries".to_owned(), found.span.deliveries.into()),
+            ("deliveries".to_owned(), failed.span.deliveries.into()),
             ("group".to_owned(), (*self.group).into()),
-            ("position".to_owned(), MessagePosition::of(found.record.offset).into()),
+            ("position".to_owned(), MessagePosition::of(failed.offset).into()),
             ("topic".to_owned(), self.source.as_str().into()),
         ]);
         reference.extend(has_partition.then(|| ("partition".to_owned(), self.partition.into())));
         let mut whole = reference.clone();
-        if self.stays_in_database && record_memory(&found.record, &found.header) <= MAX_DECODED_BYTES {
+        if let Some(found) = &failed.content
+            && self.stays_in_database
+            && record_memory(&found.record, &found.header) <= MAX_DECODED_BYTES
+        {
             whole.insert("value".to_owned(), record_value(&found.record, &found.header));
         }
         let document = Document::encode(&whole, &[], self.max_bytes)

@@ -140,8 +140,7 @@ impl DeadLetterWriter {
     }
 
     /// Appends one batch of dead letters for a partition's records that were rejected or have used up their deliveries,
-    /// lowest offsets first. Returns the offsets that can now be archived. These include the offsets of records that
-    /// got no dead letter because they were already deleted from the log.
+    /// lowest offsets first. Returns the offsets that can now be archived.
     async fn write(
         &self,
         target: QueuePartition,
@@ -155,9 +154,10 @@ impl DeadLetterWriter {
         if self.auth.quotas.admit_database(payer).is_err() {
             return Err(DeadLetterError::AboveQuota);
         }
-        let found = queues.read(target, queues.dead_records(target)?, READ_BYTES).await?;
-        let runs = found.runs;
-        let encoded = storage::threads::blocking(move || format.encode(&found.records)).await;
+        let spans = queues.dead_records(target)?;
+        let found = queues.read(target, spans.clone(), READ_BYTES).await?;
+        let runs = found.runs.clone();
+        let encoded = storage::threads::blocking(move || format.encode(&found, &spans)).await;
         let (batch, end) = encoded.map_err(|_| QueueError::Unreadable)??;
         if let Some(batch) = batch {
             let bytes = batch.bytes.len();

@@ -87,7 +87,7 @@ impl Port {
     }
 }
 
-fn configure(node: &Process, name: &'static str, value: impl ToString) {
+pub fn configure(node: &Process, name: &'static str, value: impl ToString) {
     let config = AlterableConfig::default()
         .with_name(name.into())
         .with_value(Some(value.to_string().into()));

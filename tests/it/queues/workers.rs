@@ -1,6 +1,6 @@
 //! What workers may expect on each port that can express it.
 
-use super::ports::{Port, TOPIC, settle};
+use super::ports::{Port, TOPIC, configure, settle};
 use crate::resp::wire::{Wire, ids};
 use crate::support::scripts::{assert_fails, assert_says, until_says};
 use harness::cluster::{Cluster, alone};
@@ -46,6 +46,40 @@ fn only_the_job_that_kills_its_worker_becomes_a_dead_letter() {
             }
             assert_eq!(done, Vec::from_iter(2..=10), "{port:?}, {deliveries} deliveries");
             assert_says(&node, "INFO FOR QUEUES", "dead_letters: 1,");
+        }
+    }
+}
+
+#[test]
+fn a_job_that_is_trimmed_while_held_gets_the_dead_letter_that_is_counted() {
+    const DEAD: &str = "shop.orders.dead";
+    for port in Port::ALL {
+        let node = node_with(10, &[]);
+        node.script(&format!("DEFINE TOPIC {DEAD}"));
+        if port == Port::Kafka {
+            port.define(&node, 2, 100);
+            configure(&node, "errors.deadletterqueue.topic.name", DEAD);
+        } else {
+            let rules = format!("ACK DEADLINE 1h DELIVERIES 2 IN FLIGHT 100 DEAD LETTER TO {DEAD}");
+            node.script(&format!("DEFINE GROUP 'g' ON TOPIC {TOPIC} {rules}"));
+        }
+        let mut worker = port.worker(&node, 0);
+        for is_last_delivery in [false, true] {
+            let mut jobs = Vec::new();
+            until("the worker holds all jobs", || {
+                jobs.extend(worker.take(10, 1));
+                jobs.len() == 10
+            });
+            if is_last_delivery {
+                assert_eq!(Wire::connect(node.resp).ask(&["XTRIM", TOPIC, "MAXLEN", "3"]), ":7");
+            }
+            worker.release(&jobs);
+        }
+        until_says(&node, "INFO FOR QUEUES", " dead_letters: 10,");
+        let stored = node.script(&format!("READ FROM {DEAD} LIMIT 100"));
+        assert_eq!(stored.lines().count(), 10, "{port:?}: {stored}");
+        if port != Port::Kafka {
+            assert_eq!(stored.matches("{ n: 1 }").count(), 3, "{stored}");
         }
     }
 }
