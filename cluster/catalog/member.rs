@@ -137,6 +137,11 @@ pub struct Member {
 }
 
 impl Member {
+    /// What messages call the member: its name, or else its peer address. A single node needs neither.
+    pub fn label(&self) -> Option<&str> {
+        self.name.as_deref().or(self.at.as_deref())
+    }
+
     /// The declared address of a Kafka listener. `None` selects the unnamed listener.
     pub fn declared_kafka(&self, listener: Option<&str>) -> &KafkaAddress {
         match listener {
@@ -246,6 +251,9 @@ pub enum MemberCommand {
     NodeRoles { node: NodeId, roles: Roles },
     /// Stores the addresses that a node reports about itself.
     ReportAddresses { node: NodeId, addresses: ReportedAddresses },
+    /// Sets the peer address of the store's first node, unless it has one. The member keeps having no name, so that
+    /// `Define` can still declare it. Needs store version 2.
+    RecordPeerAddress { node: NodeId, at: String },
     /// Records in the catalog that `node`, which was found at a member's address, now serves as that member.
     Bind { broker: BrokerId, node: NodeId },
     /// Detaches a member from its node, whose disk was lost. That node id is banned for ever, and the member waits for

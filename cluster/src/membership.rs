@@ -30,6 +30,7 @@ mod identity;
 mod in_sync;
 mod listen;
 mod overview;
+mod own_address;
 mod placement;
 mod progress;
 mod proposals;

@@ -40,7 +40,7 @@ impl Backup {
             .catalog()
             .view()
             .member(node)
-            .and_then(|member| member.name.clone());
+            .and_then(|member| member.label().map(str::to_owned));
         name.map_or_else(|| "the node".to_owned(), |name| format!("member {name}"))
     }
 

@@ -45,7 +45,8 @@ impl NotReadyReason {
         }
     }
 
-    fn text(&self) -> String {
+    /// The reason, as `/ready` reports it.
+    pub fn text(&self) -> String {
         match &*self.0.lock() {
             Some(reason) => format!("the node is starting: {reason}"),
             None => "the node is starting".to_owned(),

@@ -6,7 +6,7 @@
 //! - Members with the same address, such as that of a load balancer, appear as one broker while any of them is alive.
 //! - A single member without a configured address is reported at the address that the client connected to.
 //! - A member without an address (`KAFKA NONE`) still leads and coordinates. Clients see another member as its
-//!   stand-in, which forwards their requests.
+//!   stand-in, which forwards their requests. The same holds for a member that waits to open its client ports.
 //!
 //! These rules apply to each [`Listener`] separately.
 
@@ -102,6 +102,9 @@ impl Brokers {
                 self.aliases.push(own);
             } else {
                 self.listed.push(own);
+            }
+            if self.members.starting.contains(&node) {
+                continue;
             }
             self.at_address.insert(node, broker);
             if self.members.no_majority.is_some() || !self.members.unreachable.contains(&node) {

@@ -107,6 +107,7 @@ impl Node {
         );
         let membership = store.links.as_ref().map(|links| links.membership.clone());
         if let Some(membership) = &membership {
+            load.set_starting(Some(reason.clone()));
             membership.report_load(load.source());
         }
         let engine = Engine::new(broker.clone(), auth.clone(), groups.clone(), settings)

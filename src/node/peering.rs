@@ -54,6 +54,8 @@ pub struct PeerPort {
     pub transport: Transport,
     /// The value of `--cluster-members`.
     pub seeds: Vec<String>,
+    /// The addresses at which other members might reach this port, best first.
+    pub own_addresses: Vec<String>,
     /// The node's addresses for clients.
     pub announcement: ReportedAddresses,
     /// The id of another store that regards this node as its member, although this node runs an empty store of its own.
@@ -81,11 +83,18 @@ impl PeerPort {
         };
         let certificate = MemberCertificate::open(credential, key, ca)?;
         let listener = bind(address).await?.into_std()?;
+        let number = listener.local_addr()?.port();
+        let mut own_addresses = config.cluster_members.clone();
+        own_addresses.push(address.clone());
+        let path = credential.clone();
+        let hosts = storage::threads::blocking(move || tls::certified_hosts(&path)).await?;
+        own_addresses.extend(hosts.iter().map(|host| format!("{host}:{number}")));
         let transport = certificate.transport();
         let port = Self {
             listen: Arc::new(move |server| Ok(server.serve(TcpListener::from_std(listener.try_clone()?)?, &transport))),
             transport: certificate.transport(),
             seeds: config.cluster_members.clone(),
+            own_addresses,
             announcement,
             claimed,
             tenures,
@@ -148,7 +157,8 @@ impl Peering {
     /// Prepares the connections to other members. `adopted` is the id of the store that the data directory has joined,
     /// if any.
     pub fn new(port: &PeerPort, node: NodeId, adopted: Option<Uuid>) -> Self {
-        Self::of(port, node, Identity::new(node, adopted).with_seeds(&port.seeds))
+        let identity = Identity::new(node, adopted).with_seeds(&port.seeds);
+        Self::of(port, node, identity.with_own_addresses(&port.own_addresses))
     }
 
     fn of(port: &PeerPort, node: NodeId, identity: Identity) -> Self {

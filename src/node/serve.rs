@@ -103,6 +103,7 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
             .map(|certificate| ("members", certificate.expiry())),
     ];
     node.load.set_certificates(expiries.into_iter().flatten().collect());
+    node.load.set_starting(None);
     let ready = watch::Sender::new(false);
     let servers = ports.serve(config, &node, &ready)?;
     let mut tasks = JoinSet::new();

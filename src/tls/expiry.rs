@@ -33,10 +33,14 @@ impl Expiry {
     }
 }
 
+/// The encoded fields of a DER sequence.
+pub(super) fn fields(der: &[u8]) -> Option<Vec<Vec<u8>>> {
+    yasna::parse_der(der, |reader| reader.collect_sequence_of(|field| field.read_der())).ok()
+}
+
 /// The end of a certificate's validity (RFC 5280, section 4.1), in seconds since the epoch.
 fn not_after(certificate: &[u8]) -> Option<i64> {
     const VERSION_TAG: u8 = 0xa0;
-    let fields = |der: &[u8]| yasna::parse_der(der, |reader| reader.collect_sequence_of(|field| field.read_der())).ok();
     let signed = fields(fields(certificate)?.first()?)?;
     // Find the certificate's validity period. It follows the optional version, the serial number, the signature
     // algorithm and the issuer.

@@ -12,6 +12,7 @@
 mod acceptor;
 mod certificates;
 mod expiry;
+mod hosts;
 pub mod issue;
 mod stream;
 
@@ -21,6 +22,7 @@ mod tests;
 pub use acceptor::{AcceptError, Acceptor, send_close_notify, speaks_tls};
 pub use certificates::{CertificateError, CertificatePaths, MAX_FILE_BYTES};
 pub use expiry::Expiry;
+pub use hosts::certified_hosts;
 pub use stream::{ClientStream, SimulatedStream};
 
 use certificates::{Certificates, FromFiles, Reload};

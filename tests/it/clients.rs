@@ -6,6 +6,7 @@
 //! * [`stock`]: produces and consumes with each of the clients;
 //! * [`stored`]: the stored batches of a partition.
 
+mod as_typed;
 pub(crate) mod authentication;
 mod consumer_protocol;
 pub(crate) mod ecosystem;

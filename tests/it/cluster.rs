@@ -7,6 +7,7 @@ mod chaos;
 mod clocks;
 mod coordinator_changes;
 mod failover;
+mod first_member;
 mod follower_reads;
 mod formation;
 mod forwarding;

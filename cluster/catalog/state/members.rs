@@ -80,6 +80,9 @@ impl CatalogState {
             }
             MemberCommand::NodeRoles { node, roles } => self.change_roles(existing(self.member(node), node)?, roles)?,
             MemberCommand::ReportAddresses { node, addresses } => self.member_mut(node)?.reported = addresses,
+            MemberCommand::RecordPeerAddress { node, at } => {
+                self.member_mut(node)?.at.get_or_insert(checked_address(at)?);
+            }
             MemberCommand::Bind { broker, node } => self.bind(broker, node)?,
             MemberCommand::Unbind { broker, node } => {
                 let member = self.member_mut(node)?;

@@ -14,6 +14,7 @@
 //! A node that lost its disk has forgotten its votes, so it must never return under its old id.
 
 use super::gossip::{ClusterView, Gossip};
+use super::own_address;
 use super::redundancy::{self, Loss};
 use super::run::StoreHandles;
 use crate::catalog::{CatalogCommand, CatalogState, Member, MemberCommand, MemberPhase};
@@ -35,6 +36,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 #[derive(Clone)]
 pub(super) struct Adoptions {
     gossip: Gossip,
+    /// The addresses that may be this node's own, best first.
+    own_addresses: Arc<[String]>,
     known: Arc<Mutex<AdoptionState>>,
 }
 
@@ -183,9 +186,13 @@ async fn check_inherited_address(store: &StoreHandles, state: &CatalogState, mem
 }
 
 impl Adoptions {
-    pub fn new(gossip: Gossip) -> Self {
+    pub fn new(gossip: Gossip, own_addresses: Arc<[String]>) -> Self {
         let known = Arc::default();
-        Self { gossip, known }
+        Self {
+            gossip,
+            own_addresses,
+            known,
+        }
     }
 
     /// The nodes that were contacted at a member's address, and were found to belong to this store.
@@ -265,6 +272,7 @@ impl Adoptions {
                 return Ok(());
             }
             Finding::Adopt(node) => {
+                own_address::record(store, &self.own_addresses, at).await?;
                 tracing::info!(%node, at, "adopting a node into the store");
                 let adopted = store.peers.adopt(at, &greeting, id).await;
                 return adopted.map_err(|error| error.to_string());

@@ -36,6 +36,8 @@ pub struct Identity {
     pub(super) gossip: Gossip,
     /// Addresses at which to search for members, in addition to the declared addresses.
     pub(super) seeds: Arc<[String]>,
+    /// See [`Self::with_own_addresses`].
+    pub(super) own_addresses: Arc<[String]>,
     /// The members' peer addresses, as declared in the catalog.
     pub(super) declared: Arc<Mutex<BTreeMap<NodeId, String>>>,
     /// The members that were found at an address other than their declared one, with the address where they were found.
@@ -56,6 +58,7 @@ impl Identity {
             expected: Arc::default(),
             gossip: Gossip::default(),
             seeds: Arc::default(),
+            own_addresses: Arc::default(),
             declared: Arc::default(),
             moved: watch::Sender::default(),
         };
@@ -80,6 +83,12 @@ impl Identity {
     pub fn with_seeds(self, seeds: &[String]) -> Self {
         let seeds = seeds.into();
         Self { seeds, ..self }
+    }
+
+    /// Sets the addresses that may be this node's own, best first. They are tried if the catalog has no address for it.
+    pub fn with_own_addresses(self, candidates: &[String]) -> Self {
+        let own_addresses = candidates.into();
+        Self { own_addresses, ..self }
     }
 
     /// The status of this node in its store.

@@ -33,6 +33,8 @@ pub enum MemberState {
 pub struct Overview {
     pub member: Arc<Member>,
     pub state: MemberState,
+    /// Why the member serves no clients, although it sends status reports.
+    pub not_ready: Option<String>,
     /// The largest number of log entries that the member lacks in any range.
     pub lag: u64,
     /// The number of ranges that the member leads, including the system range.
@@ -71,6 +73,10 @@ pub(super) fn overview(state: &CatalogState, me: NodeId, seen: &ClusterView) -> 
         bytes: Some(voting_ranges(member).map(|report| report.usage.bytes).sum()),
         member: member.clone(),
         state: member_state(state, member, me, seen, &wanted),
+        not_ready: member
+            .node
+            .filter(|node| *node != me)
+            .and_then(|node| not_ready(seen, node)),
         lag: member.node.and_then(lags).unwrap_or(0),
         leading: member.node.map_or(0, |node| seen.led(node)),
         load: member.node.and_then(|node| seen.load(node).cloned()),
@@ -84,6 +90,16 @@ pub(super) fn overview(state: &CatalogState, me: NodeId, seen: &ClusterView) -> 
         lone.led_partitions = ranges().map(|row| u64::from(row.partitions)).sum();
     }
     all
+}
+
+fn not_ready(seen: &ClusterView, node: NodeId) -> Option<String> {
+    let report = seen.recent(node)?;
+    match &report.load {
+        _ if report.stopping => Some("the node is stopping".to_owned()),
+        Some(load) => load.starting.clone(),
+        // A node reports no load until it has the current catalog.
+        None => Some("the node is starting".to_owned()),
+    }
 }
 
 fn member_state(state: &CatalogState, member: &Member, me: NodeId, seen: &ClusterView, wanted: &Wanted) -> MemberState {

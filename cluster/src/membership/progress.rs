@@ -75,7 +75,7 @@ fn operations(state: &CatalogState, me: NodeId, seen: &ClusterView) -> BTreeMap<
     }
     for observed in overview(state, me, seen) {
         let Some(node) = observed.member.node else {
-            let name = observed.member.name.clone().unwrap_or_default();
+            let name = observed.member.label().unwrap_or_default().to_owned();
             operations.insert(Operation::Join(name), Progress::default());
             continue;
         };

@@ -91,7 +91,7 @@ impl Membership {
     pub fn new(identity: Identity, reported: ReportedAddresses) -> Self {
         let membership = Self {
             inner: Arc::new(Inner {
-                adoptions: Adoptions::new(identity.gossip.clone()),
+                adoptions: Adoptions::new(identity.gossip.clone(), identity.own_addresses.clone()),
                 gossip: identity.gossip.clone(),
                 identity,
                 reported,

@@ -49,9 +49,11 @@ pub(super) fn status(
         .reports
         .iter()
         .map(|(node, report)| (*node, (report.catalog.version, report.clock_ms)));
+    let is_starting = |node: &NodeId| *node != me && seen.load(*node).is_some_and(|load| load.starting.is_some());
     let is_full = |node: &NodeId| seen.disk(*node) == DiskState::Full;
     MemberStatus {
         unreachable: state.members().filter_map(|m| m.node).filter(is_unreachable).collect(),
+        starting: seen.live.iter().copied().filter(is_starting).collect(),
         in_sync: Some(in_sync.collect()),
         no_majority: no_majority(state, &catalog_voters, is_connected),
         cut_off: cut_off.unwrap_or_default(),

@@ -12,6 +12,8 @@ pub struct MemberStatus {
     /// The members that count as unreachable. A member is unreachable if its process has ended, if it is cut off from
     /// the majority, or if neither this node nor any range's leader can reach it.
     pub unreachable: BTreeSet<NodeId>,
+    /// The other members that have the current catalog, but have not opened their client ports.
+    pub starting: BTreeSet<NodeId>,
     /// Members that this node can't call now, neither directly nor through another member. A member appears here some
     /// seconds before it counts as `unreachable`.
     pub cut_off: BTreeSet<NodeId>,

@@ -123,7 +123,7 @@ function charts(view) {
         const used = 1 - one.load.disk_free / one.load.disk_size;
         const full = one.load.disk_free < 2 * one.load.disk_headroom || used > 0.95;
         const level = full ? "critical" : used > 0.85 ? "warning" : "";
-        return h("li", { key: memberId(one) }, h("span", null, one.name ?? "this node"),
+        return h("li", { key: memberId(one) }, h("span", null, one.name ?? one.at ?? "this node"),
           h("span", { class: `gauge ${level}` }, h("span", { style: { width: `${100 * used}%` } })),
           dim(`${Math.round(used * 100)} % used`));
       }))));
@@ -168,7 +168,7 @@ function furthestBehind(view) {
 }
 
 const details = (one) => h("section", { class: "panel", "aria-label": `Member ${memberId(one)}` },
-  h("h3", null, one.name ?? "this node", " ", status(...memberState(one)),
+  h("h3", null, one.name ?? one.at ?? "this node", " ", status(...memberState(one)),
     h("a", { class: "close", href: "#/overview" }, "Close")),
   one.why && h("p", null, one.why),
   facts(["Kafka clients", one.kafka_at ?? "no address"], ["HTTP", one.http_at ?? one.clients_at ?? "–"],

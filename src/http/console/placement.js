@@ -29,7 +29,8 @@ export function placement(view, members, topics, loads) {
     const id = memberId(one), written = loads.rate(id, (load) => load.appended_bytes);
     const work = level === "ok" && written !== undefined ? `${bytes(written)}/s appended` : " ";
     return h("th", { key: id, scope: "col", class: wanted === id ? "chosen" : null },
-      h("a", { href: address(["overview"], { member: wanted === id ? null : id }) }, one.name ?? "this node"),
+      h("a", { href: address(["overview"], { member: wanted === id ? null : id }) },
+        one.name ?? one.at ?? "this node"),
       status(level, text),
       h("small", null, one.lag > 1000 ? `${count(one.lag)} entries behind` : work));
   };
@@ -61,7 +62,7 @@ function tiles(topic, member) {
   const shown = Math.min(topic.each.length, MOST);
   const words = Object.entries(kinds).filter(([, all]) => all.length).map(([kind, all]) =>
     `${kind === "behind" ? "is behind in" : kind} ${all.join(", ")}`);
-  const label = `${member.name ?? "this node"} ${words.join("; ") || "has no replica"}`;
+  const label = `${member.name ?? member.at ?? "this node"} ${words.join("; ") || "has no replica"}`;
   const viewBox = `0 0 ${across() * SIZE} ${Math.ceil(shown / across()) * SIZE}`;
   return h("svg", { viewBox, role: "img", "aria-label": label }, h("title", null, label),
     Object.entries(kinds).map(([kind, all]) => h("path", { class: kind, d: all.map(tile).join("") })));

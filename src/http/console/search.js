@@ -17,7 +17,7 @@ function places() {
       ({ kind: "group", text: one.name, to: address(["groups", one.name], { in: one.namespace }) })),
     ...(node?.members ?? [])
       .map((one) =>
-        ({ kind: "member", text: one.name ?? "this node",
+        ({ kind: "member", text: one.name ?? one.at ?? "this node",
           to: address(["overview"], { member: one.name ?? one.node }) })),
     ...VIEWS.map(([text, path]) => ({ kind: "view", text, to: address([path]) })),
   ];

@@ -283,7 +283,7 @@ impl Recovery<'_> {
 
         let mut steps = format!("the store begins incarnation {id}, which members of the old one refuse\n");
         for member in state.members() {
-            let Some(name) = &member.name else { continue };
+            let Some(name) = member.label() else { continue };
             if member
                 .node
                 .is_some_and(|node| node != self.node && !lost.contains(&node))

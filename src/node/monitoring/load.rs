@@ -6,6 +6,7 @@ use cluster::catalog::Catalog;
 use cluster::membership::LoadSource;
 use cluster::raft::RangeHost;
 use connections::TrafficMeter;
+use http_api::NotReadyReason;
 use metrics::BrokerMetrics;
 use parking_lot::Mutex;
 use partition_log::Logs;
@@ -40,6 +41,7 @@ pub struct LoadMeter {
     /// The expiry of each TLS certificate, with a label for the ports that use it: `clients` or `members`.
     certificates: Mutex<Vec<(&'static str, Expiry)>>,
     ports: Mutex<Vec<TrafficMeter>>,
+    starting: Mutex<Option<NotReadyReason>>,
     recent: Mutex<RecentAppends>,
 }
 
@@ -96,6 +98,7 @@ impl LoadMeter {
             kafka_flags,
             certificates: Mutex::default(),
             ports: Mutex::default(),
+            starting: Mutex::default(),
             recent: Mutex::new(RecentAppends::new(started)),
         });
         let weak = Arc::downgrade(&meter);
@@ -109,6 +112,11 @@ impl LoadMeter {
             }
         });
         meter
+    }
+
+    /// Sets why the client ports are not open yet, or `None` when they open.
+    pub fn set_starting(&self, reason: Option<NotReadyReason>) {
+        *self.starting.lock() = reason;
     }
 
     /// Registers a client port, so that its traffic is included in the measurements.
@@ -171,6 +179,7 @@ impl LoadMeter {
             scrub_rounds: self.metrics.scrub_rounds.get(),
             scrub_done_bytes,
             scrub_total_bytes,
+            starting: self.starting.lock().as_ref().map(NotReadyReason::text),
             disk_slow: self.host.is_disk_slow(),
             kafka_flags: self.kafka_flags.clone(),
             catalog_lags: self.catalog.lags(),

@@ -4,6 +4,7 @@ mod backups;
 mod links;
 mod placement;
 mod queues;
+mod readiness;
 mod stuck;
 
 use super::super::value::Value;
@@ -77,6 +78,7 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
     let observed = members.observed_members(permissions.state);
     let problems_of = |member: &ObservedMember| member_problems(member, no_majority.is_some());
     let mut members: Vec<Problem> = observed.iter().flat_map(problems_of).collect();
+    members.extend(readiness::readiness_problems(&observed, &broker.routes().members()));
     members.extend(flag_problems(&observed));
     members.extend(observed_problems(permissions.state, &broker.routes().members()));
     members.extend(placement::placement_problems(
@@ -225,8 +227,8 @@ fn late_groups(rows: Vec<GroupRow>, now_ms: i64) -> Vec<Problem> {
 
 fn member_problems(ObservedMember { member, observed, load }: &ObservedMember, no_majority: bool) -> Vec<Problem> {
     // If the store has no declared members, its only node has no name.
-    let name = member.name.as_deref().unwrap_or("this node");
-    let subject = format!("{}{name}", if member.name.is_some() { "member " } else { "" });
+    let name = member.label().unwrap_or("this node");
+    let subject = format!("{}{name}", if member.label().is_some() { "member " } else { "" });
     let mut problems = Vec::new();
     let mut report = |severity, what, advice| problems.push(Problem::new(severity, &subject, what, advice));
     let why = |why: &Option<String>| why.as_ref().map_or_else(String::new, |why| format!(": {why}"));
@@ -265,7 +267,7 @@ fn member_problems(ObservedMember { member, observed, load }: &ObservedMember, n
 fn flag_problems(members: &[ObservedMember]) -> Vec<Problem> {
     let flags: Vec<(&str, &str)> = members
         .iter()
-        .filter_map(|one| Some((one.member.name.as_deref()?, one.load.as_ref()?.kafka_flags.as_deref()?)))
+        .filter_map(|one| Some((one.member.label()?, one.load.as_ref()?.kafka_flags.as_deref()?)))
         .collect();
     let count = |of: &str| flags.iter().filter(|(_, other)| *other == of).count();
     let Some(&(example, usual)) = flags.iter().min_by_key(|(_, of)| Reverse(count(of))) else {
@@ -408,6 +410,7 @@ mod tests {
             let observed = Overview {
                 member: member.clone(),
                 state: state.clone(),
+                not_ready: None,
                 lag: 0,
                 leading: 0,
                 led_partitions: 0,

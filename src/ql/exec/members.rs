@@ -107,7 +107,8 @@ fn describe(ObservedMember { member, observed, load }: &ObservedMember, no_major
         (Some(MemberState::Unreachable(why)), _) => ("unreachable", None, why.as_deref()),
         (Some(MemberState::Draining), _) | (None, MemberPhase::Leaving) => ("draining", None, None),
     };
-    let is_row = member.name.is_some() && member.phase == MemberPhase::Joined;
+    let why = why.or_else(|| observed?.not_ready.as_deref());
+    let is_row = member.at.is_some() && member.phase == MemberPhase::Joined;
     let kafka = match &member.kafka {
         KafkaAddress::Hidden => Value::None,
         // `NULL` means that the member has reported no Kafka address. A member that is deliberately hidden from Kafka
@@ -214,6 +215,7 @@ mod tests {
         state.apply(CatalogCommand::JoinNode { node }).unwrap();
         let member = state.member(node).unwrap().clone();
         let observed = Overview {
+            not_ready: None,
             member: member.clone(),
             state: MemberState::CatchingUp(0),
             lag: 0,

@@ -378,6 +378,21 @@ fn a_member_with_a_first_owner_never_serves_a_store_without_users() {
     (0..2).for_each(|number| drop(cluster.anywhere(&[0], &cluster.row(number))));
     cluster.until_members("both vote", &[0], |info| info.voting() == 2);
     cluster.nodes[1].until_refuses("its store has no users");
+    cluster.wait_for("health gives the reason", &[0], "INFO FOR HEALTH", |health| {
+        health.contains("m1 is not ready") && health.contains("its store has no users")
+    });
+    cluster.anywhere(
+        &[0],
+        "DEFINE NAMESPACE IF NOT EXISTS shop; USE NAMESPACE shop; DEFINE DATABASE IF NOT EXISTS orders; \
+         DEFINE TOPIC IF NOT EXISTS shop.orders.t PARTITIONS 4",
+    );
+    cluster.wait_for("the member leads", &[0], &cluster.topic("t"), |reported| {
+        Cluster::leaders(reported).contains(&node_id(1))
+    });
+    let mut wire = Wire::connect(cluster.nodes[0].kafka);
+    until("no client is sent to its closed port", || {
+        led(&mut wire, "shop.orders.t").iter().all(|(leader, _)| *leader == 1)
+    });
     cluster.verdict(0, "DEFINE USER root ROLE owner PASSWORD 'a long password'");
     cluster.nodes[1].until_ready();
     assert_eq!(cluster.nodes[1].try_script("INFO FOR STORE").0, 401);

@@ -203,6 +203,7 @@ impl Beginning {
             }),
             transport: Transport::Simulated(Arc::new(self.line.clone())),
             seeds: (0..seeds).map(address_of).collect(),
+            own_addresses: Vec::new(),
             announcement: ReportedAddresses {
                 kafka: self.kafka.clone(),
                 ..ReportedAddresses::default()

@@ -50,7 +50,7 @@ fn rack_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
     };
     let mut problems: Vec<Problem> = crowded.into_iter().map(problem).collect();
     let without = holders().filter(|member| member.rack().is_none());
-    problems.extend(without.filter_map(|member| member.name.as_ref()).map(|name| {
+    problems.extend(without.filter_map(|member| member.label()).map(|name| {
         let what = format!("{name} has no rack, but other members have one");
         let advice = "Start it with --rack, or set one with ALTER REPLICA .. RACK.";
         Problem::new(WARNING, &format!("member {name}"), what, advice)
