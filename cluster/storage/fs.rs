@@ -15,6 +15,7 @@
 //! A [`VolumeSync`] syncs all files and directories. After an error of any sync, earlier writes may be lost even though
 //! they can still be read. Callers then stop writing for good and never retry the sync.
 
+mod descriptors;
 mod disk;
 #[cfg(any(test, feature = "testing"))]
 mod memory;
@@ -24,6 +25,7 @@ mod pages;
 mod tests;
 mod write_timer;
 
+pub use descriptors::DescriptorBudget;
 pub use disk::Disk;
 #[cfg(any(test, feature = "testing"))]
 pub use memory::MemoryFs;

@@ -28,6 +28,8 @@ use tokio_util::task::TaskTracker;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause after a failed accept: the process is out of file descriptors, and an immediate retry would only spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// Pause between two checks whether evicted connections have closed.
+const EVICTION_PAUSE: Duration = Duration::from_millis(1);
 
 /// An upper bound on the number of connections in a listener's accept queue.
 const MAX_QUEUED: usize = 4096;
@@ -200,6 +202,9 @@ impl<P: Protocol> Listener<P> {
         let tenures = &self.registry.limits.tenures;
         let mut tenure = tenures.current();
         loop {
+            while self.registry.is_overfull() {
+                tokio::time::sleep(EVICTION_PAUSE).await;
+            }
             let accepted = tokio::select! {
                 biased;
                 () = tenure.ended() => {

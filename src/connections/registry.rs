@@ -14,6 +14,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio_util::sync::CancellationToken;
 
+/// By how many sockets a port may exceed its limit while evicted connections are closing.
+const MAX_CLOSING: usize = 16;
+
 pub struct ConnectionRegistry {
     open: Mutex<OpenConnections>,
     pub(super) limits: PortLimits,
@@ -136,6 +139,11 @@ impl ConnectionRegistry {
             number,
             address,
         })
+    }
+
+    /// Whether the port must let evicted connections close their sockets before it accepts more.
+    pub fn is_overfull(&self) -> bool {
+        self.open.lock().by_number.len() >= self.limits.connections.saturating_add(MAX_CLOSING)
     }
 
     /// Counts a closed or refused connection in the metrics.

@@ -15,7 +15,7 @@ use crc_fast::{CrcAlgorithm, Digest};
 use record::HEADER_LEN;
 use std::io;
 use std::sync::Arc;
-use storage::fs::File;
+use storage::fs::{DescriptorBudget, File};
 use storage::wal::Extent;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -101,9 +101,11 @@ impl PartitionLog {
         let verify = || {
             let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
             digest.update(&reference.head[CHECKED_FROM..]);
-            let mut bytes = vec![0; VERIFY_STEP.min(len)];
-            for done in (0..len).step_by(VERIFY_STEP) {
-                let step = &mut bytes[..VERIFY_STEP.min(len - done)];
+            let must_copy = DescriptorBudget::get().are_files_exhausted();
+            let step_bytes = if must_copy { len.max(1) } else { VERIFY_STEP };
+            let mut bytes = vec![0; step_bytes.min(len)];
+            for done in (0..len).step_by(step_bytes) {
+                let step = &mut bytes[..step_bytes.min(len - done)];
                 let at = position + done as u64;
                 match disk {
                     DiskAccess::Wait => file.read_exact_at(step, at)?,
@@ -117,6 +119,8 @@ impl PartitionLog {
                 && let Ok(_permit) = self.shared.buffers.clone().try_acquire_many_owned(len as u32)
             {
                 Piece::Buffered(Bytes::from_owner(Buffer { bytes, _permit }))
+            } else if must_copy {
+                Piece::Memory(bytes.into())
             } else {
                 Piece::File { file, position, len }
             };

@@ -7,7 +7,10 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use storage::fs::{DirEntry, File, FileSystem, VolumeSync};
+use storage::fs::{DescriptorBudget, DirEntry, File, FileSystem, VolumeSync};
+
+/// The cache may keep this many files even while unsent responses hold all descriptors that are meant for files.
+const MIN_CACHED_FILES: usize = 16;
 
 /// The files in the directory of all partition logs, with a cache of their open handles.
 pub(super) struct FileCache {
@@ -150,15 +153,10 @@ impl FileCache {
 
     fn keep(&self, id: FileId, file: &Arc<dyn File>) {
         let mut open = self.open.lock();
-        if open.len() >= self.limit {
+        let must_shrink = open.len() >= MIN_CACHED_FILES && DescriptorBudget::get().are_files_exhausted();
+        if open.len() >= self.limit || must_shrink {
             open.clear();
         }
         open.insert(id, file.clone());
     }
-}
-
-/// The maximum number of files to keep open: a third of the process's limit on open files, but between 64 and 16,384.
-pub(super) fn open_limit() -> usize {
-    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    (limit.unwrap_or(u64::MAX) / 3).clamp(64, 16_384) as usize
 }

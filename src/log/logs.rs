@@ -1,6 +1,6 @@
 //! All partition logs of a node.
 
-use super::files::{FileCache, open_limit};
+use super::files::FileCache;
 use super::format::FileId;
 use super::partition::{ClientTraffic, PartitionLog, PartitionLogState};
 use super::recovery::Listing;
@@ -13,7 +13,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
-use storage::fs::{FileSystem, WriteTimer, is_full};
+use storage::fs::{DescriptorBudget, FileSystem, WriteTimer, is_full};
 use storage::ids::{PartitionId, TopicId};
 use storage::threads::{self, Thread};
 use storage::wal::Extents;
@@ -59,7 +59,7 @@ impl Logs {
         config: LogConfig,
         checkpoints: impl IntoIterator<Item = (PartitionId, LogCheckpoint)>,
     ) -> io::Result<Arc<Self>> {
-        let files = FileCache::new(fs, config.dir.clone(), open_limit())?;
+        let files = FileCache::new(fs, config.dir.clone(), DescriptorBudget::get().cached_segments)?;
         let mut listing = Listing::read(&files)?;
         let shared = Arc::new(LogContext::new(config, files));
         let mut partitions = HashMap::new();

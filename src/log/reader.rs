@@ -11,7 +11,7 @@ use super::partition::{Cursor, PartitionLog, PartitionLogState};
 use super::scan::{BatchLocation, BatchScanner, Damage, WINDOW};
 use super::{DiskAccess, Offset, Piece, ReadError, ReadLimit, Slice};
 use std::sync::Arc;
-use storage::fs::File;
+use storage::fs::{DescriptorBudget, File};
 
 /// The maximum number of batches that one read takes from a file. It keeps a read short even if the batches are tiny.
 const MAX_BATCHES: usize = 10_000;
@@ -277,7 +277,8 @@ impl PartitionLog {
         scanner.verify(batch).map_err(damaged)?;
         // Copy the small batches of a compacted segment into memory. Fillers, which are not sent, lie between these
         // batches. Sending from the file would therefore take one system call for each batch.
-        slice.push(if view.id.rewrite.is_some() && batch.size < WINDOW {
+        let is_scattered = view.id.rewrite.is_some() && batch.size < WINDOW;
+        slice.push(if is_scattered || DescriptorBudget::get().are_files_exhausted() {
             Piece::Memory(scanner.load(batch).map_err(damaged)?)
         } else {
             Piece::File {

@@ -26,9 +26,6 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use uuid::Uuid;
 
-/// File descriptors that a node needs besides its connections.
-const OTHER_DESCRIPTORS: usize = 512;
-
 /// Serves until the node is stopped. Restarts the node when it joins another store.
 pub async fn serve(config: &Config) -> anyhow::Result<()> {
     let mut signals = [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?];
@@ -39,6 +36,7 @@ pub async fn serve(config: &Config) -> anyhow::Result<()> {
              Remove the flag"
         );
     }
+    let config = &Box::new(descriptors::fit_connections(config));
     let mut claimed = None;
     loop {
         match serve_once(config, claimed.take(), &mut signals).await? {
@@ -66,7 +64,6 @@ pub async fn serve(config: &Config) -> anyhow::Result<()> {
 /// node as its member, although the node has not joined it yet.
 async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signal; 2]) -> anyhow::Result<StopReason> {
     let first = Config::initial_user()?;
-    raise_descriptor_limit(config);
     let reason = NotReadyReason::default();
     // Bind the ports first. If one is already in use, the start then fails before it changes the data directory.
     let mut ports = ClientPorts::bind(config, &reason).await?;
@@ -397,21 +394,4 @@ fn open_tls(config: &Config) -> anyhow::Result<Option<NodeCertificate>> {
 
 fn acceptor(tls: Option<&NodeCertificate>, protocol: Option<&str>) -> Result<Acceptor, CertificateError> {
     tls.map_or_else(|| Ok(Acceptor::plain()), |tls| tls.acceptor(protocol))
-}
-
-/// Raises the limit on file descriptors, and warns if it is too low for the configured number of connections.
-fn raise_descriptor_limit(config: &Config) {
-    let limits = &config.limits;
-    let resp = config.listen.resp.as_ref().map_or(0, |_| limits.max_resp_connections);
-    let wanted = limits.max_connections + limits.max_http_connections + resp;
-    match descriptors::raise() {
-        Ok(most) if (most as usize) < wanted + OTHER_DESCRIPTORS => tracing::warn!(
-            most,
-            wanted,
-            "the limit on open files is too low for the configured number of connections: \
-             raise LimitNOFILE or ulimit -n"
-        ),
-        Ok(_) => {}
-        Err(error) => tracing::warn!(%error, "can't raise the limit on open files"),
-    }
 }

@@ -3,6 +3,8 @@
 mod append_times;
 mod compaction;
 mod damage;
+#[cfg(target_os = "linux")]
+mod descriptors;
 mod files;
 pub(crate) mod full_disk;
 mod headroom;

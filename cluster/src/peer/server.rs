@@ -13,6 +13,7 @@ use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::fs::DescriptorBudget;
 use storage::ids::NodeId;
 use storage::tasks;
 use tokio::net::{TcpListener, TcpStream};
@@ -42,8 +43,6 @@ const MAX_CANCELLED_CALLS: usize = 10_000;
 /// The interval of keep-alive pings, and the time after which a ping without a response closes the connection.
 const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(5));
 
-/// The maximum number of TLS handshakes in progress. Further connections wait.
-const MAX_HANDSHAKES: usize = 1024;
 /// Pause after an error of the listener, such as too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -177,7 +176,7 @@ fn encrypted(
         }
     });
     handshakes
-        .buffer_unordered(MAX_HANDSHAKES)
+        .buffer_unordered(DescriptorBudget::get().peer_handshakes)
         .filter_map(std::future::ready)
 }
 

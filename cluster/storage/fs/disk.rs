@@ -1,5 +1,6 @@
 //! The real file system.
 
+use super::descriptors::OpenFileGuard;
 use super::{DirEntry, File, FileSystem, Lock, VolumeSpace};
 #[cfg(target_os = "linux")]
 use super::{Pages, VolumeSync};
@@ -30,6 +31,7 @@ pub struct Disk;
 #[derive(Debug)]
 struct DiskFile {
     file: fs::File,
+    _counted: OpenFileGuard,
     /// The same file, opened for direct I/O. `None` if the file system does not support that.
     #[cfg(target_os = "linux")]
     direct: OnceLock<Option<fs::File>>,
@@ -39,6 +41,7 @@ impl DiskFile {
     fn shared(file: fs::File) -> Arc<dyn File> {
         Arc::new(Self {
             file,
+            _counted: OpenFileGuard::new(),
             #[cfg(target_os = "linux")]
             direct: OnceLock::new(),
         })

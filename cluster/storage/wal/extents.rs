@@ -22,7 +22,7 @@ pub use list::Claim;
 pub use pinned::Pinned;
 
 use super::segment::WalSegment;
-use crate::fs::{File, FileSystem};
+use crate::fs::{DescriptorBudget, File, FileSystem};
 use crate::ids::PartitionId;
 use crate::threads::WakeSignal;
 use list::ListSum;
@@ -32,9 +32,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use sums::Sums;
-
-/// How many WAL segment files with extents are kept open for later reads.
-const OPEN_FILES: usize = 128;
 
 const LIST_SUFFIX: &str = ".list";
 
@@ -332,7 +329,7 @@ impl Extents {
         let file = state.files.get_mut(&segment).ok_or(io::ErrorKind::NotFound)?;
         let handle = file.handle().unwrap_or(opened);
         file.handle = Some(Arc::downgrade(&handle));
-        if state.open.len() == OPEN_FILES {
+        if state.open.len() == DescriptorBudget::get().cached_extents {
             state.open.pop_front();
         }
         state.open.push_back((segment, handle.clone()));
