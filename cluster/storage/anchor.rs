@@ -120,7 +120,11 @@ impl Anchor {
         // This check misses one case: another program has replaced the anchor file by an identical copy. A later call
         // repairs that. This process keeps writing to the original file through its open handle, so the copy soon
         // differs from the expected content.
-        if !matches!(Self::open(files, anchored), Ok(Some(stored)) if stored.point == self.point) {
+        let stored = match Self::open(files, anchored) {
+            Err(error) if fs::is_shortage(&error) => return Err(error),
+            stored => stored,
+        };
+        if !matches!(stored, Ok(Some(stored)) if stored.point == self.point) {
             tracing::warn!(file = %Self::path(anchored).display(), "the file is damaged: rewriting it");
             *self = Self::create(files, anchored, self.point)?;
         }

@@ -232,6 +232,16 @@ pub fn is_full(error: &io::Error) -> bool {
     )
 }
 
+/// Whether an error means that the process or the system is short of file descriptors or memory. Such an error says
+/// nothing about the file, so it must never count as damage.
+pub fn is_shortage(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::OutOfMemory
+        || matches!(
+            error.raw_os_error(),
+            Some(libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::EAGAIN)
+        )
+}
+
 /// Replaces a small file atomically: after a crash either the old or the new content is there.
 pub fn replace(fs: &dyn FileSystem, path: &Path, content: &[u8]) -> io::Result<()> {
     let dir = path.parent().ok_or(io::ErrorKind::InvalidInput)?;

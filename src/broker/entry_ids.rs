@@ -37,27 +37,34 @@ pub fn successor(id: EntryId) -> EntryId {
 
 /// Pairs a batch that was read from `log` with its append time and the time part of its Redis ids. Returns `None` if
 /// the batch has been deleted since. The caller must ensure that no compaction runs between the read and this call.
-pub(crate) fn with_times(log: &PartitionLog, header: &BatchHeader, bytes: Bytes) -> Option<StoredBatch> {
+pub(crate) fn with_times(
+    log: &PartitionLog,
+    header: &BatchHeader,
+    bytes: Bytes,
+) -> Result<Option<StoredBatch>, ReadError> {
     let first = header.base_offset.max(log.log_start());
     if first >= header.base_offset + header.offset_count() {
-        return None;
+        return Ok(None);
     }
     let append_ms = match header.timestamp_type() {
         TimestampType::LogAppendTime => header.max_timestamp,
-        TimestampType::CreateTime => match log.append_ms(first) {
+        TimestampType::CreateTime => match log.try_append_ms(first)? {
             Some(append_ms) => append_ms,
-            None => log.append_ms(header.base_offset + i64::from(header.last_offset_delta))?,
+            None => match log.try_append_ms(header.base_offset + i64::from(header.last_offset_delta))? {
+                Some(append_ms) => append_ms,
+                None => return Ok(None),
+            },
         },
     };
     let is_known = append_ms != UNKNOWN_TIME;
     if !is_known {
         log.note_lost_time(first);
     }
-    Some(StoredBatch {
+    Ok(Some(StoredBatch {
         append_ms: if is_known { append_ms } else { header.max_timestamp },
         id_ms: is_known.then(|| log.id_ms(first, append_ms)),
         bytes,
-    })
+    }))
 }
 
 /// The time part of the Redis id at an offset; `None` outside of the log. An offset that compaction has removed has the
@@ -66,7 +73,7 @@ pub(crate) fn with_times(log: &PartitionLog, header: &BatchHeader, bytes: Bytes)
 /// # Errors
 /// A damaged index has lost the time. The time is never guessed, because an id must not change.
 pub(crate) fn id_ms_at(log: &PartitionLog, offset: Offset) -> Result<Option<i64>, ReadError> {
-    let Some(append_ms) = log.append_ms(offset) else {
+    let Some(append_ms) = log.try_append_ms(offset)? else {
         return Ok(None);
     };
     let clock = log.clock();
@@ -84,7 +91,7 @@ pub(crate) fn id_ms_at(log: &PartitionLog, offset: Offset) -> Result<Option<i64>
                 let (header, bytes) = batch.map_err(|why| storage(at, why))?;
                 if header.record_count > 0 {
                     let lost = || storage(at, "a damaged index has lost its append time");
-                    let batch = with_times(log, &header, bytes);
+                    let batch = with_times(log, &header, bytes)?;
                     return batch.map(|batch| batch.id_ms.ok_or_else(lost)).transpose();
                 }
             }

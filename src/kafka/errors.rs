@@ -110,7 +110,7 @@ pub(crate) fn access(error: &AccessError) -> ResponseError {
         AccessError::FencedEpoch => ResponseError::FencedLeaderEpoch,
         AccessError::UnknownEpoch => ResponseError::UnknownLeaderEpoch,
         AccessError::Read(ReadError::OutOfRange { .. }) => ResponseError::OffsetOutOfRange,
-        AccessError::Read(ReadError::Storage { .. }) => ResponseError::KafkaStorageError,
+        AccessError::Read(ReadError::Storage { .. } | ReadError::Shortage { .. }) => ResponseError::KafkaStorageError,
     }
 }
 

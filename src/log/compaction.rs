@@ -350,6 +350,9 @@ impl<'a> CompactionPass<'a> {
         // compaction through its `throttle` callback, and repair the segment first.
         for id in &ids {
             if let Err(damage) = self.log.verify_files(*id) {
+                if matches!(damage, ReadError::Shortage { .. }) {
+                    return Err(io::Error::other(damage).into());
+                }
                 self.log.note_damage(id.base.max(self.log.log_start()), &damage);
             }
         }
@@ -362,11 +365,11 @@ impl<'a> CompactionPass<'a> {
         self.each_batch(ids[0].base.max(self.log.log_start())..end, |header, batch| {
             if let Some(kept) = self.filter(header, batch, &mut marks)? {
                 let header = BatchHeader::parse(&kept).map_err(io::Error::other)?;
-                draft.push(&StampedBatch::stored(&header, &kept, times.at(header.base_offset)))?;
+                draft.push(&StampedBatch::stored(&header, &kept, times.at(header.base_offset)?))?;
             }
             Ok(ControlFlow::Continue(()))
         })?;
-        draft.commit(times.at(end - 1), marks)
+        draft.commit(times.at(end - 1)?, marks)
     }
 
     /// Returns the batch with only the records that are kept, or `None` if there are none. Notes in `marks` if the

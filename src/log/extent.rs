@@ -8,7 +8,7 @@
 //! A reference needs no checksum of its own: if it points to the wrong bytes, the batch's checksum fails.
 
 use super::partition::PartitionLog;
-use super::scan::compare_crc;
+use super::scan::{ScanError, compare_crc};
 use super::{DiskAccess, Piece, ReadError};
 use bytes::{Buf, Bytes};
 use crc_fast::{CrcAlgorithm, Digest};
@@ -132,11 +132,8 @@ impl PartitionLog {
     fn damaged_extent(&self, extent: Extent, error: &io::Error) -> ReadError {
         let extents = self.shared.config.extents.as_ref();
         let path = extents.map(|all| all.data_path(extent.segment)).unwrap_or_default();
-        ReadError::Storage {
-            file: path.file_name().unwrap_or_default().display().to_string(),
-            position: extent.position.into(),
-            why: error.to_string(),
-        }
+        let file = path.file_name().unwrap_or_default().display().to_string();
+        ScanError::io(extent.position.into(), error).in_file(file)
     }
 
     /// The offset below which the partition needs no extents: those batches are deleted, or a rewrite such as

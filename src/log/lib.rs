@@ -219,4 +219,7 @@ pub enum ReadError {
         position: u64,
         why: String,
     },
+    /// The node is short of file descriptors or memory. The file may be intact, and a later read may succeed.
+    #[error("can't read {file} now: {why}; try again")]
+    Shortage { file: String, why: String },
 }

@@ -8,10 +8,10 @@ use super::epochs::Epochs;
 use super::format::{ENTRY_LEN, FILE_HEADER, FileKind, IndexEntry, SegmentId};
 use super::index;
 use super::partition::{Cursor, PartitionLog, PartitionLogState};
-use super::scan::{BatchLocation, BatchScanner, Damage, WINDOW};
+use super::scan::{BatchLocation, BatchScanner, ScanError, WINDOW};
 use super::{DiskAccess, Offset, Piece, ReadError, ReadLimit, Slice};
 use std::sync::Arc;
-use storage::fs::{DescriptorBudget, File};
+use storage::fs::{DescriptorBudget, File, is_shortage};
 
 /// The maximum number of batches that one read takes from a file. It keeps a read short even if the batches are tiny.
 const MAX_BATCHES: usize = 10_000;
@@ -265,7 +265,7 @@ impl PartitionLog {
         if let Some(epoch) = view.epochs.at(batch.base).filter(|epoch| *epoch != batch.leader_epoch) {
             let position = batch.position;
             let why = format!("leader epoch {}, expected {epoch}", batch.leader_epoch);
-            return Err(damaged(Damage { position, why }));
+            return Err(damaged(ScanError::damage(position, why)));
         }
         if let Some(reference) = &batch.reference {
             let Some(pieces) = self.read_extent(reference, disk)? else {
@@ -314,56 +314,53 @@ impl PartitionLog {
         if let Some(start) = view.start {
             return (start, view.at);
         }
-        match self.search(view, |entry| entry.offset <= view.at).0 {
+        // A scan from the start of the segment finds the batch, too, if the index can't be read now.
+        match self.search(view, |entry| entry.offset <= view.at).unwrap_or_default().0 {
             Some(entry) => (entry.position, entry.offset),
             None => (FILE_HEADER, view.id.base),
         }
     }
 
     /// Searches the index of a segment, as [`index::search`] does. If the index is damaged, no entry is found in it,
-    /// and the caller scans the segment instead.
+    /// and the caller scans the segment instead. Fails only with [`ReadError::Shortage`].
     pub(super) fn search(
         &self,
         view: &SegmentView,
         before: impl Fn(&IndexEntry) -> bool,
-    ) -> (Option<IndexEntry>, Option<IndexEntry>) {
+    ) -> Result<(Option<IndexEntry>, Option<IndexEntry>), ReadError> {
         let n = view.pending.partition_point(&before);
         let above = view.pending.get(n).copied();
         if n > 0 {
-            return (Some(view.pending[n - 1]), above);
+            return Ok((Some(view.pending[n - 1]), above));
         }
         let id = self.file(view.id, FileKind::Index);
         match index::search(&self.shared.files, id, view.indexed, before) {
-            Ok((found, next)) => (found, next.or(above)),
+            Ok((found, next)) => Ok((found, next.or(above))),
+            Err(error) if is_shortage(&error) => Err(ScanError::io(0, &error).in_file(id.name())),
             Err(error) => {
                 if let Some(segment) = self.state.lock().segment(view.id)
                     && !std::mem::replace(&mut segment.index_damaged, true)
                 {
                     tracing::warn!(file = id.name(), %error, "can't read the index, scanning the segment instead");
                 }
-                (None, above)
+                Ok((None, above))
             }
         }
     }
 
     pub(super) fn open_segment(&self, id: SegmentId) -> Result<Arc<dyn File>, ReadError> {
         let file = self.shared.files.open(self.file(id, FileKind::Segment));
-        let file = file.map_err(|error| error.to_string());
-        file.map_err(|why| self.damaged(id, Damage { position: 0, why }))
+        file.map_err(|error| self.damaged(id, ScanError::io(0, &error)))
     }
 
     /// The error for a record whose segment file is missing.
     pub(super) fn missing(&self, offset: Offset) -> ReadError {
         let why = format!("the segment file with offset {offset} is missing");
-        self.damaged(SegmentId::appended(offset), Damage { position: 0, why })
+        self.damaged(SegmentId::appended(offset), ScanError::damage(0, why))
     }
 
-    pub(super) fn damaged(&self, id: SegmentId, damage: Damage) -> ReadError {
-        ReadError::Storage {
-            file: self.file(id, FileKind::Segment).name(),
-            position: damage.position,
-            why: damage.why,
-        }
+    pub(super) fn damaged(&self, id: SegmentId, error: ScanError) -> ReadError {
+        error.in_file(self.file(id, FileKind::Segment).name())
     }
 }
 

@@ -15,7 +15,7 @@ use super::epochs::Epochs;
 use super::files::FileCache;
 use super::format::{CompactionMarks, ENTRY_LEN, FILE_HEADER, FileId, FileKind, IndexEntry, SegmentId};
 use super::partition::PartitionLogState;
-use super::scan::{BatchScanner, Damage};
+use super::scan::{BatchScanner, ScanError};
 use super::segment::{Segment, SegmentTimes};
 use super::transfer::malformed;
 use super::{LogCheckpoint, Offset, index};
@@ -210,7 +210,7 @@ fn remove_replaced(
         if let Some(rewrite) = id.rewrite.filter(|_| lens.segment.is_some() && id.base >= replaced_to) {
             let file = id.file(partition, FileKind::Segment);
             let replaces = found.peek().is_some_and(|(next, _)| next.base < rewrite.end);
-            if replaces && !is_complete(files, file, lens) {
+            if replaces && !is_complete(files, file, lens)? {
                 tracing::warn!(
                     name = file.name(),
                     "a damaged file is ignored in favour of the segments that it replaces"
@@ -241,10 +241,13 @@ fn remove_replaced(
 
 /// Whether a closed segment's file is complete: it has a file header, and its length matches the last entry of its
 /// index.
-fn is_complete(files: &FileCache, id: FileId, lens: SegmentFiles) -> bool {
+fn is_complete(files: &FileCache, id: FileId, lens: SegmentFiles) -> io::Result<bool> {
     let index_id = id.segment.file(id.partition, FileKind::Index);
     let last = index::entry(files, index_id, lens.entries().saturating_sub(1));
-    files.open(id).is_ok() && last.is_ok_and(|last| Some(last.position) == lens.segment)
+    match files.open(id).and(last) {
+        Err(error) if storage::fs::is_shortage(&error) => Err(error),
+        last => Ok(last.is_ok_and(|last| Some(last.position) == lens.segment)),
+    }
 }
 
 fn read_marks(files: &FileCache, id: FileId) -> io::Result<CompactionMarks> {
@@ -287,7 +290,13 @@ fn open_active(
     let file = files.open(id)?;
     let mut max_timestamp = last.max_before;
     let mut scanner = BatchScanner::new(&*file, (last.position, last.offset), end);
-    let broken = |Damage { position, why }| damaged(files, id, &format!("byte {position}: {why}"));
+    let broken = |error: ScanError| {
+        if error.is_shortage {
+            io::Error::other(error.in_file(id.name()))
+        } else {
+            damaged(files, id, &format!("byte {}: {}", error.position, error.why))
+        }
+    };
     while let Some(found) = scanner.next().map_err(broken)? {
         if found.position - segment.last_entry >= u64::from(index_interval) {
             segment.pending.push(IndexEntry {

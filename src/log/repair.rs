@@ -86,13 +86,17 @@ impl PartitionLog {
         if end > self.state.lock().checkpoint_end {
             return Ok(RepairStart::NeedsCheckpoint);
         }
+        let takes_own = match old.map(|id| self.verify_files(id)) {
+            Some(Err(shortage @ ReadError::Shortage { .. })) => return Err(io::Error::other(shortage).into()),
+            verified => matches!(verified, Some(Ok(()))),
+        };
         Ok(RepairStart::Begun(Box::new(Repair {
             log: self.clone(),
             draft: SegmentDraft::new(self, &[id], end)?,
             old,
             marks,
             rest,
-            takes_own: old.is_some_and(|id| self.verify_files(id).is_ok()),
+            takes_own,
             replaces_earlier: false,
             append_ms: UNKNOWN_TIME,
         })))
@@ -113,6 +117,7 @@ impl Repair {
                 Ok(slice) if slice.next > self.rest.start => slice,
                 Ok(_) | Err(ReadError::OutOfRange { .. }) => return Err(RewriteError::Interrupted),
                 Err(ReadError::Storage { .. }) => break,
+                Err(shortage @ ReadError::Shortage { .. }) => return Err(io::Error::other(shortage).into()),
             };
             throttle(slice.bytes)?;
             for batch in split_batches(slice.load()?) {
@@ -121,7 +126,7 @@ impl Repair {
                     // Verify the checksum again, because `load` has reread the batch from the file since it was first
                     // verified.
                     check_crc(&batch).map_err(malformed)?;
-                    self.push(&StampedBatch::stored(&header, &batch, times.at(header.base_offset)))?;
+                    self.push(&StampedBatch::stored(&header, &batch, times.at(header.base_offset)?))?;
                 }
             }
             self.rest.start = slice.next.min(self.rest.end);
@@ -191,7 +196,7 @@ impl Repair {
                 batch.set_leader_epoch(epoch);
             }
             if batch.append_ms == UNKNOWN_TIME {
-                batch.append_ms = AppendTimes::new(&self.log).at(batch.base_offset);
+                batch.append_ms = AppendTimes::new(&self.log).at(batch.base_offset)?;
             }
             self.push(&batch)?;
         }
@@ -217,7 +222,7 @@ impl Repair {
             // Find the next readable offset. Try every offset, so that no intact batch between damaged ones is lost.
             let intact = (lacking.start.0..lacking.end.0)
                 .map(Offset)
-                .find(|offset| self.log.is_readable(*offset));
+                .find(|offset| !self.log.is_damaged_at(*offset));
             self.rest.start = intact.unwrap_or(lacking.end).max(lacking.start + 1);
             skipped.push(lacking.start..self.rest.start);
         }

@@ -1,10 +1,11 @@
 //! Scans a segment file by batch headers, and verifies checksums.
 
-use super::Offset;
 use super::extent::{REFERENCE_LEN, Reference};
+use super::{Offset, ReadError};
 use bytes::{Buf, Bytes};
 use record::{BatchHeader, HEADER_LEN};
-use storage::fs::File;
+use std::io;
+use storage::fs::{File, is_shortage};
 use storage::planted::{self, Bug};
 
 /// Bytes per read of the file while the scanned batches are small.
@@ -38,11 +39,44 @@ impl BatchLocation {
     }
 }
 
-/// Describes the damage that a scan found in a file, with the byte position at which it occurs.
+/// Why a scan of a file failed, and at which byte position.
 #[derive(Debug)]
-pub(super) struct Damage {
+pub(super) struct ScanError {
     pub position: u64,
     pub why: String,
+    /// Whether the cause is a [shortage](is_shortage). Any other cause is damage.
+    pub is_shortage: bool,
+}
+
+impl ScanError {
+    pub fn damage(position: u64, why: String) -> Self {
+        Self {
+            position,
+            why,
+            is_shortage: false,
+        }
+    }
+
+    pub fn io(position: u64, error: &io::Error) -> Self {
+        Self {
+            position,
+            why: error.to_string(),
+            is_shortage: is_shortage(error),
+        }
+    }
+
+    pub fn in_file(self, file: String) -> ReadError {
+        let Self {
+            position,
+            why,
+            is_shortage,
+        } = self;
+        if is_shortage {
+            ReadError::Shortage { file, why }
+        } else {
+            ReadError::Storage { file, position, why }
+        }
+    }
 }
 
 /// Verifies the checksum of a whole batch. The error says what is wrong.
@@ -93,10 +127,10 @@ impl<'a> BatchScanner<'a> {
     }
 
     /// Returns the next batch, or `None` at the end.
-    pub fn next(&mut self) -> Result<Option<BatchLocation>, Damage> {
+    pub fn next(&mut self) -> Result<Option<BatchLocation>, ScanError> {
         let (position, expected) = self.at;
         let end = self.end;
-        let damage = |why: String| Damage { position, why };
+        let damage = |why: String| ScanError::damage(position, why);
         if position >= end.0 {
             return if expected == end.1 {
                 Ok(None)
@@ -144,17 +178,17 @@ impl<'a> BatchScanner<'a> {
     }
 
     /// Verifies the checksum of a batch that [`Self::next`] returned.
-    pub fn verify(&mut self, batch: &BatchLocation) -> Result<(), Damage> {
+    pub fn verify(&mut self, batch: &BatchLocation) -> Result<(), ScanError> {
         // Read ahead, because the next batches will probably be verified, too.
         self.ahead = CHECK_WINDOW;
         let position = batch.position;
         let len = batch.len as usize;
-        check_crc(&self.read(position, len)?[..len]).map_err(|why| Damage { position, why })
+        check_crc(&self.read(position, len)?[..len]).map_err(|why| ScanError::damage(position, why))
     }
 
     /// Returns an in-memory copy of `batch`, which must come from [`Self::next`]. The batch's records must be in the
     /// segment file, not in an extent.
-    pub fn load(&mut self, batch: &BatchLocation) -> Result<Bytes, Damage> {
+    pub fn load(&mut self, batch: &BatchLocation) -> Result<Bytes, ScanError> {
         let position = batch.position;
         let len = batch.len as usize;
         Ok(Bytes::copy_from_slice(&self.read(position, len)?[..len]))
@@ -162,7 +196,7 @@ impl<'a> BatchScanner<'a> {
 
     /// Returns at least `need` bytes of the file from `position` on. Reads the file only if they are not in the
     /// scanner's buffer.
-    fn read(&mut self, position: u64, need: usize) -> Result<&[u8], Damage> {
+    fn read(&mut self, position: u64, need: usize) -> Result<&[u8], ScanError> {
         let window = self.window_at..=self.window_at + self.window.len() as u64;
         if !window.contains(&position) || !window.contains(&(position + need as u64)) {
             let ahead = (self.ahead as u64).min(self.ahead_to.saturating_sub(position));
@@ -181,8 +215,7 @@ impl<'a> BatchScanner<'a> {
             }
             if let Err(error) = read {
                 self.window.clear();
-                let why = error.to_string();
-                return Err(Damage { position, why });
+                return Err(ScanError::io(position, &error));
             }
         }
         Ok(&self.window[(position - self.window_at) as usize..])

@@ -2,6 +2,7 @@
 
 use super::format::{ENTRY_LEN, FILE_HEADER, FileKind, IndexEntry, SegmentId};
 use super::partition::PartitionLog;
+use super::scan::ScanError;
 use super::{Offset, ReadError};
 use std::io;
 use std::sync::atomic::Ordering;
@@ -22,6 +23,8 @@ pub struct Scrubbed {
     /// The damage that was found, if any: in the batch at which the call began, or in the index or file headers of its
     /// segment.
     pub damage: Option<ReadError>,
+    /// Set if a shortage prevented the verification. The offsets before `next` are then not known to be intact.
+    pub shortage: Option<ReadError>,
 }
 
 impl PartitionLog {
@@ -29,7 +32,7 @@ impl PartitionLog {
     /// also verifies the segment's index and file headers. Blocks.
     pub fn scrub(&self, from: Offset) -> Scrubbed {
         let (segment, end) = self.segment_around(from);
-        let (next, bytes, damage) = match self.read(from, STEP_BYTES) {
+        let (next, bytes, mut damage) = match self.read(from, STEP_BYTES) {
             Ok(slice) if (from + 1..end).contains(&slice.next) => (slice.next, slice.bytes, None),
             Ok(slice) => {
                 let damage = segment.and_then(|id| self.verify_files(id).err());
@@ -40,18 +43,25 @@ impl PartitionLog {
                 )
             }
             Err(ReadError::OutOfRange { log_start, .. }) => (log_start, 0, None),
+            Err(shortage @ ReadError::Shortage { .. }) => (end, 0, Some(shortage)),
             // Skip to the next readable batch. `read` has already listed the segment as damaged.
             Err(damage) => (self.next_readable(from, end), 0, Some(damage)),
         };
         // Always advance by at least one offset, even if the segment was removed or replaced during this call.
         let next = next.max(from + 1);
-        Scrubbed { next, bytes, damage }
+        let shortage = damage.take_if(|error| matches!(error, ReadError::Shortage { .. }));
+        Scrubbed {
+            next,
+            bytes,
+            damage,
+            shortage,
+        }
     }
 
     /// Returns the next readable offset after `damaged`, or `end` if there is none. The search doubles its step each
     /// time, so it may skip a run of intact batches that is shorter than the damage before it.
     fn next_readable(&self, mut damaged: Offset, end: Offset) -> Offset {
-        let is_intact = |offset| offset >= end || self.is_readable(offset);
+        let is_intact = |offset| offset >= end || !self.is_damaged_at(offset);
         let mut step = 1;
         while !is_intact(damaged + step) {
             damaged += step;
@@ -65,9 +75,14 @@ impl PartitionLog {
         intact
     }
 
-    /// Whether the batch at `offset` can be read without finding damage. Blocks on the disk.
+    /// Whether a read of the batch at `offset` finds damage. Blocks on the disk.
+    pub(super) fn is_damaged_at(&self, offset: Offset) -> bool {
+        matches!(self.read(offset, 0), Err(ReadError::Storage { .. }))
+    }
+
+    /// Whether the batch at `offset` is intact or deleted. False if a shortage leaves that unknown. Blocks on the disk.
     pub(super) fn is_readable(&self, offset: Offset) -> bool {
-        !matches!(self.read(offset, 0), Err(ReadError::Storage { .. }))
+        matches!(self.read(offset, 0), Ok(_) | Err(ReadError::OutOfRange { .. }))
     }
 
     /// Checks whether the known damage at `offset` is still there. It may be gone, if the error was transient or the
@@ -99,8 +114,11 @@ impl PartitionLog {
         }
     }
 
-    /// Remembers that `offset` can't be read. Logs the first damage of each segment.
+    /// Remembers that `offset` is damaged, unless `error` is a shortage. Logs the first damage of each segment.
     pub(super) fn note_damage(&self, offset: Offset, error: &ReadError) {
+        if matches!(error, ReadError::Shortage { .. }) {
+            return;
+        }
         let base = self
             .segment_around(offset)
             .0
@@ -135,11 +153,9 @@ impl PartitionLog {
             Err(error) => Err((FileKind::Segment, error)),
         };
         match verified {
-            Err((kind, error)) if self.state.lock().segment(id).is_some() => Err(ReadError::Storage {
-                file: self.file(id, kind).name(),
-                position: 0,
-                why: error.to_string(),
-            }),
+            Err((kind, error)) if self.state.lock().segment(id).is_some() => {
+                Err(ScanError::io(0, &error).in_file(self.file(id, kind).name()))
+            }
             _ => Ok(()),
         }
     }

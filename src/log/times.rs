@@ -3,9 +3,11 @@
 use super::format::{FILE_HEADER, FileKind, IndexEntry, SegmentId};
 use super::index;
 use super::partition::{PartitionLog, is_older};
-use super::scan::BatchScanner;
+use super::scan::{BatchScanner, ScanError};
 use super::segment::SegmentTimes;
 use super::{Offset, ReadError};
+use std::io;
+use storage::fs::is_shortage;
 
 /// A placeholder for an append time that was lost with a damaged index. It is also stored in indexes and sent to other
 /// members. It is later than any real time, so it never makes a record expire.
@@ -28,13 +30,13 @@ impl<'a> AppendTimes<'a> {
 
     /// The append time of the batch that contains `offset`. If that batch was deleted, returns the time of the log's
     /// first batch.
-    pub fn at(&mut self, offset: Offset) -> i64 {
+    pub fn at(&mut self, offset: Offset) -> io::Result<i64> {
         if offset >= self.known.1 {
             let first = self.log.state.lock().stored_start();
-            let found = self.log.append_time(offset.max(first));
+            let found = self.log.append_time(offset.max(first)).map_err(io::Error::other)?;
             self.known = found.unwrap_or((UNKNOWN_TIME, offset));
         }
-        self.known.0
+        Ok(self.known.0)
     }
 }
 
@@ -51,7 +53,7 @@ impl PartitionLog {
             let found = match self.times(id) {
                 Ok(Some(times)) if times.max_timestamp >= timestamp => {
                     let from = self.state.lock().view(id.base);
-                    let from = from.and_then(|view| self.search(&view, |entry| entry.max_before < timestamp).0);
+                    let from = from.and_then(|view| self.search(&view, |entry| entry.max_before < timestamp).ok()?.0);
                     self.find(from.map_or(id.base, |entry| entry.offset), end, |max| max >= timestamp)
                 }
                 times => times.map(|_| None),
@@ -110,7 +112,8 @@ impl PartitionLog {
             let view = self.state.lock().view(id.base);
             // Every batch whose append time differs from the previous batch's has an index entry, so searching the
             // index is enough.
-            let first = view.and_then(|view| self.search(&view, |entry| entry.append_ms < append_ms).1);
+            let found = view.map(|view| self.search(&view, |entry| entry.append_ms < append_ms));
+            let first = found.transpose()?.and_then(|(_, first)| first);
             return Ok(Some(first.map_or(id.base, |entry| entry.offset).max(self.log_start())));
         }
         Ok(None)
@@ -118,16 +121,21 @@ impl PartitionLog {
 
     /// Append time of the batch that contains `offset`; [`UNKNOWN_TIME`] if a damaged index lost it. `None` outside of
     /// the log.
-    pub fn append_ms(&self, offset: Offset) -> Option<i64> {
+    pub fn try_append_ms(&self, offset: Offset) -> Result<Option<i64>, ReadError> {
         if offset < self.log_start() {
-            return None;
+            return Ok(None);
         }
-        self.append_time(offset).map(|(append_ms, _)| append_ms)
+        Ok(self.append_time(offset)?.map(|(append_ms, _)| append_ms))
     }
 
-    /// Like [`Self::append_ms`], but also works for deleted records that a hold keeps readable. Also returns an
+    /// Like [`Self::try_append_ms`], but a shortage gives [`UNKNOWN_TIME`]. The result must therefore not be stored.
+    pub fn append_ms(&self, offset: Offset) -> Option<i64> {
+        self.try_append_ms(offset).unwrap_or(Some(UNKNOWN_TIME))
+    }
+
+    /// Like [`Self::try_append_ms`], but also works for deleted records that a hold keeps readable. Also returns an
     /// exclusive end offset: all batches from `offset` to that end have the same append time.
-    fn append_time(&self, offset: Offset) -> Option<(i64, Offset)> {
+    fn append_time(&self, offset: Offset) -> Result<Option<(i64, Offset)>, ReadError> {
         self.between_rewrites(|| self.indexed_time(offset))
     }
 
@@ -138,25 +146,25 @@ impl PartitionLog {
     /// that marks the segment's end. If such an index has no entry after `offset`, it was truncated, and the time is
     /// `UNKNOWN_TIME`. The active segment has no end marker, but its last entry can be trusted: recovery has checked
     /// its index against the checkpoint.
-    fn indexed_time(&self, offset: Offset) -> Option<(i64, Offset)> {
+    fn indexed_time(&self, offset: Offset) -> Result<Option<(i64, Offset)>, ReadError> {
         let unknown = (UNKNOWN_TIME, offset + 1);
         let view = {
             let state = self.state.lock();
             if !(state.stored_start()..state.log_end).contains(&offset) {
-                return None;
+                return Ok(None);
             }
             state.view(offset)
         };
-        let Some(view) = view else { return Some(unknown) };
+        let Some(view) = view else { return Ok(Some(unknown)) };
         // Tell a batch's index entry from the end marker of a closed segment, whose time belongs to the preceding
         // batch. The search can find the end marker if `offset` belongs to the next segment, and that segment's file is
         // lost.
         let describes_batch = |entry: IndexEntry| entry.offset == offset && entry.position < view.end.0;
-        Some(match self.search(&view, |entry| entry.offset <= offset) {
+        Ok(Some(match self.search(&view, |entry| entry.offset <= offset)? {
             (Some(entry), Some(next)) => (entry.append_ms, next.offset),
             (Some(last), None) if !view.is_closed || describes_batch(last) => (last.append_ms, offset + 1),
             _ => unknown,
-        })
+        }))
     }
 
     /// Whether all records of the segment `id` are certainly older than `age_ms`. The segment's append time may be
@@ -244,7 +252,10 @@ impl PartitionLog {
         };
         let index = self.file(id, FileKind::Index);
         let last = view.indexed.checked_sub(1);
-        let last = last.and_then(|n| index::entry(&self.shared.files, index, n).ok());
+        let last = match last.map(|n| index::entry(&self.shared.files, index, n)) {
+            Some(Err(error)) if is_shortage(&error) => return Err(ScanError::io(0, &error).in_file(index.name())),
+            last => last.and_then(Result::ok),
+        };
         // Take the segment's last append time from the index entry that marks the segment's end. In two cases, use the
         // first append time of the next existing segment instead, as an upper bound:
         //
@@ -252,7 +263,7 @@ impl PartitionLog {
         // * The file of the directly following segment is lost. Its offsets then count as part of this segment, but its
         //   records are newer, and retention must not delete them too early.
         let closing = last.filter(|last| (last.position, last.offset) == (view.end.0, end));
-        let last_append_ms = closing.map(|last| last.append_ms).or_else(|| self.append_ms(end));
+        let last_append_ms = closing.map_or_else(|| self.try_append_ms(end), |last| Ok(Some(last.append_ms)))?;
         let last_append_ms = last_append_ms.unwrap_or(UNKNOWN_TIME);
         let last = last.unwrap_or(IndexEntry {
             offset: id.base,

@@ -102,13 +102,13 @@ impl PartitionLog {
             // Do not send stored fillers, because their boundaries may not match any batch boundary of the receiver.
             // New fillers are created for the gaps instead.
             if header.base_offset < to && header.record_count > 0 {
-                let append_ms = times.at(header.base_offset);
+                let append_ms = times.at(header.base_offset)?;
                 batches.extend(fillers(at..header.base_offset, append_ms));
                 batches.push(ChunkBatch { append_ms, batch });
                 at = header.base_offset + header.offset_count();
             }
         }
-        batches.extend(fillers(at..slice.next.min(to), times.at(at)));
+        batches.extend(fillers(at..slice.next.min(to), times.at(at)?));
         Ok(encode(log_start, batches))
     }
 

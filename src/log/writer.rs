@@ -9,7 +9,7 @@ use super::shared::{LogContext, Removal};
 use bytes::Bytes;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
-use storage::fs::{File, is_full};
+use storage::fs::{File, is_full, is_shortage};
 
 /// Maximal number of buffers per write: the limit of one system call.
 const RUN_SLICES: usize = 1024;
@@ -205,7 +205,7 @@ impl PartitionLogState {
     }
 }
 
-/// Repeats a write while the disk is full. Any other error ends all writing.
+/// Repeats a write while the disk is full, or while descriptors or memory are short. Any other error ends all writing.
 pub(super) fn retry_while_full(shared: &LogContext, write: impl Fn() -> io::Result<()>) -> io::Result<()> {
     loop {
         shared.check()?;
@@ -216,6 +216,11 @@ pub(super) fn retry_while_full(shared: &LogContext, write: impl Fn() -> io::Resu
             }
             Err(e) if is_full(&e) => {
                 shared.set_full(true);
+                if !shared.wait_for_space() {
+                    return Err(e);
+                }
+            }
+            Err(e) if is_shortage(&e) => {
                 if !shared.wait_for_space() {
                     return Err(e);
                 }

@@ -155,6 +155,9 @@ impl From<AccessError> for RespError {
                 Self::try_again("the stream's leader does not respond")
             }
             AccessError::Read(error @ ReadError::OutOfRange { .. }) => Self::invalid(error.to_string()),
+            AccessError::Read(ReadError::Shortage { .. }) => {
+                Self::try_again("the node is short of open files or memory")
+            }
             AccessError::Read(error @ ReadError::Storage { .. }) => {
                 tracing::error!(%error, "can't read a stream");
                 Self::invalid("the stored entries cannot be read")

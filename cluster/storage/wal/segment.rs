@@ -190,10 +190,13 @@ impl Segments {
             .map_or(0, |(seq, end)| seq << 32 | u64::from(end))
     }
 
-    /// Marks a segment as damaged, if it is in use.
+    /// Marks a segment as damaged, if it is in use and `error` is no shortage.
     pub fn note_damage(&self, seq: u64, error: &io::Error) {
         let live = self.live.read();
-        if live.contains_key(&seq) && self.damaged.send_if_modified(|damaged| damaged.insert(seq)) {
+        if !fs::is_shortage(error)
+            && live.contains_key(&seq)
+            && self.damaged.send_if_modified(|damaged| damaged.insert(seq))
+        {
             tracing::error!(segment = seq, %error, "a log segment is damaged: taking it out of use");
         }
     }

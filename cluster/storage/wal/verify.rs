@@ -24,13 +24,15 @@ impl Wal {
     /// Verifies the durable records of a segment, if it is still in use. Returns the bytes read. Blocks.
     ///
     /// # Errors
-    /// The file is damaged, missing or unreadable. The segment is then among [`Self::damaged_segments`].
+    /// The file is damaged, missing or unreadable. The segment is then among [`Self::damaged_segments`], unless the
+    /// error is a [shortage](crate::fs::is_shortage).
     pub fn verify_segment(&self, seq: u64) -> io::Result<usize> {
         let segments = &self.shared.segments;
         let Ok(segment) = segments.get(seq) else { return Ok(0) };
         match verify(segments, seq, &segment) {
             // Ignore the error if the segment was released meanwhile, because its file may have been moved or deleted.
             Err(_) if segments.get(seq).is_err() => Ok(0),
+            Err(error) if crate::fs::is_shortage(&error) => Err(error),
             Err(error) => {
                 let path = segments.dir.join(&segment.name);
                 let error = io::Error::new(error.kind(), format!("{}: {error}", path.display()));

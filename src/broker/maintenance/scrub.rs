@@ -153,7 +153,10 @@ impl Round {
         while cost < BYTES_BETWEEN_PAUSES {
             if let Some(log) = self.current.as_ref().filter(|_| !self.offsets.is_empty()) {
                 let step = log.scrub(self.offsets.start);
-                self.offsets.start = step.next;
+                // After a shortage, the next step verifies the same offsets again.
+                if step.shortage.is_none() {
+                    self.offsets.start = step.next;
+                }
                 bytes += step.bytes;
                 cost += step.bytes.max(self.min_step_bytes);
                 continue;

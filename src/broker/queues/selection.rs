@@ -174,7 +174,8 @@ impl Selection {
         for batch in split_batches(slice.load().map_err(|_| QueueError::Unreadable)?) {
             let (header, bytes) = batch.map_err(|_| QueueError::Unreadable)?;
             if header.record_count > 0 {
-                batches.extend(with_times(&self.log, &header, bytes).map(|batch| (header, batch)));
+                let batch = with_times(&self.log, &header, bytes).map_err(|_| QueueError::Unreadable)?;
+                batches.extend(batch.map(|batch| (header, batch)));
             }
         }
         Ok((batches, slice.next.0))

@@ -175,7 +175,7 @@ impl LocalReader {
                 if query.backwards && batches.is_empty() {
                     from = start.max(header.base_offset);
                 }
-                match with_times(log, &header, batch) {
+                match with_times(log, &header, batch)? {
                     Some(batch) => batches.push(batch),
                     // The log start has advanced since the batch was read, so the batch may be deleted. Read again.
                     None if log.log_start() > offsets.log_start => continue 'read,

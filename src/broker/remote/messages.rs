@@ -122,6 +122,12 @@ impl From<&AccessError> for ReadFailure {
                 failure.why = why.clone();
                 Reason::Storage
             }
+            // The receiver only passes this reason on to its client, and never counts it as damage.
+            AccessError::Read(ReadError::Shortage { file, why }) => {
+                failure.file = file.clone();
+                failure.why = why.clone();
+                Reason::Storage
+            }
         };
         failure.set_reason(reason);
         failure

@@ -105,6 +105,14 @@ fn partition_faults(log: &PartitionLog, catalog: &CatalogState) -> Vec<String> {
     };
     while from < end {
         let step = log.scrub(from);
+        if let Some(shortage) = step.shortage {
+            faults.push(format!(
+                "{}, partition {} was not checked: {shortage}",
+                topic.full_name(),
+                id.index
+            ));
+            break;
+        }
         if let Some(damage) = step.damage {
             let name = topic.full_name();
             let last = step.next - 1;

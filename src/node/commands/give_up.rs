@@ -96,6 +96,9 @@ fn rewrite(
     let mut lost = Vec::new();
     while at < named.end.min(log.log_end()) {
         let step = log.scrub(at);
+        if let Some(shortage) = step.shortage {
+            return Err(shortage.into());
+        }
         if step.damage.is_some() {
             let RepairStart::Begun(mut repair) = log.begin_repair(at)? else {
                 bail!("no checkpoint covers offset {at}");

@@ -56,8 +56,8 @@ impl NodeFile {
     }
 
     /// Whether the file on disk has exactly this content.
-    pub fn is_stored(self, files: &dyn FileSystem, dir: &Path) -> bool {
-        fs::read(files, &dir.join(NODE), MAX_BYTES).is_ok_and(|found| found == self.line().as_bytes())
+    pub fn is_stored(self, files: &dyn FileSystem, dir: &Path) -> io::Result<bool> {
+        fs::read(files, &dir.join(NODE), MAX_BYTES).map(|found| found == self.line().as_bytes())
     }
 
     /// Returns a copy with the given store version. Writes nothing to disk.
@@ -146,7 +146,7 @@ mod tests {
         std::fs::create_dir(&obstacle).unwrap();
         checkpoint().unwrap_err();
         assert_eq!(meta.get("rows", b"key").unwrap(), None);
-        assert!(file.is_stored(&Disk, dir));
+        assert!(file.is_stored(&Disk, dir).unwrap());
 
         std::fs::remove_dir(&obstacle).unwrap();
         checkpoint().unwrap();

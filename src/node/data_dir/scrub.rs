@@ -94,6 +94,7 @@ impl DataDirScrubber {
             let wal = self.wal.clone();
             match blocking(move || wal.verify_segment(seq)).await? {
                 Ok(bytes) => self.config.throttle(bytes).await,
+                Err(error) if fs::is_shortage(&error) => return Err(error.into()),
                 Err(damage) => {
                     let mut damaged = self.wal.damaged_segments();
                     let released = damaged.wait_for(|damaged| !damaged.contains(&seq));
@@ -130,19 +131,23 @@ impl DataDirScrubber {
         let version = self.meta.version();
         // Persist the store version first. If it has risen since the last checkpoint, the `node` file still has the old
         // version, which would be mistaken for damage.
-        let is_intact = version.persist().is_ok()
-            && self
-                .node_file
+        let is_stored = version.persist().and_then(|()| {
+            self.node_file
                 .with_version(version.get())
-                .is_stored(&*self.files, &self.dir);
-        if !is_intact {
+                .is_stored(&*self.files, &self.dir)
+        });
+        let is_damaged = is_stored.map_or_else(|error| !fs::is_shortage(&error), |is_stored| !is_stored);
+        if is_damaged {
             self.log_rewrite(NODE, version.rewrite());
         }
     }
 
     fn restore_cluster_file(&self, known: Option<Vec<u8>>) -> Option<Vec<u8>> {
         let path = self.dir.join(CLUSTER);
-        let found = fs::read(&*self.files, &path, SMALL_FILE_BYTES).ok();
+        let found = match fs::read(&*self.files, &path, SMALL_FILE_BYTES) {
+            Err(error) if fs::is_shortage(&error) => return known,
+            found => found.ok(),
+        };
         let Some(content) = &known else {
             return found.filter(|found| has_checksum(found));
         };

@@ -8,6 +8,7 @@ use broker::{AccessError, AppendError, OffsetStoreError};
 use cluster::catalog::{CatalogError, CatalogFailure, ObjectKind, Unconfirmed};
 use cluster::raft::ProposeError;
 use connections::NoMemory;
+use partition_log::ReadError;
 
 impl From<CatalogError> for ErrorKind {
     fn from(error: CatalogError) -> Self {
@@ -112,7 +113,9 @@ impl From<AccessError> for ErrorKind {
     fn from(error: AccessError) -> Self {
         match error {
             AccessError::NotLeader => Self::NoLeader("the partition's leader does not respond".to_owned()),
-            error @ (AccessError::FencedEpoch | AccessError::UnknownEpoch) => Self::Unavailable(error.to_string()),
+            error @ (AccessError::FencedEpoch
+            | AccessError::UnknownEpoch
+            | AccessError::Read(ReadError::Shortage { .. })) => Self::Unavailable(error.to_string()),
             AccessError::Read(error) => Self::Internal(error.to_string()),
         }
     }

@@ -1,7 +1,7 @@
 //! A node with few file descriptors.
 
 use crate::support::requests::{
-    batch, create, fetch_partition, fetch_request, fetch_topic, produce, records, until_led,
+    batch, create, fetch_one, fetch_partition, fetch_request, fetch_topic, produce, records,
 };
 use harness::process::Process;
 use harness::wait::until;
@@ -19,24 +19,23 @@ fn limited_node(partitions: i32, arguments: &[&str]) -> (Process, Wire) {
     (node, wire)
 }
 
-/// Writes a record to each partition, and stops the node, which then writes all their files.
-fn fill_and_stop(node: &mut Process, wire: &mut Wire, partitions: i32) {
+/// Writes a record to each partition, and waits for their files.
+fn fill(node: &Process, wire: &mut Wire, partitions: i32) {
     let batches: Vec<_> = (0..partitions).map(|index| (index, batch(1))).collect();
     assert!(produce(wire, "t", &batches).iter().all(|result| result.error_code == 0));
-    assert!(node.terminate().success(), "{}", node.log());
+    until("the segments are written", || files(node) >= partitions as usize);
 }
 
-fn restart(node: &mut Process) -> Wire {
-    node.restart();
-    let mut wire = Wire::connect(node.kafka);
-    until_led(&mut wire, "shop.orders.t");
-    wire
+fn files(node: &Process) -> usize {
+    std::fs::read_dir(node.data().join("topics"))
+        .expect("a directory")
+        .count()
 }
 
 #[test]
 fn leaked_connections_leave_descriptors_for_files() {
     node::descriptors::raise().expect("more descriptors");
-    let (mut node, mut wire) = limited_node(20, &[]);
+    let (node, mut wire) = limited_node(20, &[]);
     let ports = [node.kafka, node.resp, node.http].repeat(200);
     let connect = |port| TcpStream::connect(("127.0.0.1", port)).expect("the node listens");
     let _leaked: Vec<_> = ports.into_iter().map(connect).collect();
@@ -45,16 +44,15 @@ fn leaked_connections_leave_descriptors_for_files() {
         log.contains("too many connections") || log.contains("Too many open files")
     });
     assert_eq!(node.get("/ready").expect("a response").0, 200);
-    fill_and_stop(&mut node, &mut wire, 20);
+    fill(&node, &mut wire, 20);
     assert!(!node.log().contains("Too many open files"), "{}", node.log());
 }
 
 #[test]
 fn a_fetch_may_read_more_files_than_the_node_can_keep_open() {
     const PARTITIONS: i32 = 600;
-    let (mut node, mut wire) = limited_node(PARTITIONS, &[]);
-    fill_and_stop(&mut node, &mut wire, PARTITIONS);
-    let mut wire = restart(&mut node);
+    let (node, mut wire) = limited_node(PARTITIONS, &[]);
+    fill(&node, &mut wire, PARTITIONS);
     let partitions = (0..PARTITIONS).map(|index| fetch_partition(index, 0, 1024));
     let request = fetch_request(vec![fetch_topic("t", partitions.collect())]);
     let response: FetchResponse = wire.call(ApiKey::Fetch, 12, &request);
@@ -64,4 +62,40 @@ fn a_fetch_may_read_more_files_than_the_node_can_keep_open() {
             "{partition:?}"
         );
     }
+}
+
+/// Sets the soft limit on open files of a running node.
+fn set_limit(node: &Process, limit: u32) {
+    let arguments = [format!("--pid={}", node.pid()), format!("--nofile={limit}:")];
+    harness::install::run(std::process::Command::new("prlimit").args(arguments));
+}
+
+#[test]
+fn a_shortage_of_descriptors_is_not_damage() {
+    let (node, mut wire) = limited_node(2, &["--scrub-pause-seconds", "1"]);
+    fill(&node, &mut wire, 1);
+    until("the start is over", || {
+        node.metric("tessaridb_data_dir_scrub_rounds_total") > 0
+    });
+    let mut redis = crate::resp::wire::Wire::connect(node.resp);
+    let range = ["XRANGE", "t/0", "-", "+"];
+    let entries = redis.ask(&range);
+    set_limit(&node, 0);
+    // The node fails to create the second partition's file, and then closes the cached files.
+    assert_eq!(produce(&mut wire, "t", &[(1, batch(1))])[0].error_code, 0);
+    until("a fetch fails", || fetch_one(&mut wire, "t", 0).error_code != 0);
+    let refusal = redis.ask(&range);
+    until("the data directory is scrubbed", || {
+        node.log().contains("can't verify the data directory now")
+    });
+    set_limit(&node, 512);
+    let log = node.log();
+    assert!(
+        !log.contains("damaged") && !log.contains("stored records can't be read"),
+        "{log}"
+    );
+    assert!(refusal.starts_with("-TRYAGAIN"), "{refusal}");
+    assert_eq!(redis.ask(&range), entries);
+    assert_eq!(fetch_one(&mut wire, "t", 0).error_code, 0);
+    until("the second segment is written", || files(&node) > 1);
 }

@@ -19,13 +19,14 @@ impl Extents {
         segments
             .into_iter()
             .filter_map(|seq| Some((seq, damage(seq)?.into())))
+            .filter(|(_, error)| !fs::is_shortage(error))
             .collect()
     }
 
     /// Whether the file `sums`, which holds the checksums of the extent lists, is damaged. If so, the next
     /// [`Self::sync`] rewrites it. Blocks.
     pub fn has_damaged_sums(&self) -> bool {
-        let is_damaged = sums::read(&*self.fs, &self.dir).is_err();
+        let is_damaged = sums::read(&*self.fs, &self.dir).is_err_and(|error| !fs::is_shortage(&error.into()));
         self.state.lock().sums_changed |= is_damaged;
         is_damaged
     }
