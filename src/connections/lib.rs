@@ -38,6 +38,6 @@ pub use port::{LocalEnd, Port, Protocol, TrafficMeter};
 pub use receive_buffer::ReceiveBuffer;
 pub use repeat_filter::RepeatFilter;
 pub use response_pool::{QuotaHolder, ResponsePool, SMALL_RESPONSE_BYTES};
-pub use response_reservation::{MAX_RESPONSE_MEMORY, NoMemory, ResponseReservation};
+pub use response_reservation::{MAX_RESPONSE_MEMORY, NoMemory, ResponseReservation, ScratchMemory};
 pub use shared_limit::{SharePermit, SharedLimit};
 pub use stream::{TrackedStream, send_last};

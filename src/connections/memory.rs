@@ -252,6 +252,16 @@ impl Drop for Waiting<'_> {
 }
 
 impl BytePermit {
+    /// Whether this permit is the one that may exceed its pool.
+    pub(super) fn has_overdraft(&self) -> bool {
+        self.overdraft.is_some()
+    }
+
+    /// Adds `bytes` without taking them from the pool.
+    pub(super) fn overdraw(&mut self, bytes: usize) {
+        self.bytes += bytes;
+    }
+
     /// Combines two permits of one pool.
     pub fn absorb(mut self, other: Self) -> Self {
         if let Some(more) = other.permits {

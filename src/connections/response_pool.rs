@@ -162,11 +162,24 @@ impl ResponseQuota {
             }));
         }
         let most = bytes.max(most.min(self.0[0].large.budget()));
-        for Taken { from, small, large } in &mut permit.0 {
-            if bytes <= SMALL_RESPONSE_BYTES {
-                from.small.grow(small, bytes - reserved_bytes).await;
+        // The response that may exceed a wider limit must not wait for a narrower one. The response that may exceed the
+        // narrower limit could be waiting for the wider one, and the two would deadlock.
+        let is_small = bytes <= SMALL_RESPONSE_BYTES;
+        let more = if is_small { bytes } else { most } - reserved_bytes;
+        let overdrawn = permit
+            .0
+            .iter()
+            .rposition(|taken| if is_small { &taken.small } else { &taken.large }.has_overdraft());
+        for (level, Taken { from, small, large }) in permit.0.iter_mut().enumerate() {
+            let (pool, part) = if is_small {
+                (&from.small, small)
             } else {
-                from.large.grow(large, most - reserved_bytes).await;
+                (&from.large, large)
+            };
+            if overdrawn.is_some_and(|wider| level < wider) {
+                part.overdraw(more);
+            } else {
+                pool.grow(part, more).await;
             }
         }
     }
@@ -243,6 +256,22 @@ mod tests {
             .map(take_all);
             assert!(taken.iter().all(|permits| permits.len() > 1));
         }
+    }
+
+    #[test]
+    fn responses_that_exceed_different_limits_do_not_deadlock() {
+        let (_pool, greedy, other) = pool_and_quotas();
+        let [mut others, mut first, mut second] = [(); 3].map(|()| ResponsePermit::default());
+        other.grow(&mut others, 10 * MIB, 0).now_or_never().expect("free");
+        greedy
+            .grow(&mut first, 8 * MIB, 0)
+            .now_or_never()
+            .expect("exceeds the pool");
+        let mut waiting = Box::pin(greedy.grow(&mut second, 20 * MIB, 0));
+        assert!((&mut waiting).now_or_never().is_none());
+        assert!(greedy.grow(&mut first, 20 * MIB, 0).now_or_never().is_some());
+        drop(first);
+        assert!(waiting.now_or_never().is_some());
     }
 
     #[test]

@@ -43,7 +43,40 @@ pub struct ResponseReservation {
 #[derive(Default)]
 struct Reserved {
     bytes: usize,
+    /// The part of `bytes` that belongs to [`ScratchMemory`].
+    scratch: usize,
     permit: ResponsePermit,
+}
+
+/// Temporary memory of a response, for example to decompress a record. It counts against the pool, but not against
+/// [`MAX_RESPONSE_MEMORY`]. Dropping it releases the memory.
+pub struct ScratchMemory<'r> {
+    reservation: &'r ResponseReservation,
+    bytes: usize,
+}
+
+impl ScratchMemory<'_> {
+    /// Grows to at least `bytes`. Returns false if they are not free now.
+    pub fn try_grow_to(&mut self, bytes: usize) -> bool {
+        let more = bytes.saturating_sub(self.bytes);
+        self.reservation.reserved.lock().scratch += more;
+        let is_reserved = self.reservation.try_reserve(more).is_ok();
+        if is_reserved {
+            self.bytes += more;
+        } else {
+            self.reservation.reserved.lock().scratch -= more;
+        }
+        is_reserved
+    }
+}
+
+impl Drop for ScratchMemory<'_> {
+    fn drop(&mut self) {
+        if self.bytes > 0 {
+            self.reservation.reserved.lock().scratch -= self.bytes;
+            self.reservation.release(self.bytes);
+        }
+    }
 }
 
 impl ResponseReservation {
@@ -58,6 +91,14 @@ impl ResponseReservation {
     fn quota(&self) -> Option<&ResponseQuota> {
         let (pool, holder) = self.source.as_ref()?;
         Some(self.quota.get_or_init(|| pool.quota(*holder)))
+    }
+
+    /// Begins a temporary part of this reservation, which is empty at first.
+    pub fn scratch(&self) -> ScratchMemory<'_> {
+        ScratchMemory {
+            reservation: self,
+            bytes: 0,
+        }
     }
 
     /// The bytes reserved so far.
@@ -90,7 +131,7 @@ impl ResponseReservation {
         let mut reserved = self.reserved.lock();
         let bytes = reserved.bytes.saturating_add(more);
         let reserved_bytes = reserved.permit.bytes();
-        if bytes > MAX_RESPONSE_MEMORY {
+        if bytes > MAX_RESPONSE_MEMORY + reserved.scratch {
             return Err(NoMemory::TooLarge);
         }
         if bytes > FREE_BYTES

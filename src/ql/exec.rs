@@ -234,7 +234,7 @@ impl Engine {
         let groups = GroupDirectory::new(broker.clone(), groups);
         Self {
             writer: Arc::new(MessageWriter::new(broker.clone(), settings.max_message_bytes)),
-            reader: MessageReader::new(broker.clone(), groups.clone()),
+            reader: MessageReader::new(broker.clone(), groups.clone(), settings.max_message_bytes),
             members: MemberDirectory {
                 node: settings.node,
                 membership: None,

@@ -7,6 +7,9 @@ use super::header::{BatchHeader, HEADER_LEN, HeaderError, TimestampType};
 use super::varint;
 use crate::Offset;
 
+/// A reader may use this much memory for decompression without reserving it.
+const UNRESERVED_BYTES: usize = 256 << 10;
+
 /// Why a stored batch can't be read. If the batch passed validation when it was produced, its bytes must have been
 /// corrupted since, so the error's class is `Fatal`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,6 +26,19 @@ pub enum BatchDecodeError {
     },
 }
 
+impl BatchDecodeError {
+    /// The bytes of memory that the caller of [`RecordReader::next_within`] refused, if that is the cause.
+    pub fn refused_memory(&self) -> Option<usize> {
+        match self {
+            Self::Record {
+                fault: RecordFault::NoMemory(bytes),
+                ..
+            } => Some(*bytes),
+            _ => None,
+        }
+    }
+}
+
 /// A decoded record, which borrows its key, value and headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordView<'a> {
@@ -36,6 +52,15 @@ pub struct RecordView<'a> {
     pub value: Option<&'a [u8]>,
     /// The headers, in the order in which the producer sent them. Keys may repeat.
     pub headers: Headers<'a>,
+}
+
+/// The fields of a record that can be read without holding the record in memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RecordHead {
+    pub offset: Offset,
+    /// As [`RecordView::timestamp`].
+    pub timestamp: i64,
+    pub has_key: bool,
 }
 
 /// Iterator over the headers of a record, which are already validated.
@@ -83,6 +108,8 @@ pub struct RecordReader<'a> {
     /// The last decompressed record.
     buffer: Vec<u8>,
     read: i32,
+    /// The memory that decompression may use without reserving more.
+    reserved: usize,
 }
 
 impl<'a> RecordReader<'a> {
@@ -101,6 +128,7 @@ impl<'a> RecordReader<'a> {
             decompressor: Decompressor::new(&header, plain, max_decompressed).map_err(fault)?,
             buffer: Vec::new(),
             read: 0,
+            reserved: UNRESERVED_BYTES,
         })
     }
 
@@ -111,6 +139,17 @@ impl<'a> RecordReader<'a> {
     /// The next record; `None` after the last. After an error, every call returns an error or `None`.
     #[allow(clippy::should_implement_trait)] // the record borrows from the reader
     pub fn next(&mut self) -> Result<Option<RecordView<'_>>, BatchDecodeError> {
+        self.next_within(|_| true)
+    }
+
+    /// Like [`Self::next`], but calls `reserve` with the total bytes that the reader needs before it takes more memory.
+    ///
+    /// # Errors
+    /// [`RecordFault::NoMemory`] if `reserve` returns false.
+    pub fn next_within(
+        &mut self,
+        mut reserve: impl FnMut(usize) -> bool,
+    ) -> Result<Option<RecordView<'_>>, BatchDecodeError> {
         if self.read >= self.header.record_count {
             return Ok(None);
         }
@@ -119,11 +158,40 @@ impl<'a> RecordReader<'a> {
         let header = self.header;
         let offset = self.header.base_offset.saturating_add(index.into());
         let fault = |fault| BatchDecodeError::Record { offset, fault };
+        let reserve = |needed: usize| {
+            if needed > self.reserved {
+                self.reserved = needed.next_multiple_of(UNRESERVED_BYTES);
+                if !reserve(self.reserved) {
+                    self.read = header.record_count;
+                    return Err(RecordFault::NoMemory(self.reserved));
+                }
+            }
+            Ok(())
+        };
         let record = match &mut self.decompressor {
             None => next_record(&mut self.plain, &header, index),
-            Some(input) => decompress_record(input, &mut self.buffer).and_then(|body| body.record(&header, index)),
+            Some(input) => {
+                decompress_record(input, &mut self.buffer, reserve).and_then(|body| body.record(&header, index))
+            }
         };
         record.map(Some).map_err(fault)
+    }
+
+    /// Like [`Self::next`], but skips the record's key, value and headers, so that they take no memory.
+    pub fn next_head(&mut self) -> Result<Option<RecordHead>, BatchDecodeError> {
+        let index = self.read;
+        let Some(input) = self.decompressor.as_mut().filter(|_| index < self.header.record_count) else {
+            return Ok(self.next()?.map(|record| RecordHead {
+                offset: record.offset,
+                timestamp: record.timestamp,
+                has_key: record.key.is_some(),
+            }));
+        };
+        self.read += 1;
+        let offset = self.header.base_offset.saturating_add(index.into());
+        let head = decompress_head(input, &self.header, index);
+        head.map(Some)
+            .map_err(|fault| BatchDecodeError::Record { offset, fault })
     }
 }
 
@@ -147,7 +215,7 @@ pub fn find_by_timestamp(
         return Ok(Some((header.base_offset.max(from), header.max_timestamp)));
     }
     let mut reader = RecordReader::new(batch, max_decompressed)?;
-    while let Some(record) = reader.next()? {
+    while let Some(record) = reader.next_head()? {
         if record.timestamp >= timestamp && record.offset >= from {
             return Ok(Some((record.offset, record.timestamp)));
         }
@@ -169,14 +237,64 @@ pub(super) fn next_record<'a>(
     Body { rest: record }.record(header, index)
 }
 
-fn decompress_record<'b>(input: &mut Decompressor<'_>, buffer: &'b mut Vec<u8>) -> Result<Body<'b>, RecordFault> {
+fn decompress_record<'b>(
+    input: &mut Decompressor<'_>,
+    buffer: &'b mut Vec<u8>,
+    mut reserve: impl FnMut(usize) -> Result<(), RecordFault>,
+) -> Result<Body<'b>, RecordFault> {
     buffer.clear();
+    // Reading the length already decompresses a block.
+    reserve(input.memory_for(0))?;
     let len = varint::read_i32(|| input.byte())?;
     let len = usize::try_from(len).map_err(|_| RecordFault::Length(len.into()))?;
+    reserve(input.memory_for(len))?;
     while buffer.len() < len {
         buffer.extend_from_slice(input.read(len - buffer.len())?);
     }
     Ok(Body { rest: buffer })
+}
+
+fn decompress_head(input: &mut Decompressor<'_>, header: &BatchHeader, index: i32) -> Result<RecordHead, RecordFault> {
+    let len = varint::read_i32(|| input.byte())?;
+    let end = input.position() + u64::try_from(len).map_err(|_| RecordFault::Length(len.into()))?;
+    let (offset, timestamp) = offset_and_timestamp(|| input.byte(), header, index)?;
+    let has_key = varint::read_i32(|| input.byte())? >= 0;
+    let mut left = end.checked_sub(input.position()).ok_or(RecordFault::End)? as usize;
+    while left > 0 {
+        left -= input.read(left)?.len();
+    }
+    Ok(RecordHead {
+        offset,
+        timestamp,
+        has_key,
+    })
+}
+
+/// Decodes the fields before a record's key. `byte` returns the record's next byte.
+#[inline]
+fn offset_and_timestamp(
+    mut byte: impl FnMut() -> Result<u8, RecordFault>,
+    header: &BatchHeader,
+    index: i32,
+) -> Result<(Offset, i64), RecordFault> {
+    byte()?;
+    let timestamp_delta = varint::read_i64(&mut byte)?;
+    let offset_delta = varint::read_i32(&mut byte)?;
+    let timestamp = header.base_timestamp.checked_add(timestamp_delta);
+    let timestamp = match header.timestamp_type() {
+        TimestampType::LogAppendTime => timestamp.map(|_| header.max_timestamp),
+        TimestampType::CreateTime => timestamp,
+    };
+    let timestamp = timestamp.ok_or(RecordFault::Timestamp)?;
+    let offset = header
+        .base_offset
+        .checked_add(offset_delta.into())
+        .filter(|_| (0..=header.last_offset_delta).contains(&offset_delta))
+        .ok_or(RecordFault::OffsetDelta {
+            expected: index,
+            found: offset_delta,
+        })?;
+    Ok((offset, timestamp))
 }
 
 /// The unread part of a record.
@@ -186,23 +304,7 @@ struct Body<'a> {
 
 impl<'a> Body<'a> {
     fn record(mut self, header: &BatchHeader, index: i32) -> Result<RecordView<'a>, RecordFault> {
-        self.byte()?;
-        let timestamp_delta = varint::read_i64(|| self.byte())?;
-        let offset_delta = self.i32()?;
-        let timestamp = header.base_timestamp.checked_add(timestamp_delta);
-        let timestamp = match header.timestamp_type() {
-            TimestampType::LogAppendTime => timestamp.map(|_| header.max_timestamp),
-            TimestampType::CreateTime => timestamp,
-        };
-        let timestamp = timestamp.ok_or(RecordFault::Timestamp)?;
-        let offset = header
-            .base_offset
-            .checked_add(offset_delta.into())
-            .filter(|_| (0..=header.last_offset_delta).contains(&offset_delta))
-            .ok_or(RecordFault::OffsetDelta {
-                expected: index,
-                found: offset_delta,
-            })?;
+        let (offset, timestamp) = offset_and_timestamp(|| self.byte(), header, index)?;
         let key = self.nullable()?;
         let value = self.nullable()?;
         let count = self.i32()?;

@@ -96,6 +96,18 @@ impl<'a> Decompressor<'a> {
         self.produced - (self.end - self.at) as u64
     }
 
+    /// The approximate memory that it takes to decompress the next `len` bytes into a growing buffer.
+    pub(super) fn memory_for(&self, len: usize) -> usize {
+        let len = self.cap.min(len as u64);
+        let of_codec = match &self.codec {
+            Codec::Gzip(_) | Codec::Lz4(_) => 0,
+            Codec::Snappy(snappy) => snappy.max_block_bytes(),
+            // The window may keep all output.
+            Codec::Zstd(_) => self.position() + len,
+        };
+        self.chunk.len().max(of_codec.min(self.cap) as usize) + 2 * len as usize
+    }
+
     fn refill(&mut self) -> Result<(), RecordFault> {
         self.at = 0;
         self.end = 0;

@@ -39,6 +39,9 @@ pub enum RecordFault {
     /// The decompressed records exceed this number of bytes.
     #[error("the decompressed records exceed {0} bytes")]
     Expansion(u64),
+    /// The reader's caller refused this many bytes of memory. The record itself may be valid.
+    #[error("decompressing the record needs {0} bytes of memory, which are not free")]
+    NoMemory(usize),
 }
 
 impl RecordFault {

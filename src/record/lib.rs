@@ -29,7 +29,7 @@ mod tests;
 
 pub use builder::{BatchBuilder, BuildError, NewRecord};
 pub use copy::{CopiedBatch, CopiedRecord};
-pub use decode::{BatchDecodeError, HeaderView, Headers, RecordReader, RecordView, find_by_timestamp};
+pub use decode::{BatchDecodeError, HeaderView, Headers, RecordHead, RecordReader, RecordView, find_by_timestamp};
 pub use fault::RecordFault;
 pub use filter::{empty_batch, filter_batch, without_delete_horizon};
 pub use header::{BatchHeader, Compression, HEADER_LEN, HeaderError, TimestampType, split_batches};

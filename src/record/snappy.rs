@@ -42,6 +42,11 @@ impl<'a> Snappy<'a> {
         })
     }
 
+    /// An upper bound on the decompressed size of each remaining block.
+    pub(super) fn max_block_bytes(&self) -> u64 {
+        self.rest.len() as u64 * MAX_RATIO
+    }
+
     /// Decompresses the next block to the start of `out`, and returns its length, or 0 at the end of the input. Fails
     /// if the block would exceed `budget`, the output bytes that are still allowed. `cap` is the limit for the whole
     /// batch, and is used only in that error.

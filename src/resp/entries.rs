@@ -19,6 +19,9 @@ use std::fmt;
 /// `value`.
 const MAX_FIELDS: usize = 65_536;
 
+/// An upper bound on the bytes that the protocol adds to a field's name and value, or to an entry's id.
+const FRAMING_BYTES: usize = 48;
+
 /// The fields of a JSON object in order, including repeated ones.
 struct Fields<'a>(Vec<(String, &'a RawValue)>);
 
@@ -57,6 +60,22 @@ fn text(value: &RawValue) -> Cow<'_, str> {
         // An invalid escape, such as half a surrogate pair, stays as it is.
         Some(_) => serde_json::from_str::<String>(raw).map_or_else(|_| raw.into(), Into::into),
     }
+}
+
+/// An upper bound on the bytes that [`write()`] adds for a record.
+pub(crate) fn max_size(record: &RecordView<'_>) -> usize {
+    let value = record.value.unwrap_or_default();
+    let colons = value.iter().filter(|byte| **byte == b':');
+    let fields = if value.trim_ascii_start().starts_with(b"{") {
+        colons.take(MAX_FIELDS).count()
+    } else {
+        0
+    };
+    let headers = record
+        .headers
+        .filter_map(|header| Some(FRAMING_BYTES + header.key.len() + header.value?.len()));
+    // The id, the array headers, the key and a plain value each need framing, too.
+    (fields + 4) * FRAMING_BYTES + value.len() + record.key.map_or(0, <[u8]>::len) + headers.sum::<usize>()
 }
 
 /// Writes a record as a stream entry. The caller sets `documents` if TessariQL or XADD appended the record. The entry

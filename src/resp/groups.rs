@@ -14,12 +14,13 @@ pub(crate) use read::xreadgroup;
 use crate::call::RespCall;
 use crate::decode::Command;
 use crate::entries;
+use crate::entry_memory::{Allowance, EncodeError};
 use crate::errors::{ErrorWord, RespError};
 use crate::id;
 use crate::keys::{Key, shown};
 use crate::number::integer;
 use crate::reply::Reply;
-use crate::stream::StreamPartition;
+use crate::stream::{SMALL_READ_BYTES, StreamPartition};
 use auth::Action;
 use broker::entry_ids::EntryId;
 use broker::queues::{
@@ -116,6 +117,13 @@ impl<'c> StreamGroup<'c> {
         &self.call.shared.broker.queues
     }
 
+    /// Reserves the memory to load batches of the stream. `before` is the size of the reply so far.
+    async fn reserve_load(&self, before: usize) {
+        self.call
+            .reserve(before + self.stream.load_bytes(self.call, SMALL_READ_BYTES))
+            .await;
+    }
+
     fn target(&self) -> QueuePartition {
         QueuePartition::new(&self.queue, self.stream.index)
     }
@@ -174,34 +182,46 @@ struct Encoded {
     rest: Vec<Range<i64>>,
 }
 
-/// Encodes records as entries, and stops once the entries total `max_bytes`.
-async fn encode(records: Records, max_bytes: usize) -> Result<Encoded, RespError> {
-    let work = move || {
-        let mut entries = Vec::new();
-        let mut bytes = 0;
-        let mut lost_id = None;
-        let rest = records.visit(|found| {
-            if bytes >= max_bytes {
+/// Encodes records as entries, and stops once the reply is full. `before` is the size of the reply so far.
+async fn encode(call: &RespCall<'_>, records: Records, before: usize) -> Result<Encoded, RespError> {
+    let max_bytes = call.reply_bytes() - before;
+    let used = before + records.bytes();
+    call.encode_entries(used, move |allowance| encode_within(&records, max_bytes, allowance))
+        .await
+}
+
+fn encode_within(records: &Records, max_bytes: usize, allowance: Allowance) -> Result<Encoded, EncodeError> {
+    let mut entries = Vec::new();
+    let mut bytes = 0;
+    let mut failure = None;
+    let mut needed = 0;
+    let reserve = |bytes| {
+        needed = bytes;
+        bytes <= allowance.decompression
+    };
+    let rest = records.visit_within(reserve, |found| {
+        if bytes >= max_bytes {
+            return ControlFlow::Break(());
+        }
+        let fits = allowance.check_entries(bytes + entries::max_size(&found.record));
+        let id = match fits.and_then(|()| Ok(id::of_record(found.id_ms, found.record.offset)?)) {
+            Ok(id) => id,
+            Err(error) => {
+                failure = Some(error);
                 return ControlFlow::Break(());
             }
-            let id = match id::of_record(found.id_ms, found.record.offset) {
-                Ok(id) => id,
-                Err(error) => {
-                    lost_id = Some(error);
-                    return ControlFlow::Break(());
-                }
-            };
-            let mut entry = Vec::new();
-            entries::write(&found.record, found.header.is_documents(), &id::text(id), &mut entry);
-            bytes += entry.len();
-            entries.push((id, entry));
-            ControlFlow::Continue(())
-        })?;
-        lost_id.map_or(Ok(Encoded { entries, bytes, rest }), Err)
-    };
-    tokio::task::spawn_blocking(work)
-        .await
-        .map_err(|_| RespError::invalid("internal error: the read failed"))?
+        };
+        let mut entry = Vec::new();
+        entries::write(&found.record, found.header.is_documents(), &id::text(id), &mut entry);
+        bytes += entry.len();
+        entries.push((id, entry));
+        ControlFlow::Continue(())
+    });
+    let rest = rest.map_err(RespError::from)?;
+    if needed > allowance.decompression && bytes < max_bytes && !rest.is_empty() {
+        return Err(EncodeError::Decompression(needed));
+    }
+    failure.map_or(Ok(Encoded { entries, bytes, rest }), Err)
 }
 
 /// XACK key group id ..

@@ -45,6 +45,7 @@ impl StreamPartition {
     ) -> Result<Offset, RespError> {
         let mut offset = range.end;
         while count > 0 && offset > range.start {
+            call.reserve(self.load_bytes(call, SMALL_READ_BYTES)).await;
             let query = BatchQuery {
                 topic: self.topic.clone(),
                 index: self.index,
@@ -77,7 +78,7 @@ fn step_back(run: &BatchRun, end: Offset, mut count: usize) -> Result<(Offset, u
         let reader = || RecordReader::new(&batch.bytes, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES);
         let mut records = reader()?;
         let mut in_batch = 0;
-        while records.next()?.is_some_and(|record| record.offset < end) {
+        while records.next_head()?.is_some_and(|record| record.offset < end) {
             in_batch += 1;
         }
         if in_batch >= count {
@@ -85,9 +86,9 @@ fn step_back(run: &BatchRun, end: Offset, mut count: usize) -> Result<(Offset, u
             // offsets of all records need not be kept in memory.
             records = reader()?;
             for _ in count..in_batch {
-                records.next()?;
+                records.next_head()?;
             }
-            return Ok((records.next()?.map_or(run.from, |record| record.offset), 0));
+            return Ok((records.next_head()?.map_or(run.from, |record| record.offset), 0));
         }
         count -= in_batch;
     }

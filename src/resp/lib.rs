@@ -21,6 +21,7 @@ mod declare;
 mod decode;
 mod dispatch;
 mod entries;
+mod entry_memory;
 mod errors;
 mod groups;
 mod id;

@@ -2,12 +2,13 @@
 
 use super::call::RespCall;
 use super::entries;
+use super::entry_memory::{Allowance, EncodeError};
 use super::errors::RespError;
 use super::id;
 use super::keys::Key;
 use super::reply::array;
 use broker::entry_ids::{EntryId, entry_id};
-use broker::{Broker, OffsetQuery, OffsetQueryResult, PartitionOffsets, StoredBatch};
+use broker::{BatchQuery, Broker, OffsetQuery, OffsetQueryResult, PartitionOffsets, StoredBatch};
 use cluster::catalog::Topic;
 use connections::SMALL_RESPONSE_BYTES;
 use partition_log::Offset;
@@ -63,6 +64,19 @@ impl EncodedEntries {
         self.bytes.extend_from_slice(entry);
     }
 
+    /// Adds the entries of a read that continued this one.
+    fn append(&mut self, later: Self) {
+        if self.starts.is_empty() {
+            *self = later;
+            return;
+        }
+        self.starts
+            .extend(later.starts.iter().map(|start| self.bytes.len() + start));
+        self.bytes.extend_from_slice(&later.bytes);
+        self.next = later.next;
+        self.is_cut = later.is_cut;
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.starts.len()
     }
@@ -108,6 +122,11 @@ impl StreamPartition {
 
     pub(crate) fn partition(&self) -> PartitionId {
         PartitionId::new(self.topic.id.0, self.index)
+    }
+
+    /// The memory to reserve before a read of `max_bytes` of stored batches.
+    pub(crate) fn load_bytes(&self, call: &RespCall<'_>, max_bytes: usize) -> usize {
+        BatchQuery::memory(max_bytes, call.shared.writer.max_message_bytes(&self.topic))
     }
 
     async fn query(&self, broker: &Broker, query: OffsetQuery) -> Result<OffsetQueryResult, RespError> {
@@ -166,7 +185,8 @@ impl StreamPartition {
         // needs.
         let mut bytes_wanted = SMALL_READ_BYTES;
         while taken.next < span.to && taken.len() < span.count {
-            call.reserve(before + taken.size() + bytes_wanted).await;
+            call.reserve(before + taken.size() + self.load_bytes(call, bytes_wanted))
+                .await;
             let run = queries
                 .read_batches(&self.topic, self.index, taken.next, bytes_wanted)
                 .await?;
@@ -175,13 +195,22 @@ impl StreamPartition {
             if run.batches.is_empty() {
                 break;
             }
+            let used = before + taken.size() + run.bytes();
+            if !call.try_reserve(used) {
+                drop(run);
+                call.reserve(used).await;
+                continue;
+            }
             let begun = taken.next;
-            // Use a blocking thread, because batches may have to be decompressed.
-            let work = move || taken.add(run.batches, span).map(|()| taken);
-            taken = tokio::task::spawn_blocking(work)
-                .await
-                .map_err(|_| RespError::invalid("internal error: the read failed"))??;
-            call.reserve(before + taken.size()).await;
+            let rest = EntryRange {
+                from: begun,
+                count: span.count - taken.len(),
+                bytes: span.bytes.saturating_sub(taken.size()),
+                first_whole: span.first_whole && taken.len() == 0,
+                ..span
+            };
+            let attempt = move |allowance| EncodedEntries::encode(&run.batches, rest, allowance);
+            taken.append(call.encode_entries(used, attempt).await?);
             if taken.is_cut {
                 break;
             }
@@ -203,16 +232,20 @@ impl StreamPartition {
 }
 
 impl EncodedEntries {
-    fn add(&mut self, batches: Vec<StoredBatch>, span: EntryRange) -> Result<(), RespError> {
-        let unreadable = |error: &dyn std::fmt::Display| {
-            tracing::error!(%error, "can't read a stored batch");
-            RespError::invalid("the stored entries cannot be read")
+    fn encode(batches: &[StoredBatch], span: EntryRange, allowance: Allowance) -> Result<Self, EncodeError> {
+        let mut entries = Self {
+            next: span.from,
+            ..Self::default()
         };
+        entries.add(batches, span, allowance)?;
+        Ok(entries)
+    }
+
+    fn add(&mut self, batches: &[StoredBatch], span: EntryRange, allowance: Allowance) -> Result<(), EncodeError> {
         for batch in batches {
-            let mut records = RecordReader::new(&batch.bytes, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES)
-                .map_err(|error| unreadable(&error))?;
+            let mut records = RecordReader::new(&batch.bytes, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES)?;
             let header = *records.header();
-            while let Some(record) = records.next().map_err(|error| unreadable(&error))? {
+            while let Some(record) = records.next_within(|bytes| bytes <= allowance.decompression)? {
                 if record.offset < self.next {
                     continue;
                 }
@@ -227,6 +260,7 @@ impl EncodedEntries {
                 if id < span.min_id {
                     continue;
                 }
+                allowance.check_entries(start + entries::max_size(&record))?;
                 entries::write(&record, header.is_documents(), &id::text(id), &mut self.bytes);
                 if self.bytes.len() > span.bytes && !(span.first_whole && start == 0) {
                     self.bytes.truncate(start);
@@ -274,13 +308,11 @@ mod tests {
     };
 
     fn taken(span: EntryRange) -> EncodedEntries {
-        let mut taken = EncodedEntries {
-            next: span.from,
-            ..EncodedEntries::default()
+        let allowance = Allowance {
+            decompression: 0,
+            entries: usize::MAX,
         };
-        let batches = vec![batch(&["{}", "{}", "{}"])];
-        taken.add(batches, span).unwrap();
-        taken
+        EncodedEntries::encode(&[batch(&["{}", "{}", "{}"])], span, allowance).unwrap()
     }
 
     fn text(write: impl FnOnce(&mut Vec<u8>)) -> String {

@@ -123,16 +123,32 @@ impl Records {
     ///
     /// # Errors
     /// A batch can't be decoded.
-    pub fn visit(
+    pub fn visit(&self, visit: impl FnMut(QueueRecord<'_>) -> ControlFlow<()>) -> Result<Vec<Range<i64>>, QueueError> {
+        self.visit_within(|_| true, visit)
+    }
+
+    /// Like [`Self::visit`], but also stops if `reserve` refuses memory. See [`RecordReader::next_within`].
+    pub fn visit_within(
         &self,
+        mut reserve: impl FnMut(usize) -> bool,
         mut visit: impl FnMut(QueueRecord<'_>) -> ControlFlow<()>,
     ) -> Result<Vec<Range<i64>>, QueueError> {
         let mut spans = self.spans.iter().peekable();
+        let mut next = 0;
         for batch in &self.batches {
             let mut records = RecordReader::new(&batch.bytes, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES)?;
             let header = *records.header();
-            while let Some(record) = records.next()? {
+            loop {
+                let record = match records.next_within(&mut reserve) {
+                    Err(error) if error.refused_memory().is_some() => {
+                        let rest = spans.filter(|span| span.end > next);
+                        return Ok(rest.map(|span| span.start.max(next)..span.end).collect());
+                    }
+                    record => record?,
+                };
+                let Some(record) = record else { break };
                 let offset = record.offset.0;
+                next = offset + 1;
                 while spans.next_if(|span| span.end <= offset).is_some() {}
                 let Some(&&span) = spans.peek() else { break };
                 if span.start <= offset

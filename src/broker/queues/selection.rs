@@ -188,7 +188,7 @@ impl Selection {
                 .push(header.base_offset.0..header.base_offset.0 + header.offset_count());
         } else {
             let mut records = RecordReader::new(&batch.bytes, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES)?;
-            while let Some(Offset(offset)) = records.next()?.map(|record| record.offset) {
+            while let Some(Offset(offset)) = records.next_head()?.map(|record| record.offset) {
                 match self.present.last_mut() {
                     Some(last) if last.end == offset => last.end += 1,
                     _ => self.present.push(offset..offset + 1),

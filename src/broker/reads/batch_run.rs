@@ -6,11 +6,14 @@ use crate::{AccessError, LocalReader, PartitionOffsets, StoredBatch};
 use bytes::Bytes;
 use cluster::catalog::Topic;
 use partition_log::{DiskAccess, Offset, ReadError, ReadLimit, Slice};
-use record::{BatchHeader, split_batches};
+use record::{BatchHeader, BatchLimits, split_batches};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use storage::ids::{PartitionId, RangeId};
+
+/// The most memory that is reserved for a batch whose size is not known yet.
+const MAX_ADVANCE_BYTES: usize = 16 << 20;
 
 /// A read of consecutive batches in one partition.
 #[derive(Clone, Debug)]
@@ -41,13 +44,26 @@ pub struct BatchRun {
 }
 
 impl BatchQuery {
+    /// The memory to reserve before a read of `max_bytes` from a topic that accepts batches of `max_batch_bytes`.
+    ///
+    /// A read returns at least one batch. Most batches are far below the default limit, so that limit is not reserved
+    /// in advance. A reader that gets more than it has reserved must reserve the rest at once, or drop the batches.
+    pub fn memory(max_bytes: usize, max_batch_bytes: usize) -> usize {
+        if max_batch_bytes > BatchLimits::DEFAULT_MAX_BATCH_BYTES {
+            max_bytes.max(max_batch_bytes.min(MAX_ADVANCE_BYTES))
+        } else {
+            max_bytes
+        }
+    }
+
     pub(crate) fn id(&self) -> PartitionId {
         PartitionId::new(self.topic.id.0, self.index)
     }
 }
 
 impl BatchRun {
-    fn bytes(&self) -> usize {
+    /// The total size of the batches.
+    pub fn bytes(&self) -> usize {
         self.batches.iter().map(|batch| batch.bytes.len()).sum()
     }
 

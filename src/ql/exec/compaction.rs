@@ -143,8 +143,8 @@ async fn ends_have_keys(broker: &Broker, topic: &Arc<Topic>, index: u32) -> Resu
     let check = move || {
         for batch in &batches {
             let mut records = RecordReader::new(&batch.bytes, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES)?;
-            while let Some(record) = records.next()? {
-                if record.key.is_none() {
+            while let Some(record) = records.next_head()? {
+                if !record.has_key {
                     return Ok(false);
                 }
             }

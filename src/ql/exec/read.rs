@@ -72,8 +72,8 @@ pub(super) struct MessageReader {
 }
 
 impl MessageReader {
-    pub(super) fn new(broker: Arc<Broker>, groups: GroupDirectory) -> Self {
-        let scanner = Scanner::new(broker.queries.clone());
+    pub(super) fn new(broker: Arc<Broker>, groups: GroupDirectory, max_message_bytes: u32) -> Self {
+        let scanner = Scanner::new(broker.queries.clone(), max_message_bytes);
         Self {
             broker,
             groups,

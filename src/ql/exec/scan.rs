@@ -16,7 +16,7 @@ use super::message::memory;
 use super::message::{MessageFilter, record_value, size};
 use broker::{AccessError, BatchQuery, BatchRun, OffsetQuery, OffsetQueryResult, PartitionQuery, Queries};
 use cluster::catalog::Topic;
-use connections::ResponseReservation;
+use connections::{NoMemory, ResponseReservation};
 use partition_log::Offset;
 use record::{BatchDecodeError, BatchLimits, RecordReader};
 use std::collections::BTreeMap;
@@ -267,7 +267,12 @@ impl Scan {
         batch: &[u8],
         wanted: &Range<Offset>,
     ) -> Result<bool, ErrorKind> {
-        let unreadable = |error: BatchDecodeError| ErrorKind::Internal(format!("can't read a stored batch: {error}"));
+        let unreadable = |error: BatchDecodeError| match error.refused_memory() {
+            Some(_) => NoMemory::Busy.into(),
+            None => ErrorKind::Internal(format!("can't read a stored batch: {error}")),
+        };
+        let reservation = self.memory.clone();
+        let mut scratch = reservation.scratch();
         let mut records = RecordReader::new(batch, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES).map_err(unreadable)?;
         let header = *records.header();
         // Never let the time in the sort key decrease within a partition, so that its messages stay in offset order
@@ -288,10 +293,15 @@ impl Scan {
             let beyond = (header.base_offset + header.offset_count() - wanted.end).max(0);
             let surplus = (i64::from(header.record_count) - beyond).saturating_sub_unsigned(self.limit as u64);
             for _ in 0..surplus {
-                records.next().map_err(unreadable)?;
+                records
+                    .next_within(|bytes| scratch.try_grow_to(bytes))
+                    .map_err(unreadable)?;
             }
         }
-        while let Some(record) = records.next().map_err(unreadable)? {
+        while let Some(record) = records
+            .next_within(|bytes| scratch.try_grow_to(bytes))
+            .map_err(unreadable)?
+        {
             if !wanted.contains(&record.offset) {
                 continue;
             }
@@ -359,6 +369,8 @@ impl Scan {
 /// Runs scans, and limits the time, the bytes and the concurrency of scans with a filter.
 pub(super) struct Scanner {
     queries: Queries,
+    /// The limit on a batch's size in topics without their own.
+    max_message_bytes: u32,
     pub(super) search_bytes: usize,
     pub(super) search_time: Duration,
     /// Limits how many scans with a filter read and decode batches at the same time.
@@ -366,9 +378,10 @@ pub(super) struct Scanner {
 }
 
 impl Scanner {
-    pub(super) fn new(queries: Queries) -> Self {
+    pub(super) fn new(queries: Queries, max_message_bytes: u32) -> Self {
         Self {
             queries,
+            max_message_bytes,
             search_bytes: SEARCH_BYTES,
             search_time: SEARCH_TIME,
             searches: Semaphore::new(MAX_SEARCHES),
@@ -402,7 +415,11 @@ impl Scanner {
                 break;
             }
             let reserved = scan.memory.bytes();
-            scan.memory.reserve(ROUND_BYTES.min(wanted.len() * part_bytes)).await?;
+            let max_batch_bytes = scan.topic.max_bytes.unwrap_or(self.max_message_bytes) as usize;
+            let round_bytes = ROUND_BYTES.min(wanted.len() * part_bytes);
+            scan.memory
+                .reserve(BatchQuery::memory(round_bytes, max_batch_bytes))
+                .await?;
             // `ok()` hides no error: acquiring fails only if the semaphore is closed, which never happens.
             let _permit = match scan.filter {
                 Some(_) => self.searches.acquire().await.ok(),

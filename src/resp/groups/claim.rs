@@ -47,13 +47,19 @@ impl StreamGroup<'_> {
                 }
             });
             let spans = joined.map(Span::new).collect_vec();
+            self.reserve_load(bytes).await;
             let FoundRecords { records, runs } = self
                 .retry(|| queues.read(self.target(), spans.clone(), READ_BYTES))
                 .await?;
             // Nothing was read, so the remaining offsets lie beyond the end of the stream.
             let Some(last) = runs.last() else { break };
-            self.call.reserve(bytes + records.bytes()).await;
-            let encoded = encode(records, self.call.reply_bytes() - bytes).await?;
+            let used = bytes + records.bytes();
+            if !self.call.try_reserve(used) {
+                drop(records);
+                self.call.reserve(used).await;
+                continue;
+            }
+            let encoded = encode(self.call, records, bytes).await?;
             bytes += encoded.bytes;
             from = encoded.rest.first().map_or(last.end, |rest| rest.start);
             entries.extend(encoded.entries);

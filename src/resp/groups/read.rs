@@ -9,7 +9,7 @@ use crate::stream::EncodedEntries;
 use crate::xread::{Start, XreadArguments, written};
 use auth::Action;
 use broker::entry_ids::{EntryId, successor};
-use broker::queues::{AcquireLimits, Claim, Inspection, WakePermit, Worker};
+use broker::queues::{AcquireLimits, Claim, Inspection, Span, WakePermit, Worker};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
@@ -119,18 +119,28 @@ impl<'r> GroupRead<'r> {
         let mut limits = AcquireLimits::new(self.requested.count, READ_BYTES);
         limits.has_records = self.bytes > 0;
         let worker = self.worker;
-        let acquired = group
-            .retry(|| async { queues.acquire(worker, &[group.target()], limits).await.remove(0) })
-            .await?;
+        group.reserve_load(self.bytes).await;
+        let acquired = loop {
+            let acquired = group
+                .retry(|| async { queues.acquire(worker, &[group.target()], limits).await.remove(0) })
+                .await?;
+            let used = self.bytes + acquired.records.bytes();
+            if group.call.try_reserve(used) {
+                break acquired;
+            }
+            // Hold neither the batches nor their locks during the wait for memory.
+            let offsets = acquired.records.spans.iter().map(Span::offsets).collect();
+            drop(acquired);
+            queues.give_back(worker, group.target(), offsets).await;
+            group.call.reserve(used).await;
+        };
         let mut entries = EncodedEntries::default();
         if acquired.records.is_empty() {
             return Ok(entries);
         }
         self.is_isolated = acquired.is_isolated;
-        group.call.reserve(self.bytes + acquired.records.bytes()).await;
-        let encoded = encode(acquired.records, group.call.reply_bytes() - self.bytes).await?;
+        let encoded = encode(group.call, acquired.records, self.bytes).await?;
         queues.give_back(worker, group.target(), encoded.rest).await;
-        group.call.reserve(self.bytes + encoded.bytes).await;
         if self.requested.is_noack {
             let ids: Vec<_> = encoded.entries.iter().map(|(id, _)| *id).collect();
             if let Err(error) = group.accept(&ids).await {

@@ -8,10 +8,11 @@ use crate::exec::permissions::StatementPermissions;
 use crate::exec::read::DEFAULT_LIMIT;
 use crate::exec::{ResultBudget, ResultRecord, check_writable, message};
 use auth::Action;
-use broker::Broker;
 use broker::queues::{AcquireLimits, QueuePartition, Records, WakePermit, Worker};
+use broker::{BatchQuery, Broker};
 use cluster::catalog::{CatalogState, Topic};
 use connections::{NoMemory, ResponseReservation};
+use std::cell::RefCell;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -132,7 +133,7 @@ impl<'r> QueueRead<'r> {
         let max_bytes = budget.left.min(MAX_BYTES);
         let mut retry = LeaderRetry::new(self.broker);
         let mut records = Vec::new();
-        let mut reserved = MAX_BYTES;
+        let mut reserved = BatchQuery::memory(MAX_BYTES, self.topic.max_bytes.unwrap_or(0) as usize);
         loop {
             self.memory.reserve(reserved).await?;
             let results = self
@@ -182,13 +183,29 @@ impl<'r> QueueRead<'r> {
         let memory = self.memory.clone();
         let is_first = budget.left == budget.size;
         let mut left = *budget;
-        let mut unused = *headroom;
+        let unused = RefCell::new(*headroom);
         let decoded = storage::threads::blocking(move || {
             let mut records = Vec::new();
             let mut fits = Ok(());
-            let rest = acquired.visit(|found| {
+            let mut scratch = memory.scratch();
+            let mut borrowed = 0;
+            let mut is_refused = false;
+            // Decompression borrows the spare memory first, so that a retry with a larger reservation can succeed.
+            let reserve_scratch = |bytes: usize| {
+                let spare = &mut unused.borrow_mut().spare;
+                let more = bytes.saturating_sub(borrowed).min(*spare);
+                *spare -= more;
+                borrowed += more;
+                is_refused = !scratch.try_grow_to(bytes.saturating_sub(borrowed));
+                !is_refused
+            };
+            let rest = acquired.visit_within(reserve_scratch, |found| {
                 let mut after = left;
-                let reserve = |()| Ok(unused.take(&memory, message::memory(&found.record, &found.header))?);
+                let reserve = |()| {
+                    Ok(unused
+                        .borrow_mut()
+                        .take(&memory, message::memory(&found.record, &found.header))?)
+                };
                 fits = after.take(message::size(&found.record)).and_then(reserve);
                 if fits.is_err() {
                     return ControlFlow::Break(());
@@ -202,6 +219,12 @@ impl<'r> QueueRead<'r> {
                 records.push(record);
                 ControlFlow::Continue(())
             });
+            let mut unused = unused.into_inner();
+            unused.spare += borrowed;
+            if is_refused {
+                unused.is_too_small = true;
+                fits = Err(NoMemory::Busy.into());
+            }
             let records = if records.is_empty() {
                 fits.map(|()| records)
             } else {

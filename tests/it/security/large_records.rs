@@ -1,0 +1,71 @@
+//! Records that are small in their batch, but large once they are decoded.
+
+use crate::resp::wire::Wire as RedisWire;
+use crate::support::requests::{create, produce_one};
+use bytes::Bytes;
+use differential::batch::Codec as Compression;
+use harness::process::Process;
+use harness::wait::until;
+use harness::wire::Wire;
+use record::{BatchBuilder, NewRecord};
+
+fn batch_with(value: &[u8], headers: usize, compression: Compression) -> Bytes {
+    let headers = vec![("", Some(&b""[..])); headers];
+    let mut builder = BatchBuilder::new();
+    let record = NewRecord {
+        timestamp: 1,
+        key: None,
+        value: Some(value),
+        headers: &headers,
+    };
+    builder.push(record).expect("a record");
+    compression
+        .compress_batch(&builder.build().expect("a batch"))
+        .expect("small enough")
+}
+
+/// A node with 32 MiB for responses, whose topic `t` has these batches.
+fn node_with(batches: &[Bytes]) -> Process {
+    let node = Process::start(&[
+        "--kafka-database=shop.orders",
+        "--max-inflight-bytes=33554432",
+        "--max-request-bytes=4194304",
+    ]);
+    node.script("DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders;");
+    let mut wire = Wire::connect(node.kafka);
+    create(&mut wire, "t", 1, &[]);
+    for batch in batches {
+        assert_eq!(produce_one(&mut wire, "t", batch.clone()).0, 0);
+    }
+    node
+}
+
+#[test]
+#[ignore = "slow"]
+fn memory_is_reserved_before_a_record_is_decompressed() {
+    const RECORD_BYTES: usize = 20 << 20;
+    let node = node_with(&[batch_with(&vec![b'x'; RECORD_BYTES], 0, Compression::Zstd)]);
+    let mut redis = RedisWire::connect(node.resp);
+    let groups: Vec<_> = (0..15).map(|number| format!("g{number}")).collect();
+    for group in &groups {
+        assert_eq!(redis.ask(&["XGROUP", "CREATE", "t", group, "0"]), "+OK");
+    }
+    let read = ["XREAD", "STREAMS", "t", "0"];
+    let read_group = |group| ["XREADGROUP", "GROUP", group, "c", "STREAMS", "t", ">"];
+    let before = node.peak_memory_kib();
+    assert!(redis.ask(&read).len() > RECORD_BYTES);
+    assert!(redis.ask(&read_group(&groups[0])).len() > RECORD_BYTES);
+    let mut stalled = Vec::new();
+    for group in &groups[1..] {
+        for command in [&read[..], &read_group(group)] {
+            let mut client = RedisWire::connect(node.resp);
+            client.send(command).expect("sent");
+            stalled.push(client);
+        }
+    }
+    until("a stalled client is closed", || {
+        node.metric("tessaridb_resp_connections_closed_total{reason=\"slow_reader\"}") > 0
+    });
+    let grown_mib = (node.peak_memory_kib() - before) >> 10;
+    assert!(grown_mib < 350, "{grown_mib} MiB");
+}
