@@ -22,6 +22,9 @@ const MAX_FIELDS: usize = 65_536;
 /// An upper bound on the bytes that the protocol adds to a field's name and value, or to an entry's id.
 const FRAMING_BYTES: usize = 48;
 
+/// The most headers that an entry lists. A batch can hold 60 million empty headers, whose fields would take gigabytes.
+const MAX_HEADERS: usize = 1 << 20;
+
 /// The fields of a JSON object in order, including repeated ones.
 struct Fields<'a>(Vec<(String, &'a RawValue)>);
 
@@ -73,9 +76,10 @@ pub(crate) fn max_size(record: &RecordView<'_>) -> usize {
     };
     let headers = record
         .headers
+        .take(MAX_HEADERS)
         .filter_map(|header| Some(FRAMING_BYTES + header.key.len() + header.value?.len()));
-    // The id, the array headers, the key and a plain value each need framing, too.
-    (fields + 4) * FRAMING_BYTES + value.len() + record.key.map_or(0, <[u8]>::len) + headers.sum::<usize>()
+    // The id, the array headers, the key, a plain value and the count of omitted headers each need framing, too.
+    (fields + 5) * FRAMING_BYTES + value.len() + record.key.map_or(0, <[u8]>::len) + headers.sum::<usize>()
 }
 
 /// Writes a record as a stream entry. The caller sets `documents` if TessariQL or XADD appended the record. The entry
@@ -86,7 +90,7 @@ pub(crate) fn write(record: &RecordView<'_>, documents: bool, id: &str, out: &mu
         .and_then(|value| serde_json::from_slice::<Fields<'_>>(value).ok());
     let is_types = |name: &[u8]| documents && name == TYPES_HEADER.as_bytes();
     let headers = || {
-        let headers = record.headers.filter(|header| !is_types(header.key));
+        let headers = record.headers.take(MAX_HEADERS).filter(|header| !is_types(header.key));
         headers.filter_map(|header| Some((header.key, header.value?)))
     };
     let types = record
@@ -100,9 +104,13 @@ pub(crate) fn write(record: &RecordView<'_>, documents: bool, id: &str, out: &mu
     };
     // If TessariQL or XADD appended the record, its key only repeats one of its fields, so the key is left out.
     let key = record.key.filter(|_| !documents);
+    let omitted = record.headers.len().saturating_sub(MAX_HEADERS);
     array(out, 2);
     bulk(out, id.as_bytes());
-    array(out, 2 * (own + usize::from(key.is_some()) + headers().count()));
+    array(
+        out,
+        2 * (own + usize::from(key.is_some()) + headers().count() + usize::from(omitted > 0)),
+    );
     match (&object, record.value) {
         (Some(Fields(fields)), _) => {
             for (name, value) in fields {
@@ -126,6 +134,10 @@ pub(crate) fn write(record: &RecordView<'_>, documents: bool, id: &str, out: &mu
     for (name, value) in headers() {
         bulk(out, &[b"kafka.header.", name].concat());
         bulk(out, value);
+    }
+    if omitted > 0 {
+        bulk(out, b"kafka.omitted_headers");
+        bulk(out, omitted.to_string().as_bytes());
     }
 }
 

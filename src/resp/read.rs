@@ -102,7 +102,8 @@ pub(crate) async fn xrange(call: &RespCall<'_>, command: &Command) -> Result<Rep
         min_id,
         count,
         bytes,
-        first_whole: false,
+        // A client can't ask for less than one entry.
+        first_whole: count == 1 && call.exec_bytes.is_none(),
     };
     let taken = if backwards {
         stream.read_last_entries(call, span).await?

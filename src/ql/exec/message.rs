@@ -11,6 +11,10 @@ use record::{BatchHeader, RecordView};
 /// of the message's headers counts this much again.
 const OVERHEAD_BYTES: usize = 256;
 
+/// The most memory that a message and its stored batch may take. The rest of a response's memory is for the script,
+/// and for the batches that are read with this one.
+pub(super) const MAX_MESSAGE_MEMORY: usize = connections::MAX_RESPONSE_MEMORY - (16 << 20);
+
 /// Estimates the bytes that a record will take in the response, without copying the record.
 pub(super) fn size(record: &RecordView<'_>) -> usize {
     let len = |part: Option<&[u8]>| part.map_or(0, <[u8]>::len);

@@ -116,6 +116,12 @@ pub enum Note {
         /// The position of the partition's last message.
         last: MessagePosition,
     },
+    /// A message would exceed the memory of any response, so the read does not return its value.
+    #[display(
+        "too large: the value at position {position} of partition {partition} does not fit into a response; \
+         read it with a Kafka client"
+    )]
+    TooLarge { partition: u32, position: MessagePosition },
     /// A READ with WHERE reached its limit of time or bytes before it had checked all messages, so more messages may
     /// match.
     #[display("unfinished: a search ends after 64 MiB or 2 s{}", if *newest { ONLY_NEWEST } else { HOW_TO_CONTINUE })]

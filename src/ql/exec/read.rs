@@ -16,6 +16,7 @@ use super::readers::{committed_offset_at, find_reader};
 use super::scan::{Scan, Scanner};
 use super::start::{partitions, start_offsets};
 use crate::MessagePosition;
+use crate::value::Value;
 use auth::Action;
 use broker::{Broker, OffsetStoreError, ReaderChange};
 use cluster::catalog::{ScopeKey, Topic};
@@ -244,6 +245,11 @@ impl TopicRead<'_> {
         }
         let several = self.read.partition.is_none() && self.topic.partitions.len() > 1;
         let (messages, budget) = scan.into_messages();
+        let too_large = messages.iter().filter(|message| message.value.is_none());
+        notes.extend(too_large.map(|message| Note::TooLarge {
+            partition: message.partition,
+            position: MessagePosition::of(message.offset),
+        }));
         let records = messages.into_iter().map(|message| {
             let partition = several.then_some(message.partition);
             ResultRecord::message(
@@ -251,7 +257,7 @@ impl TopicRead<'_> {
                 partition,
                 message.offset,
                 message.appended_ms,
-                message.value,
+                message.value.unwrap_or(Value::None),
             )
         });
         let records = records.collect();

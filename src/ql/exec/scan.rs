@@ -11,9 +11,9 @@
 
 use super::super::error::ErrorKind;
 use super::super::value::Value;
-use super::ResultBudget;
 use super::message::memory;
-use super::message::{MessageFilter, record_value, size};
+use super::message::{MAX_MESSAGE_MEMORY, MessageFilter, record_value, size};
+use super::{OBJECT_BYTES, ResultBudget};
 use broker::{AccessError, BatchQuery, BatchRun, OffsetQuery, OffsetQueryResult, PartitionQuery, Queries};
 use cluster::catalog::Topic;
 use connections::{NoMemory, ResponseReservation};
@@ -106,7 +106,8 @@ pub(super) struct FoundMessage {
     pub(super) partition: u32,
     pub(super) offset: Offset,
     pub(super) appended_ms: i64,
-    pub(super) value: Value,
+    /// `None` if the message is too large for any response.
+    pub(super) value: Option<Value>,
     size: usize,
     memory: usize,
     /// The index of the message's partition in `Scan::partitions`.
@@ -321,18 +322,23 @@ impl Scan {
                 .as_ref()
                 .is_none_or(|filter| filter.matches(&record, &header))
             {
-                let memory = memory(&record, &header);
-                self.memory.try_reserve(memory)?;
-                let message = FoundMessage {
-                    memory,
-                    partition,
-                    offset: record.offset,
-                    appended_ms: append_ms,
-                    size: size(&record),
-                    value: record_value(&record, &header),
-                    partition_index: index,
-                };
-                self.add(rank, message);
+                let needed = memory(&record, &header);
+                let fits = needed + batch.len() <= MAX_MESSAGE_MEMORY;
+                let memory = if fits { needed } else { OBJECT_BYTES };
+                if self.reserve_message(rank, memory)? {
+                    let message = FoundMessage {
+                        memory,
+                        partition,
+                        offset: record.offset,
+                        appended_ms: append_ms,
+                        size: if fits { size(&record) } else { OBJECT_BYTES },
+                        value: fits.then(|| record_value(&record, &header)),
+                        partition_index: index,
+                    };
+                    self.add(rank, message);
+                } else {
+                    self.cut_at(rank, index, record.offset);
+                }
             }
             if !self.newest {
                 self.partitions[index].at = record.offset + 1;
@@ -354,15 +360,35 @@ impl Scan {
         self.found.insert(rank, message);
         let is_first = self.budget.left == self.budget.size;
         while self.found.len() > self.limit || (self.bytes > self.budget.left && !(is_first && self.found.len() == 1)) {
-            let Some((rank, message)) = self.found.pop_last() else {
-                return;
-            };
+            self.drop_last();
+        }
+    }
+
+    /// Reserves `memory` for the message with the sort key `rank`. If the response would take too much memory, drops
+    /// messages that sort later. Returns false if the messages that sort earlier leave no room.
+    fn reserve_message(&mut self, rank: Rank, memory: usize) -> Result<bool, NoMemory> {
+        loop {
+            match (self.memory.try_reserve(memory), self.found.last_key_value()) {
+                (Err(NoMemory::TooLarge), Some((last, _))) if *last > rank => self.drop_last(),
+                (Err(NoMemory::TooLarge), Some(_)) => return Ok(false),
+                (reserved, _) => return reserved.map(|()| true),
+            }
+        }
+    }
+
+    fn drop_last(&mut self) {
+        if let Some((rank, message)) = self.found.pop_last() {
             self.bytes -= message.size;
             self.memory.release(message.memory);
-            self.cut = Some(rank);
-            let part = &mut self.partitions[message.partition_index];
-            part.dropped = Some(part.dropped.map_or(message.offset, |first| first.min(message.offset)));
+            self.cut_at(rank, message.partition_index, message.offset);
         }
+    }
+
+    /// Ends the response before the message with the sort key `rank`, and leaves that message to the next read.
+    fn cut_at(&mut self, rank: Rank, partition_index: usize, offset: Offset) {
+        self.cut = Some(rank);
+        let part = &mut self.partitions[partition_index];
+        part.dropped = Some(part.dropped.map_or(offset, |first| first.min(offset)));
     }
 }
 

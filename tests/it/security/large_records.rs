@@ -1,7 +1,8 @@
 //! Records that are small in their batch, but large once they are decoded.
 
 use crate::resp::wire::Wire as RedisWire;
-use crate::support::requests::{create, produce_one};
+use crate::support::requests::{batch, create, produce_one};
+use crate::support::scripts::assert_fails;
 use bytes::Bytes;
 use differential::batch::Codec as Compression;
 use harness::process::Process;
@@ -68,4 +69,30 @@ fn memory_is_reserved_before_a_record_is_decompressed() {
     });
     let grown_mib = (node.peak_memory_kib() - before) >> 10;
     assert!(grown_mib < 350, "{grown_mib} MiB");
+}
+
+#[test]
+fn a_reader_passes_a_record_that_fits_into_no_response() {
+    let node = node_with(&[batch(1), batch_with(b"", 340_000, Compression::None), batch(1)]);
+    let read = "READ FROM shop.orders.t FOR CONSUMER 'reader'";
+    let response = node.script(read);
+    assert_eq!(response.matches("appended").count(), 3, "{response}");
+    assert!(response.contains("too large: the value at position 2 "), "{response}");
+    assert!(!node.script(read).contains("appended"));
+
+    assert_eq!(
+        RedisWire::connect(node.resp).ask(&["XGROUP", "CREATE", "t", "g", "0"]),
+        "+OK"
+    );
+    let work = "READ FROM shop.orders.t FOR CONSUMER 'g' LIMIT 1";
+    node.script(work);
+    assert_fails(&node, work, "too large: the value at position 2 ");
+    assert!(node.script(work).contains("position: 3"));
+}
+
+#[test]
+fn a_range_of_one_entry_may_exceed_the_limit_of_a_reply() {
+    let node = node_with(&[batch_with(&vec![b'x'; 17 << 20], 0, Compression::Zstd)]);
+    let reply = RedisWire::connect(node.resp).ask(&["XRANGE", "t", "-", "+", "COUNT", "1"]);
+    assert!(reply.len() > 17 << 20, "{reply}");
 }

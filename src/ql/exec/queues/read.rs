@@ -1,9 +1,11 @@
 //! READ for a message group. It acquires messages, and changes no committed offset.
 
 use super::targets;
+use crate::MessagePosition;
 use crate::ast::Read;
 use crate::error::ErrorKind;
 use crate::exec::leader_retry::LeaderRetry;
+use crate::exec::outcome::Note;
 use crate::exec::permissions::StatementPermissions;
 use crate::exec::read::DEFAULT_LIMIT;
 use crate::exec::{ResultBudget, ResultRecord, check_writable, message};
@@ -12,6 +14,7 @@ use broker::queues::{AcquireLimits, QueuePartition, Records, WakePermit, Worker}
 use broker::{BatchQuery, Broker};
 use cluster::catalog::{CatalogState, Topic};
 use connections::{NoMemory, ResponseReservation};
+use partition_log::Offset;
 use std::cell::RefCell;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -232,7 +235,8 @@ impl<'r> QueueRead<'r> {
             };
             (records, rest, left, unused)
         });
-        let (records, rest, left, unused) = decoded.await.map_err(|error| ErrorKind::Internal(error.to_string()))?;
+        let (mut records, rest, left, unused) =
+            decoded.await.map_err(|error| ErrorKind::Internal(error.to_string()))?;
         *budget = left;
         *headroom = unused;
         let mut rest = rest?;
@@ -240,6 +244,11 @@ impl<'r> QueueRead<'r> {
         // undelivered messages. This attempt then counts towards the message's delivery limit, so the message can't
         // block the group forever.
         if is_first && let (Err(ErrorKind::InvalidValue(_)), [first, ..]) = (&records, &mut rest[..]) {
+            let note = Note::TooLarge {
+                partition: target.index,
+                position: MessagePosition::of(Offset(first.start)),
+            };
+            records = Err(ErrorKind::InvalidValue(format!("{note}, and pass it with ACK")));
             first.start += 1;
         }
         self.broker.queues.give_back(&Worker::unnamed(), target, rest).await;
