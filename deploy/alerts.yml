@@ -185,6 +185,15 @@ groups:
           description: INFO FOR BACKUP says why. Check the bucket and its credentials.
           runbook: docs/operate/operations.md#respond-to-an-alert
 
+      - alert: TessaridbLimitNearlyReached
+        expr: max by (job) (tessaridb_limits_nearly_reached) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A tenant has nearly used up its share of a limit of the store."
+          description: INFO FOR HEALTH names the tenant and the limit, and says what to delete.
+          runbook: docs/operate/operations.md#respond-to-an-alert
+
       - alert: TessaridbProduceSlow
         expr: |
           histogram_quantile(0.99,

@@ -41,6 +41,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .btree_map(".tessaridb.peer.v1.ReaderRow")
         .btree_map(".tessaridb.peer.v1.StatusReport.copied")
         .message_attribute(".tessaridb.peer.v1.EntryId", "#[derive(PartialOrd, Ord)]")
+        .message_attribute(".tessaridb.peer.v1.MemberLoad", "#[derive(Eq)]")
         .compile_fds(compile(
             &[&PEER_FILES[..], &["tessaridb/log/v1/transfer.proto"]].concat(),
         )?)?;

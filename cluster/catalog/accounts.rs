@@ -68,6 +68,12 @@ impl Account {
         }
     }
 
+    /// The narrowest scope that contains this account.
+    pub fn scope(self) -> Scope {
+        let namespace = self.namespace.map_or(Scope::Store, Scope::Namespace);
+        self.database.map_or(namespace, Scope::Database)
+    }
+
     /// The tenant that this account belongs to.
     pub fn tenant(self) -> Tenant {
         match (self.namespace, self.user) {
@@ -93,6 +99,12 @@ impl Account {
 
 /// An account, and the number of bytes that it is charged for one object.
 pub type Charge = (Account, u64);
+
+/// The part of `limit` within which new groups and readers are admitted. The rest is a reserve, so that established
+/// groups can still grow after short-lived groups have filled a share.
+pub fn limit_for_new_groups(limit: u64) -> u64 {
+    limit - limit / 4
+}
 
 /// Tracks how many bytes each account uses of one shared limit, such as the catalog's capacity. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -159,6 +171,21 @@ impl Charges {
             used = own;
         }
         (share, used)
+    }
+
+    /// Each namespace, database and user that has a charge, with the percentage that it uses of its share of `limit`.
+    /// The percentage can exceed 100, because a share shrinks when other tenants use more.
+    pub fn percentages(&self, limit: u64, catalog: &CatalogState) -> impl Iterator<Item = (Account, u64)> {
+        let account_of = |scope| catalog.has_scope(scope).then(|| catalog.scope_account(scope));
+        self.used.keys().filter_map(move |holder| {
+            let account = match *holder {
+                Holder::Namespace(id) => account_of(Scope::Namespace(id))?,
+                Holder::Database(id) => account_of(Scope::Database(id))?,
+                Holder::User(account) => account,
+            };
+            let (share, used) = self.share_and_usage(account, limit, |left| left / 2);
+            Some((account, used * 100 / share.max(1)))
+        })
     }
 
     /// The bytes that all accounts use together.

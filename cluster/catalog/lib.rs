@@ -25,7 +25,7 @@ mod state;
 mod users;
 mod version;
 
-pub use accounts::{Account, Charge, Charges, Tenant};
+pub use accounts::{Account, Charge, Charges, Tenant, limit_for_new_groups};
 pub use authentication_history::{Guess, KnownClient, MAX_NAMES as MAX_AUTHENTICATION_NAMES, WrongPasswords};
 pub use backup::{BackupCommand, BackupSchedule, Restore, RestoreSpec, RestoreState};
 pub use cleanup::{Cleanup, CleanupChange, CleanupPolicy};

@@ -82,6 +82,11 @@ impl QuotaEntity {
 }
 
 impl CatalogState {
+    /// The number of entities that have quotas, as a percentage of the maximum.
+    pub fn quota_entity_percentage(&self) -> u64 {
+        (self.quotas.len() * 100 / MAX_ENTITIES) as u64
+    }
+
     /// All entities with quotas.
     pub fn quotas(&self) -> impl Iterator<Item = (&QuotaEntity, &QuotaRates)> {
         self.quotas.iter()

@@ -216,7 +216,8 @@ fn decode_change(change: proto::ReaderChange) -> Option<ReaderChange> {
     })
 }
 
-pub(super) fn encode_account(account: Account) -> proto::Account {
+/// Converts an account to its form in messages between members.
+pub fn encode_account(account: Account) -> proto::Account {
     proto::Account {
         namespace: account.namespace.map(|id| id.0),
         database: account.database.map(|id| id.0),
@@ -225,7 +226,8 @@ pub(super) fn encode_account(account: Account) -> proto::Account {
     }
 }
 
-pub(super) fn decode_account(account: proto::Account) -> Account {
+/// The reverse of [`encode_account`].
+pub fn decode_account(account: proto::Account) -> Account {
     Account {
         namespace: account.namespace.map(NamespaceId),
         database: account.database.map(DatabaseId),

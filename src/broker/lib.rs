@@ -79,6 +79,7 @@ use tokio_util::sync::CancellationToken;
 pub use append::{AppendTotals, Appender};
 pub use backup_access::{BackupAccess, ChangedReaders, LedRange};
 pub use checkpoint::{decode_clock, encode_clock, forget_range, given_up, log_checkpoints, range_marker, replay_trims};
+pub use command::{decode_account, encode_account};
 pub use committed_offsets::store::OffsetStore;
 pub use committed_offsets::{ConsumerOffsets, MemberRows, StoredOffset};
 pub use declare::{DeclarationTarget, Declarations, LiveMembers};

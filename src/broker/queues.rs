@@ -34,6 +34,7 @@ pub use generated::{
     KnownWorker, OffsetRun, QueuePartition, RecordState, Records, Reset, Span, WindowSummary, Worker,
 };
 pub(crate) use generated::{QueuePartitionResponse, WindowCommand};
+pub use led::led_window_charges;
 pub use messages::QueueRecord;
 pub use proto::GroupCursor;
 pub use status::QueueStatus;

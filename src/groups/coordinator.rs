@@ -30,7 +30,7 @@ use super::writer::{Durable, GroupWriter};
 use crate::consumer::SlowResponses;
 use broker::{Broker, GroupMetadata};
 use cluster::catalog::Scope;
-use cluster::catalog::{Account, Charge, Charges, Tenant};
+use cluster::catalog::{Account, Charge, Charges, Tenant, limit_for_new_groups};
 use lock::GroupsLock;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -300,6 +300,12 @@ impl Coordinator {
     /// Approximate memory of all groups in bytes, and its limit.
     pub fn memory(&self) -> (usize, usize) {
         (self.groups.lock().charges.total() as usize, self.config.max_bytes)
+    }
+
+    /// The memory of the tenants' groups, and the limit at which new groups are refused.
+    pub fn charges(&self) -> (Charges, u64) {
+        let limit = limit_for_new_groups(self.config.max_bytes as u64);
+        (self.groups.lock().charges.clone(), limit)
     }
 
     /// The type and state of each non-empty group that this node coordinates.

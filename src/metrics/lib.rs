@@ -93,6 +93,8 @@ metrics! {
         memory_used_bytes: ByLabel<Gauge>,
         /// Limit of each memory budget.
         memory_limit_bytes: ByLabel<Gauge>,
+        /// Shares of limits on stored state that are at least 80 % used.
+        limits_nearly_reached: Gauge,
     }
 
     /// Metrics of the cluster, as this member sees it.
@@ -484,7 +486,7 @@ mod tests {
             );
             count += 1;
         }
-        assert_eq!(count, 86);
+        assert_eq!(count, 87);
     }
 
     #[test]

@@ -2,7 +2,9 @@
 
 pub(super) mod cluster_metrics;
 pub(super) mod collector;
+mod fair_order;
 pub(super) mod group_metrics;
+pub(super) mod limits;
 pub(super) mod load;
 mod queue_metrics;
 pub(super) mod topic_metrics;

@@ -9,6 +9,7 @@ tests:
       - {series: 'tessaridb_no_majority{job="tessaridb", instance="a"}', values: 1x500}
       - {series: 'tessaridb_leaderless_partitions{job="tessaridb", instance="a"}', values: 3x500}
       - {series: 'tessaridb_unreachable_members{job="tessaridb", instance="a"}', values: 1x500}
+      - {series: 'tessaridb_limits_nearly_reached{job="tessaridb", instance="a"}', values: 1x500}
       - {series: 'tessaridb_broken_links{job="tessaridb", instance="a"}', values: 2x500}
       - {series: 'tessaridb_under_replicated_partitions{job="tessaridb", instance="a"}', values: 5x500}
       - {series: 'tessaridb_replication_lag_bytes{job="tessaridb", instance="a"}', values: 0+10000000x500}
@@ -51,6 +52,7 @@ tests:
           - {labels: '{alertname="TessaridbDiskHangs"}', value: 1}
           - {labels: '{alertname="TessaridbDiskSyncSlow"}', value: 1}
           - {labels: '{alertname="TessaridbLeaderlessPartitions"}', value: 1}
+          - {labels: '{alertname="TessaridbLimitNearlyReached"}', value: 1}
           - {labels: '{alertname="TessaridbLinkBroken"}', value: 1}
           - {labels: '{alertname="TessaridbMemberDown"}', value: 1}
           - {labels: '{alertname="TessaridbMemberRestarts"}', value: 1}

@@ -2,7 +2,7 @@
 //! contains it, until the declaration is dropped.
 
 use super::CatalogState;
-use crate::accounts::Charge;
+use crate::accounts::{Charge, Charges};
 use crate::error::CatalogError;
 use crate::model::{Scope, Topic, User};
 use serde::Serialize;
@@ -26,6 +26,11 @@ pub fn row_bytes(row: &impl Serialize) -> u64 {
 }
 
 impl CatalogState {
+    /// The bytes that the tenants' declarations take, and the limit for all tenants together.
+    pub fn declaration_charges(&self) -> (Charges, u64) {
+        (self.charges.clone(), MAX_DECLARED_BYTES)
+    }
+
     /// The fixed charge for declaring one namespace, database or user. It goes to the account of `scope`. The topics or
     /// grants within that object are charged separately.
     pub fn container_charge(&self, scope: Scope) -> Charge {

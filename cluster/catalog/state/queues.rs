@@ -143,6 +143,11 @@ impl DeclaredQueues {
 }
 
 impl CatalogState {
+    /// The bytes that the tenants' queues take in the catalog, and the limit for all tenants together.
+    pub fn queue_charges(&self) -> (Charges, u64) {
+        (self.queues.charges.clone(), MAX_QUEUE_BYTES)
+    }
+
     /// All queues, sorted by topic.
     pub fn queues(&self) -> impl Iterator<Item = &Arc<Queue>> {
         self.queues.by_id.values()

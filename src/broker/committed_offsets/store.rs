@@ -5,7 +5,7 @@ use crate::command::{OffsetChangeResult, RangeCommand, RangeResponse};
 use crate::committed_offsets::{ConsumerOffsets, OffsetTable};
 use crate::ranges::Ranges;
 use crate::{BrokerParts, CommittedOffset, OffsetStoreError, ReaderChange, RemoteReader, StoredOffset};
-use cluster::catalog::{Catalog, ScopeKey, Topic};
+use cluster::catalog::{Catalog, Charges, ScopeKey, Topic, limit_for_new_groups};
 use cluster::raft::ProposeError;
 use futures::future::join_all;
 use partition_log::Offset;
@@ -56,11 +56,19 @@ impl OffsetStore {
             return Ok(());
         }
         let range = self.coordinator_range(scope)?;
-        let response = self
-            .ranges
-            .propose(range, self.command(scope, reader, changes, None))
-            .await?;
-        changed(&response)
+        let propose = |changes, max_bytes| {
+            self.ranges
+                .propose(range, command(scope, reader, changes, max_bytes, None))
+        };
+        let limit = self.limit_for(scope, reader);
+        if limit < self.max_bytes {
+            let result = changed(&propose(changes.clone(), limit).await?);
+            // This node's replica may lag or be absent, so only the leader can confirm that a refused reader is new.
+            if result != Err(OffsetStoreError::NoCapacity) || self.of_reader(scope, reader).await?.is_empty() {
+                return result;
+            }
+        }
+        changed(&propose(changes, self.max_bytes).await?)
     }
 
     /// Like [`Self::change`], but applies the changes only if this node still leads the coordinator range in the Raft
@@ -83,18 +91,23 @@ impl OffsetStore {
         let replica = replica.ok_or(ProposeError::NotLeader { range, leader: None })?;
         // The command carries the term, so that replicas refuse it in any other term. A check here is not enough: this
         // node may lose and regain the leadership before the command is in the log.
-        let command = self.command(scope, reader, changes, Some(term)).encode();
+        let command = command(scope, reader, changes, self.limit_for(scope, reader), Some(term)).encode();
         changed(&replica.range.propose(Payload::head(command)).await?)
     }
 
-    fn command(&self, scope: ScopeKey, reader: &str, changes: Vec<ReaderChange>, term: Option<u64>) -> RangeCommand {
-        RangeCommand::ChangeOffsets {
-            scope,
-            reader: reader.to_owned(),
-            changes,
-            max_bytes: self.max_bytes,
-            term,
+    /// The memory limit for a change of `reader`. It is lower if this node's replica has no offsets of the reader.
+    fn limit_for(&self, scope: ScopeKey, reader: &str) -> u64 {
+        match self.local_reader(scope, reader, |stored| stored.committed_offsets.len()) {
+            None | Some(0) => limit_for_new_groups(self.max_bytes),
+            Some(_) => self.max_bytes,
         }
+    }
+
+    /// For each range that this node leads: the memory of its readers, and the limit at which new readers are refused.
+    pub fn led_charges(&self) -> impl Iterator<Item = (Charges, u64)> {
+        let limit = limit_for_new_groups(self.max_bytes);
+        let led = self.ranges.led_here().into_iter();
+        led.map(move |(_, replica)| (replica.view.committed_offsets.lock().charges.clone(), limit))
     }
 
     /// All committed offsets of one reader.
@@ -293,6 +306,22 @@ impl OffsetStore {
         replica.range.read_barrier().await?;
         let committed_offsets = replica.view.committed_offsets.lock();
         Ok(read(&committed_offsets))
+    }
+}
+
+fn command(
+    scope: ScopeKey,
+    reader: &str,
+    changes: Vec<ReaderChange>,
+    max_bytes: u64,
+    term: Option<u64>,
+) -> RangeCommand {
+    RangeCommand::ChangeOffsets {
+        scope,
+        reader: reader.to_owned(),
+        changes,
+        max_bytes,
+        term,
     }
 }
 

@@ -39,6 +39,14 @@ impl StorageUse {
         self.bytes.get(&scope).copied()
     }
 
+    /// Each measured scope, with the percentage that it uses of its storage quota.
+    pub fn percentages(&self, catalog: &CatalogState) -> impl Iterator<Item = (Scope, u64)> {
+        self.bytes.iter().filter_map(|(scope, bytes)| {
+            let quota = catalog.scope_quota(QuotaKind::Storage, *scope)?;
+            Some((*scope, bytes.saturating_mul(100).checked_div(quota)?))
+        })
+    }
+
     /// Whether a storage quota refuses further records for the topic. A quota that was raised since the measurement
     /// takes effect at once.
     pub(crate) fn refuses(&self, topic: &Topic, catalog: &CatalogState) -> bool {

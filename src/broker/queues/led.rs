@@ -13,7 +13,7 @@ use super::{
 use crate::command::{RangeCommand, encode_account};
 use crate::entry_ids::EntryId;
 use crate::ranges::{LocalRange, Ranges};
-use cluster::catalog::QueueKind;
+use cluster::catalog::{Charges, QueueKind};
 use partition_log::PartitionLog;
 use prost::Message;
 use std::collections::BTreeSet;
@@ -21,8 +21,14 @@ use std::sync::Arc;
 use storage::machine::Payload;
 use storage::threads;
 
-/// The limit on the memory of all windows in one range. Tenants share it: see [`cluster::catalog::Charges`].
+/// The limit on the memory of all windows in one range. Tenants share it: see [`Charges`].
 const MAX_WINDOW_BYTES: u64 = 256 << 20;
+
+/// For each range that this node leads: the memory of its windows, and the limit for all tenants together.
+pub fn led_window_charges(ranges: &Ranges) -> impl Iterator<Item = (Charges, u64)> {
+    let led = ranges.led_here().into_iter();
+    led.map(|(_, replica)| (replica.view.windows.lock().charges(), MAX_WINDOW_BYTES))
+}
 
 /// A window in a partition that this node leads. Valid for one request.
 pub(super) struct LedWindow {

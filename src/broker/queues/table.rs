@@ -46,6 +46,10 @@ impl WindowTable {
         result
     }
 
+    pub(super) fn charges(&self) -> Charges {
+        self.charges.clone()
+    }
+
     pub fn get(&self, target: QueuePartition) -> Option<&Window> {
         self.windows.get(&target)
     }

@@ -10,8 +10,7 @@ use crate::results::GroupError;
 use crate::writer::GroupWriter;
 use broker::ConsumerOffsets;
 use broker::{GroupMetadata, MemberRows};
-use cluster::catalog::Account;
-use cluster::catalog::Scope;
+use cluster::catalog::{Account, Scope, limit_for_new_groups};
 use std::collections::HashMap;
 use storage::ids::SYSTEM_RANGE;
 
@@ -75,12 +74,12 @@ impl Coordinator {
             return Ok(());
         }
         let stored = self.stored_metadata(address.group_scope, &address.group);
+        let limit = match stored {
+            Some(_) => self.config.max_bytes as u64,
+            None => limit_for_new_groups(self.config.max_bytes as u64),
+        };
         let group = self.restore(stored.unwrap_or(new), MemberRows::new());
-        if empty_bytes(&key) + group.bytes() as u64
-            > groups
-                .charges
-                .remaining_capacity(address.account, self.config.max_bytes as u64)
-        {
+        if empty_bytes(&key) + group.bytes() as u64 > groups.charges.remaining_capacity(address.account, limit) {
             return Err(GroupError::CoordinatorNotAvailable);
         }
         self.add(&mut groups, &key, term, address.account, group);

@@ -36,6 +36,7 @@ impl Node {
             node.disk_headroom_bytes.set(space.headroom as i64);
             node.disk_full.set(space.full.into());
             let load = meter.measure();
+            node.limits_nearly_reached.set(load.near_limits.len() as i64);
             node.disk_slow.set(load.disk_slow.into());
             node.damaged_segments.set(load.damaged_segments as i64);
             node.damaged_data_dir.set((!load.damaged_data_dir.is_empty()).into());

@@ -10,7 +10,7 @@ use http_api::NotReadyReason;
 use metrics::BrokerMetrics;
 use parking_lot::Mutex;
 use partition_log::Logs;
-use proto::MemberLoad;
+use proto::{LimitUsage, MemberLoad};
 use std::fs::File;
 use std::io::Read;
 use std::sync::atomic::Ordering::Relaxed;
@@ -40,6 +40,7 @@ pub struct LoadMeter {
     kafka_flags: Option<String>,
     /// The expiry of each TLS certificate, with a label for the ports that use it: `clients` or `members`.
     certificates: Mutex<Vec<(&'static str, Expiry)>>,
+    near_limits: Mutex<Vec<LimitUsage>>,
     ports: Mutex<Vec<TrafficMeter>>,
     starting: Mutex<Option<NotReadyReason>>,
     recent: Mutex<RecentAppends>,
@@ -97,6 +98,7 @@ impl LoadMeter {
             data_dir_damage,
             kafka_flags,
             certificates: Mutex::default(),
+            near_limits: Mutex::default(),
             ports: Mutex::default(),
             starting: Mutex::default(),
             recent: Mutex::new(RecentAppends::new(started)),
@@ -132,6 +134,10 @@ impl LoadMeter {
 
     pub fn certificates(&self) -> Vec<(&'static str, Expiry)> {
         self.certificates.lock().clone()
+    }
+
+    pub fn set_near_limits(&self, near: Vec<LimitUsage>) {
+        *self.near_limits.lock() = near;
     }
 
     pub fn source(self: &Arc<Self>) -> LoadSource {
@@ -180,6 +186,7 @@ impl LoadMeter {
             scrub_done_bytes,
             scrub_total_bytes,
             starting: self.starting.lock().as_ref().map(NotReadyReason::text),
+            near_limits: self.near_limits.lock().clone(),
             disk_slow: self.host.is_disk_slow(),
             kafka_flags: self.kafka_flags.clone(),
             catalog_lags: self.catalog.lags(),

@@ -1,6 +1,7 @@
 //! INFO FOR HEALTH: what is wrong in the store, and what to do about it. docs/operate/operations.md explains more.
 
 mod backups;
+mod limits;
 mod links;
 mod placement;
 mod queues;
@@ -76,6 +77,7 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
         problems.extend(queues::queue_problems(broker, permissions).await);
     }
     let observed = members.observed_members(permissions.state);
+    problems.extend(limits::limit_problems(&observed, permissions));
     let problems_of = |member: &ObservedMember| member_problems(member, no_majority.is_some());
     let mut members: Vec<Problem> = observed.iter().flat_map(problems_of).collect();
     members.extend(readiness::readiness_problems(&observed, &broker.routes().members()));

@@ -4,6 +4,7 @@ mod audit;
 mod exhaustion;
 mod groups;
 mod largest_requests;
+mod near_limits;
 mod offsets;
 mod passwords;
 mod permissions;

@@ -7,7 +7,7 @@ async fn limits_on_groups_and_members_are_enforced() {
     let store = Store::new().await;
     let topic = store.topic("orders", partitions(1)).await;
     let config = GroupConfig {
-        max_bytes: 14_000,
+        max_bytes: 15_000,
         ..GroupConfig::default()
     };
     let groups = Coordinator::new(store.broker.clone(), config);

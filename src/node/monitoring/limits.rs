@@ -1,0 +1,86 @@
+//! Finds the tenants that have nearly used up their share of a limit on stored state.
+//!
+//! Each member measures the catalog, the ranges that it leads and the groups that it coordinates. Its status reports
+//! carry the result to the other members, so INFO FOR HEALTH has the same warnings on all of them.
+
+use super::fair_order::{account_path, fair_order};
+use super::load::LoadMeter;
+use broker::queues::led_window_charges;
+use broker::{Broker, StorageUse, encode_account};
+use cluster::catalog::{Account, CatalogState, Charges};
+use consumer_groups::Coordinator;
+use proto::{LimitUsage, StoreLimit};
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::clock::next_tick;
+use storage::threads;
+
+/// The time between two measurements.
+const INTERVAL: Duration = Duration::from_secs(2);
+/// A share is reported once this percentage of it is used.
+const WARNING_PERCENT: u64 = 80;
+/// The maximum length of a list of warnings in a status report.
+pub(super) const MAX_WARNINGS: usize = 64;
+
+/// A limit, with what the tenants use of it and its size in bytes.
+type ChargedLimit = (StoreLimit, (Charges, u64));
+
+/// Keeps the warnings in `meter` current, until the future is dropped.
+pub(crate) async fn run(broker: Arc<Broker>, groups: Arc<Coordinator>, meter: Arc<LoadMeter>) {
+    loop {
+        tokio::time::sleep_until(next_tick(INTERVAL)).await;
+        let catalog = broker.catalog().view();
+        let storage = broker.storage_use();
+        let limits = charged_limits(&catalog, &broker, &groups);
+        // There may be many thousands of accounts.
+        if let Ok(near) = threads::blocking(move || near_limits(&catalog, &limits, &storage)).await {
+            meter.set_near_limits(near);
+        }
+    }
+}
+
+fn charged_limits(catalog: &CatalogState, broker: &Broker, groups: &Coordinator) -> Vec<ChargedLimit> {
+    let mut limits = vec![
+        (StoreLimit::Declarations, catalog.declaration_charges()),
+        (StoreLimit::Queues, catalog.queue_charges()),
+        (StoreLimit::GroupMembers, groups.charges()),
+    ];
+    let offsets = broker.committed_offsets.led_charges();
+    limits.extend(offsets.map(|charges| (StoreLimit::CommittedOffsets, charges)));
+    limits.extend(led_window_charges(&broker.ranges).map(|charges| (StoreLimit::UnfinishedRecords, charges)));
+    limits
+}
+
+fn near_limits(catalog: &CatalogState, limits: &[ChargedLimit], storage: &StorageUse) -> Vec<LimitUsage> {
+    let mut near = Vec::new();
+    let mut check = |limit: StoreLimit, account: Account, percent: u64| {
+        if percent >= WARNING_PERCENT {
+            near.push((limit, account, percent));
+        }
+    };
+    for (limit, (charges, bytes)) in limits {
+        for (account, percent) in charges.percentages(*bytes, catalog) {
+            check(*limit, account, percent);
+        }
+    }
+    for (scope, percent) in storage.percentages(catalog) {
+        check(StoreLimit::StorageQuota, catalog.scope_account(scope), percent);
+    }
+    check(
+        StoreLimit::QuotaEntities,
+        Account::default(),
+        catalog.quota_entity_percentage(),
+    );
+    near.sort_by_key(|(_, _, percent)| Reverse(*percent));
+    // The warnings about one tenant must not displace those about the others.
+    fair_order(near, |(_, account, _)| (account_path(*account), 1))
+        .into_iter()
+        .take(MAX_WARNINGS)
+        .map(|(limit, account, percent)| LimitUsage {
+            limit: limit.into(),
+            account: Some(encode_account(account)),
+            percent,
+        })
+        .collect()
+}

@@ -1,0 +1,103 @@
+//! Reports the tenants that are close to a limit. The members measure the usage, and send it in their status reports.
+
+use super::{Problem, WARNING};
+use crate::exec::members::ObservedMember;
+use crate::exec::permissions::StatementPermissions;
+use auth::AccessTarget;
+use broker::decode_account;
+use cluster::catalog::{Account, CatalogState, Role, Scope};
+use proto::StoreLimit;
+use std::collections::BTreeMap;
+
+/// Reports the nearly full shares of the caller, and of the scopes in which the caller may see everything.
+pub(super) fn limit_problems(members: &[ObservedMember], permissions: &StatementPermissions<'_>) -> Vec<Problem> {
+    let state = permissions.state;
+    // Several members or ranges may report the same account.
+    let mut fullest = BTreeMap::new();
+    for usage in members
+        .iter()
+        .flat_map(|member| &member.load)
+        .flat_map(|load| &load.near_limits)
+    {
+        let account = decode_account(usage.account.unwrap_or_default());
+        let percent = fullest.entry((account, usage.limit())).or_insert(0);
+        *percent = usage.percent.max(*percent);
+    }
+    let problem = |((account, limit), percent): ((Account, StoreLimit), u64)| {
+        let target = AccessTarget::of_scope(state, account.scope())?;
+        let is_own = account.user.is_some() && account.user == permissions.access.account().user;
+        if !is_own && !permissions.sees_all(target) {
+            return None;
+        }
+        let (noun, advice) = describe(limit, account)?;
+        let subject = subject(state, account);
+        let user = user_suffix(permissions, account);
+        let what = format!("the {subject}{user} uses {percent} % of its limit on {noun}");
+        Some(Problem::new(WARNING, &subject, what, advice))
+    };
+    fullest.into_iter().filter_map(problem).collect()
+}
+
+/// The scope of an account, such as `database shop.orders`.
+fn subject(state: &CatalogState, account: Account) -> String {
+    let prefix = state.name_prefix(account.scope());
+    let name = prefix.trim_end_matches('.');
+    match account.scope() {
+        Scope::Store => "store".to_owned(),
+        Scope::Namespace(_) => format!("namespace {name}"),
+        Scope::Database(_) => format!("database {name}"),
+    }
+}
+
+/// Names the user of an account, if that user is the caller or the caller owns the user's scope.
+fn user_suffix(permissions: &StatementPermissions<'_>, account: Account) -> String {
+    let Some(id) = account.user else {
+        return String::new();
+    };
+    let state = permissions.state;
+    let user = state.users().find(|user| user.id == id).filter(|user| {
+        permissions.access.user().is_none_or(|caller| {
+            caller.id == id || caller.role == Role::Owner && state.is_within(user.scope, caller.scope)
+        })
+    });
+    user.map_or_else(|| " (one user)".to_owned(), |user| format!(" (user {})", user.name))
+}
+
+/// What a limit counts, and the advice for a tenant that is close to it. `None` for a limit of a newer release.
+fn describe(limit: StoreLimit, account: Account) -> Option<(&'static str, &'static str)> {
+    Some(match limit {
+        StoreLimit::Unspecified => return None,
+        StoreLimit::Declarations => (
+            "declarations",
+            "Drop unused topics, users or grants. At the limit, new ones are refused.",
+        ),
+        StoreLimit::CommittedOffsets if account.is_for_readers => (
+            "positions of named readers",
+            "Delete unused readers. At the limit, new readers are refused.",
+        ),
+        StoreLimit::CommittedOffsets => (
+            "committed offsets",
+            "Delete unused groups, or lower --offsets-retention-minutes. At the limit, new groups can't commit.",
+        ),
+        StoreLimit::Queues => (
+            "queues",
+            "Drop unused queues. At the limit, new queues and new partitions of their topics are refused.",
+        ),
+        StoreLimit::UnfinishedRecords => (
+            "unfinished records of queues",
+            "Find the workers that do not acknowledge their records. At the limit, workers get no new records.",
+        ),
+        StoreLimit::GroupMembers => (
+            "groups with members",
+            "Stop the consumers that are not needed. At the limit, consumers can't join new groups.",
+        ),
+        StoreLimit::StorageQuota => (
+            "stored records",
+            "Lower a topic's retention, or raise the storage quota. At the limit, writes are refused.",
+        ),
+        StoreLimit::QuotaEntities => (
+            "the number of quotas",
+            "Remove unused quotas. At the limit, new ones are refused.",
+        ),
+    })
+}
