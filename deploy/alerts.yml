@@ -194,6 +194,15 @@ groups:
           description: INFO FOR HEALTH names the tenant and the limit, and says what to delete.
           runbook: docs/operate/operations.md#respond-to-an-alert
 
+      - alert: TessaridbMetricsLeftOut
+        expr: tessaridb_topics_left_out > 0 or tessaridb_groups_left_out > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Some topics or groups have no metrics on {{ $labels.instance }}, so no alert covers them."
+          description: INFO FOR HEALTH names their tenants. Delete unused ones, or raise --metrics-max-series.
+          runbook: docs/operate/operations.md#respond-to-an-alert
+
       - alert: TessaridbProduceSlow
         expr: |
           histogram_quantile(0.99,

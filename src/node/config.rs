@@ -77,6 +77,12 @@ pub struct Config {
     #[arg(long, env = "TESSARIDB_METRICS_PARTITIONS")]
     pub metrics_partitions: bool,
 
+    /// The maximum number of time series in each metric of topics or groups [default: 1000, or 10000 with
+    /// --metrics-partitions]
+    #[arg(long, env = "TESSARIDB_METRICS_MAX_SERIES", value_name = "COUNT")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub metrics_max_series: Option<u32>,
+
     /// Format of log lines.
     #[arg(
         long,

@@ -7,4 +7,5 @@ pub(super) mod group_metrics;
 pub(super) mod limits;
 pub(super) mod load;
 mod queue_metrics;
+pub(super) mod series;
 pub(super) mod topic_metrics;

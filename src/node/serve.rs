@@ -7,6 +7,7 @@ use super::{LocalStore, Node, advertise, descriptors, name_check, settings};
 use crate::commands::check;
 use crate::config::{Config, Credentials, Listen, PerListener, Validate};
 use crate::data_dir::{adoption, ballast};
+use crate::monitoring::series::SeriesConfig;
 use anyhow::Context;
 use cluster::membership::has_declarations;
 use cluster::raft::DiskState;
@@ -254,7 +255,10 @@ impl ClientPorts {
             };
             server.migrations = Some(Arc::new(move |caller, body| migrations.handle(caller, body)));
             let readiness = node.store.readiness(ready.subscribe());
-            let named = vec![node.named_collector(config.metrics_partitions)];
+            let named = vec![node.named_collector(SeriesConfig {
+                by_partition: config.metrics_partitions,
+                max_series: config.metrics_max_series,
+            })];
             let console = settings::console(config)?;
             server.set_ready(engine.clone(), auth.clone(), console, readiness, collectors, named);
             ports.push(server.port);

@@ -10,6 +10,7 @@ tests:
       - {series: 'tessaridb_leaderless_partitions{job="tessaridb", instance="a"}', values: 3x500}
       - {series: 'tessaridb_unreachable_members{job="tessaridb", instance="a"}', values: 1x500}
       - {series: 'tessaridb_limits_nearly_reached{job="tessaridb", instance="a"}', values: 1x500}
+      - {series: 'tessaridb_groups_left_out{job="tessaridb", instance="a"}', values: 1x500}
       - {series: 'tessaridb_broken_links{job="tessaridb", instance="a"}', values: 2x500}
       - {series: 'tessaridb_under_replicated_partitions{job="tessaridb", instance="a"}', values: 5x500}
       - {series: 'tessaridb_replication_lag_bytes{job="tessaridb", instance="a"}', values: 0+10000000x500}
@@ -57,6 +58,7 @@ tests:
           - {labels: '{alertname="TessaridbMemberDown"}', value: 1}
           - {labels: '{alertname="TessaridbMemberRestarts"}', value: 1}
           - {labels: '{alertname="TessaridbMemberUnreachable"}', value: 1}
+          - {labels: '{alertname="TessaridbMetricsLeftOut"}', value: 1}
           - {labels: '{alertname="TessaridbNoMajority"}', value: 1}
           - {labels: '{alertname="TessaridbProduceSlow"}', value: 1}
           - {labels: '{alertname="TessaridbReplicationLagGrows"}', value: 1}

@@ -3,6 +3,7 @@
 use crate::Node;
 use crate::monitoring::cluster_metrics;
 use crate::monitoring::group_metrics::LagMonitor;
+use crate::monitoring::series::SeriesConfig;
 use crate::monitoring::topic_metrics;
 use connections::MemoryBudget;
 use metrics::{ClusterMetrics, Collector, Durations, NodeMetrics};
@@ -70,15 +71,14 @@ impl Node {
         })
     }
 
-    /// Returns the collector of the metrics that are labelled with topic or group names. With `by_partition`, each
-    /// partition gets its own series. Needs a tokio runtime.
-    pub(crate) fn named_collector(&self, by_partition: bool) -> Collector {
+    /// Returns the collector of the metrics that are labelled with topic or group names. Needs a tokio runtime.
+    pub(crate) fn named_collector(&self, config: SeriesConfig) -> Collector {
         let broker = self.broker.clone();
         let logs = self.store.logs.clone();
         let groups = self.groups.clone();
-        let lag = LagMonitor::start(broker.clone(), by_partition);
+        let lag = LagMonitor::start(broker.clone(), config, self.load.omitted_series.clone());
         Box::new(move |to| {
-            topic_metrics::read(&broker.catalog().view(), &logs, by_partition).register(to);
+            topic_metrics::read(&broker.catalog().view(), &logs, config).register(to);
             let mut metrics = lag.latest();
             // Start the group counts from zero in a new metric. The existing one is shared with earlier scrapes, so
             // incrementing it would count each group again.
@@ -90,10 +90,4 @@ impl Node {
             metrics.register(to);
         })
     }
-}
-
-/// Maximum number of series in a per-topic or per-group metric. The limit exists because each series takes memory in
-/// Prometheus.
-pub(crate) fn max_series(by_partition: bool) -> usize {
-    if by_partition { 10_000 } else { 1_000 }
 }

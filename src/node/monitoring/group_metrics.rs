@@ -7,14 +7,17 @@
 //!                   lag = log end (from the partition's leader) - committed offset (on this member)
 //! ```
 
-use crate::monitoring::collector::max_series;
-use crate::monitoring::queue_metrics;
-use broker::{Broker, OffsetQuery, PartitionOffsets, PartitionQuery};
-use cluster::catalog::CatalogState;
+use crate::monitoring::fair_order::account_path;
+use crate::monitoring::series::{SeriesConfig, SeriesDemand, count_omitted};
+use crate::monitoring::{queue_metrics, topic_metrics};
+use broker::{Broker, ConsumerOffsets, OffsetQuery, PartitionOffsets, PartitionQuery};
+use cluster::catalog::{Account, CatalogState, Scope, ScopeKey, Topic};
 use consumer_groups::group_of_reader;
 use metrics::{GroupMetrics, escape};
 use parking_lot::Mutex;
 use partition_log::Offset;
+use proto::OmittedSeries;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,8 +32,9 @@ const MEASURE_INTERVAL: Duration = Duration::from_secs(15);
 /// Consumer lag is no longer measured if the metrics have not been read for this long. Prometheus reads them at least
 /// every two minutes.
 const READ_TIMEOUT: Duration = Duration::from_secs(180);
-/// Maximum number of committed offsets that one measurement of consumer lag covers.
-const MAX_OFFSETS: usize = 50_000;
+/// Groups that were active within this many milliseconds count as equally recent. Otherwise each commit would change
+/// which groups have metrics.
+const RECENT_MS: i64 = 10 * 60 * 1000;
 
 /// Measures the lag of groups in a background task, which stops when the monitor is dropped.
 pub struct LagMonitor {
@@ -47,16 +51,65 @@ struct CommittedOffsets {
     offsets: Vec<(PartitionId, Option<Offset>)>,
 }
 
+/// A group that competes for series.
+struct LagCandidate<'c> {
+    scope: ScopeKey,
+    reader: String,
+    account: Account,
+    /// The topics in which the group has committed. Never empty.
+    topics: Vec<&'c Arc<Topic>>,
+    /// Among the groups of one tenant, those with a later time are preferred. `i64::MAX` for a group with members.
+    active_ms: i64,
+}
+
+impl LagCandidate<'_> {
+    /// The account of the database of the group's oldest topic. It tells teams apart that have no users of their own.
+    fn topic_account(&self) -> Account {
+        Account {
+            namespace: Some(self.topics[0].namespace),
+            database: Some(self.topics[0].database),
+            ..Account::default()
+        }
+    }
+
+    fn demand(&self, config: SeriesConfig) -> SeriesDemand<5> {
+        let [tenant, database, user] = account_path(self.account);
+        let [topic_namespace, topic_database, _] = account_path(self.topic_account());
+        let partitions = self.topics.iter().map(|topic| topic.partitions.len()).sum();
+        SeriesDemand {
+            owners: [tenant, database, user, topic_namespace, topic_database],
+            series: if config.by_partition {
+                partitions
+            } else {
+                self.topics.len()
+            },
+            partitions,
+        }
+    }
+
+    /// The account that INFO FOR HEALTH names if the group is left out.
+    fn reported_account(&self) -> Account {
+        match self.account.user {
+            Some(_) => Account {
+                is_for_readers: false,
+                ..self.account
+            },
+            None => self.topic_account(),
+        }
+    }
+}
+
 impl LagMonitor {
-    /// Starts the background task, which is idle until the metrics are read. Needs a tokio runtime.
-    pub fn start(broker: Arc<Broker>, by_partition: bool) -> Self {
+    /// Starts the background task, which is idle until the metrics are read. The task lists in `omitted` what the
+    /// metrics leave out. Needs a tokio runtime.
+    pub fn start(broker: Arc<Broker>, config: SeriesConfig, omitted: Arc<Mutex<Vec<OmittedSeries>>>) -> Self {
         let latest = Arc::<Mutex<GroupMetrics>>::default();
         let read = watch::Sender::new(None);
         let mut task = JoinSet::new();
         tasks::spawn_in(
             &mut task,
             "group-metrics",
-            run(broker, by_partition, latest.clone(), read.subscribe()),
+            run(broker, config, omitted, latest.clone(), read.subscribe()),
         );
         Self {
             latest,
@@ -76,40 +129,52 @@ impl LagMonitor {
 
 async fn run(
     broker: Arc<Broker>,
-    by_partition: bool,
+    config: SeriesConfig,
+    omitted: Arc<Mutex<Vec<OmittedSeries>>>,
     latest: Arc<Mutex<GroupMetrics>>,
     mut read: watch::Receiver<Option<Instant>>,
 ) {
     while read.changed().await.is_ok() {
         while read.borrow_and_update().is_some_and(|at| at.elapsed() < READ_TIMEOUT) {
-            let measured = measure(&broker, by_partition).await;
-            queue_metrics::measure(&broker, &measured).await;
+            let (measured, mut left_out) = measure(&broker, config).await;
+            left_out.extend(queue_metrics::measure(&broker, config, &measured).await);
+            measured.groups_left_out.set(left_out.len() as i64);
+            let catalog = broker.catalog().view();
+            let counts = storage::threads::blocking(move || {
+                let (_, topics) = topic_metrics::select(&catalog, config);
+                let accounts = topics
+                    .iter()
+                    .map(|topic| catalog.scope_account(Scope::Database(topic.database)));
+                count_omitted(accounts, left_out)
+            });
+            let counts = counts.await.unwrap_or_default();
+            *omitted.lock() = counts;
             *latest.lock() = measured;
             tokio::time::sleep(MEASURE_INTERVAL).await;
         }
         *latest.lock() = GroupMetrics::default();
+        omitted.lock().clear();
     }
 }
 
 /// Measures the lag of all groups that this node coordinates. A topic is left out while the leader of one of its
-/// partitions does not respond.
-async fn measure(broker: &Arc<Broker>, by_partition: bool) -> GroupMetrics {
+/// partitions does not respond. Also returns the account of each group that exceeds the limit on series.
+async fn measure(broker: &Arc<Broker>, config: SeriesConfig) -> (GroupMetrics, Vec<Account>) {
     // Collect the offsets on a blocking thread, because there may be many groups.
     let committed = storage::threads::blocking({
         let broker = broker.clone();
-        move || committed(&broker, by_partition)
+        move || committed(&broker, config)
     });
     let (groups, left_out) = committed.await.unwrap_or_default();
     let catalog = broker.catalog().view();
     let ends = ends(broker, &catalog, &groups).await;
     let metrics = GroupMetrics::default();
-    metrics.groups_left_out.set(left_out as i64);
     for group in &groups {
         let mut lags: BTreeMap<(TopicId, Option<u32>), Option<i64>> = BTreeMap::new();
         for (id, offset) in &group.offsets {
             let lag = ends.get(id).map(|ends| ends.unread(*offset));
             let sum = lags
-                .entry((id.topic, by_partition.then_some(id.index)))
+                .entry((id.topic, config.by_partition.then_some(id.index)))
                 .or_insert(Some(0));
             *sum = sum.zip(lag).map(|(sum, lag)| sum + lag);
         }
@@ -125,46 +190,61 @@ async fn measure(broker: &Arc<Broker>, by_partition: bool) -> GroupMetrics {
             metrics.group_lag_records.get_or_create(&names).inc_by(lag);
         }
     }
-    metrics
+    (metrics, left_out)
 }
 
-/// The committed offsets of the groups that this node coordinates. Also returns how many groups were left out because
-/// of the limits on series and offsets.
-fn committed(broker: &Broker, by_partition: bool) -> (Vec<CommittedOffsets>, usize) {
-    let mut groups = Vec::new();
-    let mut left_out = 0;
-    let mut series = 0;
-    let mut count = 0;
-    let catalog = broker.catalog().view();
-    for (scope, reader) in broker.committed_offsets.led_readers() {
-        let Some(group) = group_of_reader(&reader) else {
-            continue;
+/// The groups with committed offsets that this node coordinates, the most recently active first.
+fn candidates<'c>(broker: &Broker, catalog: &'c CatalogState) -> Vec<LagCandidate<'c>> {
+    let recent_ms = broker.now_ms() - RECENT_MS;
+    let summary = |stored: &ConsumerOffsets| {
+        let topics: BTreeSet<TopicId> = stored.committed_offsets.keys().map(|id| id.topic).collect();
+        let active_ms = if stored.members.is_empty() {
+            stored.active_ms().min(recent_ms)
+        } else {
+            i64::MAX
         };
-        let commits: HashMap<PartitionId, Offset> = broker
-            .committed_offsets
-            .led_offsets(scope, &reader)
-            .into_iter()
-            .collect();
-        let topics: BTreeSet<TopicId> = commits.keys().map(|id| id.topic).collect();
-        let size = |topic| catalog.topic_by_id(topic).map_or(0, |topic| topic.partitions.len());
-        let partitions: usize = topics.iter().copied().map(size).sum();
-        let more = if by_partition { partitions } else { topics.len() };
-        if series + more > max_series(by_partition) || count + partitions > MAX_OFFSETS {
-            left_out += 1;
-            continue;
-        }
-        series += more;
-        count += partitions;
-        let ids = |topic| (0..size(topic) as u32).map(move |index| PartitionId { topic, index });
-        let offsets = topics
-            .into_iter()
-            .flat_map(ids)
-            .map(|id| (id, commits.get(&id).copied()))
-            .collect();
-        let group = escape(group);
-        groups.push(CommittedOffsets { group, offsets });
-    }
-    (groups, left_out)
+        (stored.account, topics, active_ms)
+    };
+    let candidate = |(scope, reader): (ScopeKey, String)| {
+        group_of_reader(&reader)?;
+        let (account, topics, active_ms) = broker.committed_offsets.local_reader(scope, &reader, summary)?;
+        let topics: Vec<_> = topics.into_iter().filter_map(|id| catalog.topic_by_id(id)).collect();
+        (!topics.is_empty()).then_some(LagCandidate {
+            scope,
+            reader,
+            account,
+            topics,
+            active_ms,
+        })
+    };
+    let readers = broker.committed_offsets.led_readers();
+    let mut candidates: Vec<_> = readers.into_iter().filter_map(candidate).collect();
+    candidates.sort_by_key(|group| Reverse(group.active_ms));
+    candidates
+}
+
+/// The committed offsets of the groups that get metrics, and the account of each group that is left out.
+fn committed(broker: &Broker, config: SeriesConfig) -> (Vec<CommittedOffsets>, Vec<Account>) {
+    let catalog = broker.catalog().view();
+    let (selected, left_out) = config.select(candidates(broker, &catalog), |group| group.demand(config));
+    let groups = selected.iter().filter_map(|group| {
+        let commits = broker.committed_offsets.led_offsets(group.scope, &group.reader);
+        let commits: HashMap<PartitionId, Offset> = commits.into_iter().collect();
+        // The group may have been deleted since it was selected.
+        let name = group_of_reader(&group.reader).filter(|_| !commits.is_empty())?;
+        let ids = group
+            .topics
+            .iter()
+            .flat_map(|topic| (0..topic.partitions.len() as u32).map(|index| PartitionId { topic: topic.id, index }));
+        Some(CommittedOffsets {
+            group: escape(name),
+            offsets: ids.map(|id| (id, commits.get(&id).copied())).collect(),
+        })
+    });
+    (
+        groups.collect(),
+        left_out.iter().map(LagCandidate::reported_account).collect(),
+    )
 }
 
 /// The log ends of the groups' partitions. Partitions whose leader does not respond are left out. Each leader gets one
@@ -198,7 +278,11 @@ mod tests {
 
     /// Each series of the lag metric, as its labels and its value.
     async fn lags(broker: &Arc<Broker>, by_partition: bool) -> Vec<String> {
-        let metrics = measure(broker, by_partition).await;
+        let config = SeriesConfig {
+            by_partition,
+            max_series: None,
+        };
+        let (metrics, _) = measure(broker, config).await;
         let text = metrics::print(&[Box::new(move |to| metrics.register(to))]);
         let series = text
             .lines()
@@ -283,7 +367,7 @@ mod tests {
             .committed_offsets
             .change(topic.database.into(), "kafka:billing", change);
         changed.await.unwrap();
-        let monitor = LagMonitor::start(store.broker.clone(), false);
+        let monitor = LagMonitor::start(store.broker.clone(), SeriesConfig::default(), Arc::default());
         let names: Names = vec![("group", "billing".into()), ("topic", "shop.orders.paid".into())];
         let is_measured = || monitor.latest().group_lag_records.get(&names).is_some();
         assert!(!is_measured());

@@ -10,7 +10,7 @@ use http_api::NotReadyReason;
 use metrics::BrokerMetrics;
 use parking_lot::Mutex;
 use partition_log::Logs;
-use proto::{LimitUsage, MemberLoad};
+use proto::{LimitUsage, MemberLoad, OmittedSeries};
 use std::fs::File;
 use std::io::Read;
 use std::sync::atomic::Ordering::Relaxed;
@@ -41,6 +41,8 @@ pub struct LoadMeter {
     /// The expiry of each TLS certificate, with a label for the ports that use it: `clients` or `members`.
     certificates: Mutex<Vec<(&'static str, Expiry)>>,
     near_limits: Mutex<Vec<LimitUsage>>,
+    /// What the metrics leave out. The `LagMonitor` keeps the list current.
+    pub(super) omitted_series: Arc<Mutex<Vec<OmittedSeries>>>,
     ports: Mutex<Vec<TrafficMeter>>,
     starting: Mutex<Option<NotReadyReason>>,
     recent: Mutex<RecentAppends>,
@@ -99,6 +101,7 @@ impl LoadMeter {
             kafka_flags,
             certificates: Mutex::default(),
             near_limits: Mutex::default(),
+            omitted_series: Arc::default(),
             ports: Mutex::default(),
             starting: Mutex::default(),
             recent: Mutex::new(RecentAppends::new(started)),
@@ -187,6 +190,7 @@ impl LoadMeter {
             scrub_total_bytes,
             starting: self.starting.lock().as_ref().map(NotReadyReason::text),
             near_limits: self.near_limits.lock().clone(),
+            omitted_series: self.omitted_series.lock().clone(),
             disk_slow: self.host.is_disk_slow(),
             kafka_flags: self.kafka_flags.clone(),
             catalog_lags: self.catalog.lags(),

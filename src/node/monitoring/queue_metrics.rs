@@ -1,20 +1,18 @@
 //! The metrics of queues. Only the coordinator of a topic's database reports them, so that each queue has one series in
 //! the whole store.
 
-use crate::monitoring::collector::max_series;
+use crate::monitoring::fair_order::account_path;
+use crate::monitoring::series::{SeriesConfig, SeriesDemand};
 use broker::Broker;
+use cluster::catalog::Account;
 use metrics::{GroupMetrics, escape};
 
-/// Once the measured queues have this many partitions in total, further queues are left out of the metrics.
-const MAX_PARTITIONS: usize = 50_000;
-
 /// Adds the metrics of the queues to `metrics`. A queue is left out while the leader of one of its partitions does not
-/// respond.
-pub(super) async fn measure(broker: &Broker, metrics: &GroupMetrics) {
+/// respond. Returns the account of each queue that exceeds the limit on series.
+pub(super) async fn measure(broker: &Broker, config: SeriesConfig, metrics: &GroupMetrics) -> Vec<Account> {
     let catalog = broker.catalog().view();
     let routes = broker.routes().table();
     let mut own = Vec::new();
-    let mut partitions = 0;
     for queue in catalog.queues() {
         let Some(topic) = catalog.topic_by_id(queue.topic) else {
             continue;
@@ -22,16 +20,24 @@ pub(super) async fn measure(broker: &Broker, metrics: &GroupMetrics) {
         let coordinator = catalog
             .coordinator_range(topic.database.into())
             .and_then(|range| routes.range(range));
-        if !coordinator.is_some_and(|leader| leader.serves_here) {
-            continue;
-        }
-        if own.len() < max_series(false) && partitions < MAX_PARTITIONS {
-            partitions += queue.partitions(topic).len();
-            own.push((topic, queue));
-        } else {
-            metrics.groups_left_out.inc();
+        if coordinator.is_some_and(|leader| leader.serves_here) {
+            own.push((topic.clone(), queue.clone()));
         }
     }
+    // A queue has one series, also with `--metrics-partitions`.
+    let config = SeriesConfig {
+        by_partition: false,
+        ..config
+    };
+    let selection = storage::threads::blocking(move || {
+        config.select(own, |(topic, queue)| SeriesDemand {
+            owners: account_path(queue.account),
+            series: 1,
+            partitions: queue.partitions(topic).len(),
+        })
+    });
+    let (selected, left_out) = selection.await.unwrap_or_default();
+    let own: Vec<_> = selected.iter().map(|(topic, queue)| (topic, queue)).collect();
     for ((topic, queue), status) in own.iter().zip(broker.queue_statuses(&own).await) {
         let Some(status) = status else { continue };
         let names = vec![
@@ -57,4 +63,5 @@ pub(super) async fn measure(broker: &Broker, metrics: &GroupMetrics) {
                 .max(status.oldest_ms.map_or(0, |ms| (broker.now_ms() - ms) / 1000)),
         );
     }
+    left_out.iter().map(|(_, queue)| queue.account).collect()
 }

@@ -1,6 +1,6 @@
 //! The metrics by topic. They are read from the partition logs, where appends and reads are counted.
 
-use crate::monitoring::collector::max_series;
+use crate::monitoring::series::{SeriesConfig, SeriesDemand};
 use cluster::catalog::{CatalogState, Topic};
 use metrics::{ByName, Names, TopicMetrics};
 use partition_log::Logs;
@@ -10,22 +10,25 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use storage::ids::PartitionId;
 
-/// The current metrics of the topics, or of their partitions if `by_partition` is set. If there are too many series,
-/// only the oldest topics get metrics. All members choose the same topics, so the sum over the members is complete.
-pub fn read(catalog: &CatalogState, logs: &Logs, by_partition: bool) -> TopicMetrics {
+/// Splits the topics into those that get metrics, and those that are left out. Each database's oldest topics are
+/// preferred. All members choose the same topics, so the sum over the members is complete.
+pub(super) fn select(catalog: &CatalogState, config: SeriesConfig) -> (Vec<&Arc<Topic>>, Vec<&Arc<Topic>>) {
+    config.select(Vec::from_iter(catalog.topics_by_age()), |topic| SeriesDemand {
+        owners: [topic.namespace.0, topic.database.0].map(|id| Some(id.into())),
+        series: if config.by_partition { topic.partitions.len() } else { 1 },
+        partitions: 0,
+    })
+}
+
+/// The current metrics of the topics, or of their partitions.
+pub fn read(catalog: &CatalogState, logs: &Logs, config: SeriesConfig) -> TopicMetrics {
     let metrics = TopicMetrics::default();
-    let mut series = 0;
-    for topic in catalog.topics_by_age() {
-        let partitions = topic.partitions.len();
-        let more = if by_partition { partitions } else { 1 };
-        if series + more > max_series(by_partition) {
-            metrics.topics_left_out.inc();
-            continue;
-        }
-        series += more;
+    let (selected, left_out) = select(catalog, config);
+    metrics.topics_left_out.set(left_out.len() as i64);
+    for topic in selected {
         let name: Arc<str> = topic.full_name().into();
-        let partitions = partitions as u32;
-        if !by_partition {
+        let partitions = topic.partitions.len() as u32;
+        if !config.by_partition {
             add(&metrics, vec![("topic", name)], logs, topic, 0..partitions);
             continue;
         }
@@ -60,9 +63,16 @@ mod tests {
     use partition_log::Offset;
     use uuid::Uuid;
 
+    fn config(by_partition: bool) -> SeriesConfig {
+        SeriesConfig {
+            by_partition,
+            max_series: None,
+        }
+    }
+
     /// The lines of the metrics, without help texts, in order.
     fn lines(store: &Store, by_partition: bool) -> Vec<String> {
-        let metrics = read(&store.broker.catalog().view(), &store.logs, by_partition);
+        let metrics = read(&store.broker.catalog().view(), &store.logs, config(by_partition));
         let text = metrics::print(&[Box::new(move |to| metrics.register(to))]);
         let mut lines: Vec<String> = text
             .lines()
@@ -179,17 +189,17 @@ mod tests {
             catalog.apply(topic).unwrap();
         };
         let left_out = |catalog: &CatalogState| {
-            [false, true].map(|by_partition| read(catalog, &store.logs, by_partition).topics_left_out.get())
+            [false, true].map(|by_partition| read(catalog, &store.logs, config(by_partition)).topics_left_out.get())
         };
         define(&mut catalog, "large", 9_999);
         assert_eq!(left_out(&catalog), [0, 0]);
-        for n in 2..max_series(false) {
+        for n in 2..SeriesConfig::default().limit() {
             define(&mut catalog, &format!("t{n}"), 1);
         }
         assert_eq!(left_out(&catalog), [0, 998]);
         // This topic is the newest, although it sorts first by name.
         define(&mut catalog, "a", 1);
-        let metrics = read(&catalog, &store.logs, false);
+        let metrics = read(&catalog, &store.logs, SeriesConfig::default());
         let names: Names = vec![("topic", "shop.orders.a".into())];
         assert!(metrics.topic_size_bytes.get(&names).is_none());
         assert_eq!(metrics.topics_left_out.get(), 1);

@@ -1,6 +1,7 @@
 //! The metrics of a node, as Prometheus reads them.
 
 use crate::support::requests::{batch, create, produce_one};
+use harness::cluster::Cluster;
 use harness::daemon::free_port;
 use harness::install::unpacked;
 use harness::paths;
@@ -40,6 +41,66 @@ fn partitions_have_metrics_if_that_is_wanted() {
     assert_eq!([0, 1, 2].map(records), [Some(3), Some(0), None]);
     let lag = r#"tessaridb_group_lag_records{group="a \"b\"",topic="shop.orders.paid",partition="0"}"#;
     until("the lag is measured", || value(&node, lag) == Some(2));
+}
+
+/// A script that declares the database `<team>.db`, and selects it.
+fn define_team(team: &str) -> String {
+    format!("DEFINE NAMESPACE {team}; USE NAMESPACE {team}; DEFINE DATABASE db; USE DATABASE db;")
+}
+
+#[test]
+fn the_idle_groups_of_one_team_do_not_displace_the_series_of_another() {
+    let node = Process::start(&["--metrics-partitions"]);
+    for (team, partitions, groups) in [("idle", 500, 20), ("shop", 1, 1)] {
+        node.script(&format!("{} DEFINE TOPIC t PARTITIONS {partitions}", define_team(team)));
+        for number in 0..groups {
+            node.script(&format!(
+                "READ FROM {team}.db.t PARTITION 0 AFTER 0 LIMIT 0 FOR CONSUMER 'kafka:{team}{number}'"
+            ));
+        }
+    }
+    until("the lag is measured", || {
+        value(&node, "tessaridb_groups_left_out") == Some(1)
+    });
+    let lag = r#"tessaridb_group_lag_records{group="shop0",topic="shop.db.t",partition="0"}"#;
+    assert_eq!(value(&node, lag), Some(0));
+    let health = node.script("INFO FOR HEALTH");
+    assert!(
+        health.contains("leave out 1 group of the database idle.db") && health.contains("degraded"),
+        "{health}"
+    );
+}
+
+#[test]
+fn teams_share_the_series_of_topics_and_queues() {
+    let node = Process::start(&["--metrics-max-series", "2"]);
+    for (team, topics) in [("idle", 3), ("shop", 1)] {
+        let topic = |n| format!("DEFINE TOPIC t{n}; DEFINE GROUP 'q' ON TOPIC t{n} ACK DEADLINE 30s;");
+        node.script(&(define_team(team) + &String::from_iter((0..topics).map(topic))));
+    }
+    until("the queue is measured", || {
+        let metrics = node.get("/metrics").expect("metrics").1;
+        metrics.contains(r#"tessaridb_queue_waiting_records{group="q",topic="shop.db.t0""#)
+    });
+    assert!(value(&node, r#"tessaridb_topic_size_bytes{topic="shop.db.t0"}"#).is_some());
+    let health = node.script("INFO FOR HEALTH");
+    assert!(
+        health.contains("2 topics and 2 groups of the database idle.db"),
+        "{health}"
+    );
+}
+
+#[test]
+fn each_member_reports_the_series_that_another_leaves_out() {
+    let cluster = Cluster::form_with_arguments(3, &["--metrics-max-series", "1"]);
+    cluster.define_topic("a", 1);
+    cluster.define_topic("b", 1);
+    for node in &cluster.nodes[..2] {
+        assert_eq!(value(node, "tessaridb_topics_left_out"), Some(1));
+    }
+    cluster.wait_for("health names the team", &[0, 1, 2], "INFO FOR HEALTH", |health| {
+        health.contains("leave out 1 topic of the database shop.orders")
+    });
 }
 
 #[test]

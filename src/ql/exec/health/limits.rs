@@ -1,6 +1,6 @@
 //! Reports the tenants that are close to a limit. The members measure the usage, and send it in their status reports.
 
-use super::{Problem, WARNING};
+use super::{Problem, WARNING, counted};
 use crate::exec::members::ObservedMember;
 use crate::exec::permissions::StatementPermissions;
 use auth::AccessTarget;
@@ -36,6 +36,35 @@ pub(super) fn limit_problems(members: &[ObservedMember], permissions: &Statement
         Some(Problem::new(WARNING, &subject, what, advice))
     };
     fullest.into_iter().filter_map(problem).collect()
+}
+
+/// Reports the tenants whose topics or groups are missing in the metrics, if the caller may see the whole store.
+pub(super) fn series_problems(members: &[ObservedMember], permissions: &StatementPermissions<'_>) -> Vec<Problem> {
+    if !permissions.sees_all(AccessTarget::Store) {
+        return Vec::new();
+    }
+    let mut counts = BTreeMap::<Account, (u64, u64)>::new();
+    for omitted in members
+        .iter()
+        .flat_map(|member| &member.load)
+        .flat_map(|load| &load.omitted_series)
+    {
+        let account = decode_account(omitted.account.unwrap_or_default());
+        let (topics, groups) = counts.entry(account).or_default();
+        // All members leave out the same topics, but each member has its own groups.
+        *topics = omitted.topics.max(*topics);
+        *groups += omitted.groups;
+    }
+    let problem = |(account, (topics, groups)): (Account, (u64, u64))| {
+        let missing = [counted(topics as usize, "topic"), counted(groups as usize, "group")];
+        let missing = Vec::from_iter(missing.into_iter().flatten()).join(" and ");
+        let subject = subject(permissions.state, account);
+        let user = user_suffix(permissions, account);
+        let what = format!("the metrics leave out {missing} of the {subject}{user}");
+        let advice = "Delete unused topics and groups, or raise --metrics-max-series on all members.";
+        Problem::new(WARNING, &subject, what, advice)
+    };
+    counts.into_iter().map(problem).collect()
 }
 
 /// The scope of an account, such as `database shop.orders`.
