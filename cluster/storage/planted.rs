@@ -122,6 +122,8 @@ pub enum Bug {
     /// A tombstone's retention period starts as soon as one replica has compacted the partition, although another
     /// replica still has the deleted value.
     TombstoneExpiresAlone,
+    /// Retention takes a segment to be as old as its last batch, even if the clock was set back before that batch.
+    AgesByLastBatch,
 }
 
 /// Whether this planted bug is switched on. Always false without the feature `testing`.

@@ -12,6 +12,7 @@
 
 use super::Offset;
 use super::partition::PartitionLog;
+use std::ops::Range;
 
 /// If a batch's time is more than this many milliseconds before the previous batch's, the partition assumes that a
 /// clock was set back. Smaller steps may be normal skew: members' clocks may differ by up to two minutes.
@@ -33,9 +34,20 @@ pub struct AppendClock {
     pub setbacks: Vec<(Offset, i64)>,
 }
 
+/// Whether a clock that showed `earlier_ms`, and now shows `now_ms`, was set back in between.
+pub(super) fn is_set_back(earlier_ms: i64, now_ms: i64) -> bool {
+    earlier_ms.saturating_sub(now_ms) > SET_BACK_MS
+}
+
 impl AppendClock {
+    /// The entries of [`Self::setbacks`] that directly follow a record in `offsets`.
+    pub(super) fn setbacks_within(&self, offsets: Range<Offset>) -> impl Iterator<Item = (Offset, i64)> {
+        let setbacks = self.setbacks.iter().copied();
+        setbacks.filter(move |(first, _)| offsets.contains(&(*first - 1)))
+    }
+
     fn advance(&mut self, offset: Offset, now_ms: i64) -> i64 {
-        if self.last_ms.saturating_sub(now_ms) > SET_BACK_MS && self.setbacks.len() < MAX_SETBACKS {
+        if is_set_back(self.last_ms, now_ms) && self.setbacks.len() < MAX_SETBACKS {
             self.setbacks.push((offset, self.id_ms(offset, self.last_ms)));
             self.last_ms = now_ms;
         }

@@ -178,6 +178,7 @@ impl SegmentDraft {
         let old: Vec<Segment> = state.segments.drain(from..to).collect();
         let before = old.iter().map(Segment::data_len).sum::<u64>();
         let after = self.segment.data_len();
+        self.segment.closed_at = old.iter().filter_map(|segment| segment.closed_at).max();
         state.segments.insert(from, std::mem::take(&mut self.segment));
         state.size = state.size - before + after;
         state.rewrites += 1;

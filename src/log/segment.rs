@@ -5,6 +5,7 @@
 
 use super::format::{CompactionMarks, FILE_HEADER, IndexEntry, Rewrite, SegmentId};
 use super::{Offset, StampedBatch};
+use std::time::Instant;
 
 #[derive(Default)]
 pub(super) struct Segment {
@@ -39,6 +40,9 @@ pub(super) struct Segment {
     pub has_lost_time: bool,
     /// The segment takes no more batches.
     pub closed: bool,
+    /// When this process closed the segment, or found it on disk. All its records are at least that old, whatever their
+    /// append times say. `None` if a batch was appended since.
+    pub closed_at: Option<Instant>,
     /// Bytes were written since the last sync.
     pub dirty: bool,
     /// Index entries were written since the last sync.
@@ -71,6 +75,7 @@ impl Segment {
             written: len,
             indexed,
             closed: true,
+            closed_at: Some(Instant::now()),
             write_back_to: len,
             ..Self::new(base)
         }
@@ -104,6 +109,7 @@ impl Segment {
             });
             self.last_entry = position;
         }
+        self.closed_at = None;
         self.first_append_ms.get_or_insert(batch.append_ms);
         self.times = Some(SegmentTimes {
             last_append_ms: batch.append_ms,
@@ -128,6 +134,7 @@ impl Segment {
             });
         }
         self.closed = true;
+        self.closed_at.get_or_insert_with(Instant::now);
     }
 
     /// Whether the segment is closed, and all its batches and index entries are written.

@@ -1,5 +1,6 @@
 //! Tests of partition logs, on real files and on files that fail and crash.
 
+mod clocks;
 mod compaction;
 mod damage;
 mod extents;

@@ -1,5 +1,6 @@
 //! Lookups by time: finds a batch by its timestamp or append time, and returns the append time of a given batch.
 
+use super::append_clock::is_set_back;
 use super::format::{FILE_HEADER, FileKind, IndexEntry, SegmentId};
 use super::index;
 use super::partition::{PartitionLog, is_older};
@@ -7,7 +8,10 @@ use super::scan::{BatchScanner, ScanError};
 use super::segment::SegmentTimes;
 use super::{Offset, ReadError};
 use std::io;
+use std::ops::Range;
+use std::time::Duration;
 use storage::fs::is_shortage;
+use storage::planted::{self, Bug};
 
 /// A placeholder for an append time that was lost with a damaged index. It is also stored in indexes and sent to other
 /// members. It is later than any real time, so it never makes a record expire.
@@ -104,19 +108,45 @@ impl PartitionLog {
 
     fn find_append_time(&self, append_ms: i64) -> Result<Option<Offset>, ReadError> {
         self.check_start()?;
-        for (id, ..) in self.segments() {
+        let clock = self.clock();
+        let log_start = self.log_start();
+        for (id, end, _) in self.segments() {
             let times = self.unless_removed(id, self.times(id))?;
-            if times.is_none_or(|times| times.last_append_ms < append_ms) {
-                continue;
+            let mut from = id.base.max(log_start);
+            // Append times ascend only between two setbacks of the clock, so search each such span separately.
+            let setbacks = clock.setbacks_within(from..end);
+            let ends_late_enough = times.is_some_and(|times| times.last_append_ms >= append_ms);
+            let span_ends = setbacks.map(|(first, _)| first).chain(ends_late_enough.then_some(end));
+            for to in span_ends {
+                if let Some(found) = self.find_in_ascending(from..to, append_ms)? {
+                    return Ok(Some(found.max(self.log_start())));
+                }
+                from = to;
             }
-            let view = self.state.lock().view(id.base);
-            // Every batch whose append time differs from the previous batch's has an index entry, so searching the
-            // index is enough.
-            let found = view.map(|view| self.search(&view, |entry| entry.append_ms < append_ms));
-            let first = found.transpose()?.and_then(|(_, first)| first);
-            return Ok(Some(first.map_or(id.base, |entry| entry.offset).max(self.log_start())));
         }
         Ok(None)
+    }
+
+    /// Like [`Self::offset_since`], for `offsets` that lie in one segment and have no setback of the clock between
+    /// them. Each batch whose append time differs from the previous batch's has an index entry, so only the index is
+    /// read.
+    fn find_in_ascending(&self, offsets: Range<Offset>, append_ms: i64) -> Result<Option<Offset>, ReadError> {
+        let Some(view) = self.state.lock().view(offsets.start).filter(|_| !offsets.is_empty()) else {
+            return Ok(None);
+        };
+        let (first, _) = self.search(&view, |entry| entry.offset <= offsets.start)?;
+        let (last, _) = self.search(&view, |entry| entry.offset < offsets.end)?;
+        let Some((first, last)) = first.zip(last) else {
+            return Ok(Some(offsets.start));
+        };
+        // Keep the last entry out of the binary search. It may belong to a filler, which has the time of the next
+        // record, and so a time from after the setback.
+        let is_before = |entry: &IndexEntry| {
+            entry.offset < first.offset || entry.offset < last.offset && entry.append_ms < append_ms
+        };
+        let found = self.search(&view, is_before)?.1.unwrap_or(first);
+        let is_late_enough = found.append_ms >= append_ms || self.try_append_ms(offsets.end - 1)? == Some(UNKNOWN_TIME);
+        Ok(is_late_enough.then_some(found.offset.max(offsets.start)))
     }
 
     /// Append time of the batch that contains `offset`; [`UNKNOWN_TIME`] if a damaged index lost it. `None` outside of
@@ -167,21 +197,40 @@ impl PartitionLog {
         }))
     }
 
-    /// Whether all records of the segment `id` are certainly older than `age_ms`. The segment's append time may be
-    /// unknown, or lie in the future because a leader's clock was ahead. This function then uses the time of the first
-    /// later segment that has a valid one.
-    pub(super) fn is_segment_older(&self, mut id: SegmentId, now_ms: i64, age_ms: u64) -> bool {
-        while let Some(newest) = self.last_append_ms(id) {
-            if newest <= now_ms {
-                return is_older(newest, now_ms, age_ms);
-            }
-            let state = self.state.lock();
-            match state.segment_of(id.base).and_then(|at| state.segments.get(at + 1)) {
-                Some(next) => id = next.id(),
-                None => break,
-            }
+    /// Whether all records of the segment `id` are certainly older than `age_ms`.
+    pub(super) fn is_segment_older(&self, id: SegmentId, now_ms: i64, age_ms: u64) -> bool {
+        let Some(latest_ms) = self.latest_append_ms(id) else {
+            return false;
+        };
+        if !is_set_back(latest_ms, now_ms) {
+            return is_older(latest_ms, now_ms, age_ms);
         }
-        false
+        // The segment is from the future. Either the clock was ahead then, or it is behind now, so the time of day says
+        // nothing about its age. Use the monotonic clock, or a clock that was once a year ahead would stop retention
+        // for a year.
+        let closed_at = self.state.lock().segment(id).and_then(|segment| segment.closed_at);
+        closed_at.is_some_and(|at| at.elapsed() > Duration::from_millis(age_ms))
+    }
+
+    /// An upper bound on the append times of the undeleted records in a segment; `None` if no bound is known.
+    fn latest_append_ms(&self, id: SegmentId) -> Option<i64> {
+        // If a damaged index has lost the segment's last time, the first later segment that has one gives the bound.
+        let mut dated = id;
+        loop {
+            let last_ms = self.last_append_ms(dated)?;
+            let state = self.state.lock();
+            let at = state.segment_of(dated.base)?;
+            if last_ms == UNKNOWN_TIME {
+                dated = state.segments.get(at + 1)?.id();
+                continue;
+            }
+            let offsets = id.base.max(state.log_start)..state.segment_end(at);
+            let setbacks = state
+                .clock
+                .setbacks_within(offsets)
+                .filter(|_| !planted::has(Bug::AgesByLastBatch));
+            return Some(setbacks.map(|(_, before_ms)| before_ms).fold(last_ms, i64::max));
+        }
     }
 
     /// Returns `found`, the result of a lookup in segment `id`. An error becomes `Ok(None)` if the segment was removed

@@ -1,6 +1,7 @@
 //! What a node keeps on its disk.
 
 mod append_times;
+mod clocks;
 mod compaction;
 mod damage;
 #[cfg(target_os = "linux")]

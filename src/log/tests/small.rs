@@ -101,36 +101,6 @@ fn checkpoints_of_many_partitions_are_durable() {
 /// Regression: two segments were written while the clock was ahead, and blocked retention until their append time had
 /// come.
 #[test]
-fn a_clock_that_was_ahead_does_not_stop_retention() {
-    const AHEAD: i64 = 1_000_000;
-    let fs = memory();
-    let logs = open(&fs, &config("/logs"), &[]);
-    let log = logs.partition(id(0));
-    // Seven batches fill a segment.
-    for n in 0..42 {
-        let append_ms = if (7..21).contains(&n) { AHEAD + n } else { n };
-        log.append(batch(Offset(n), 1, 500, 1, append_ms, 5));
-    }
-    let by_time = |now, age| log.retention_start(now, Some(age), None);
-    assert_eq!(by_time(100, 95), Offset(0));
-    assert_eq!(
-        by_time(100, 90),
-        Offset(7),
-        "the next two are as old as the fourth, whose last came 73 ms ago"
-    );
-    assert_eq!(by_time(100, 72), Offset(28));
-    assert_eq!(by_time(100, 50), Offset(42));
-
-    // The active segment expires too.
-    let ahead = logs.partition(id(1));
-    ahead.append(batch(Offset(0), 1, 500, 1, AHEAD, 5));
-    ahead.roll_if(100, Some(50), None);
-    ahead.append(batch(Offset(1), 1, 500, 1, 101, 5));
-    assert_eq!(ahead.retention_start(200, Some(50), None), Offset(2));
-    assert_eq!(ahead.retention_start(110, Some(50), None), Offset(0));
-}
-
-#[test]
 fn retention_lets_whole_segments_go() {
     let fs = memory();
     let logs = open(&fs, &config("/logs"), &[]);

@@ -4,6 +4,7 @@
 
 mod absence;
 pub mod backups;
+pub mod clocks;
 pub mod links;
 pub mod pairs;
 
@@ -250,6 +251,8 @@ pub struct Plan {
     pub request_timeout: u64,
     /// Broken links, in place of all other faults.
     pub links: Option<links::LinkPattern>,
+    /// Settings of all clocks, in place of all other faults. Empty in most plans.
+    pub clock_phases: Vec<clocks::ClockPhase>,
     /// What the backup meets.
     pub backup: BackupPlan,
     /// In order of their beginnings.
@@ -288,6 +291,7 @@ impl Plan {
                 _ => Access::Hidden(r.random_range(0..nodes)),
             },
             request_timeout: *pick(r, &[2_000, 2_000, 3_500]),
+            clock_phases: Vec::new(),
             episodes: Vec::new(),
         };
         if plan.links.is_some() {
@@ -306,6 +310,10 @@ impl Plan {
         }
         if seed % 10 == 9 {
             return backups::lasting(seed / 10, plan);
+        }
+        if seed % 20 == 15 {
+            plan.clock_phases = clocks::draw(r, nodes);
+            return plan;
         }
         if plan.is_pair {
             plan.grows = false;

@@ -39,6 +39,7 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::TrustsOwnStart => "fetches:deleted",
         Bug::SilentAppend => "wakeups",
         Bug::TombstoneExpiresAlone => "tombstones",
+        Bug::AgesByLastBatch => crate::run::clocks::NAME,
         Bug::UnsavedOffsets => "positions",
         Bug::SkippedDeclaration => "catalog",
         Bug::UnconfirmedCatalog | Bug::ComparesLocally => "registers",
@@ -76,6 +77,8 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
     let is_absent = |how: fn(&Fault) -> bool| plan.absent.is_some() && plan.has(how);
     let stops_for_damage = plan.has(|fault| matches!(fault, Fault::Damage { damage, .. } if damage.stops));
     match bug {
+        Bug::AgesByLastBatch => !plan.clock_phases.is_empty(),
+        _ if !plan.clock_phases.is_empty() => false,
         Bug::NeverRelays => plan.links.as_ref().is_some_and(|links| !links.broken.is_empty()),
         // The pipeline must make a step within the upload of a round.
         Bug::ReadsOffsetsLast | Bug::ReadsStartsLast => {

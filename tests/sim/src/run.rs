@@ -1,6 +1,7 @@
 //! A simulation from its beginning to its end.
 
 mod absence;
+pub mod clocks;
 pub mod lasting;
 pub mod links;
 mod restored;
@@ -113,6 +114,9 @@ fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
     world.bucket.state().link = plan.backup.link;
     if let Some(fault) = plan.backup.lasting {
         return lasting::simulate(world, fault, &clients);
+    }
+    if !plan.clock_phases.is_empty() {
+        return clocks::simulate(world, &clients);
     }
     let working = {
         let _within = world.clients.enter();

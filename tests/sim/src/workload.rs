@@ -42,10 +42,10 @@ use tokio::task::JoinHandle;
 pub use admin::alter_around_absence;
 pub use backups::{DROPPED, Operator, SCHEDULE};
 pub use consumer::wake_all;
-pub use declare::{BACKLOG, declare, declare_backlog};
+pub use declare::{BACKLOG, declare, declare_backlog, declare_expiring};
 pub use producer::probe;
 pub use ranges::{scratch, split};
-pub use reader::ask_twice;
+pub use reader::{ask_twice, list_offset};
 pub use replace::replace;
 pub use roles::{change_roles, pause_reassignments};
 

@@ -151,7 +151,7 @@ fn heal(world: &mut World, owner: usize) {
 }
 
 /// Runs the simulation until a client has done its work. `failure` describes the violation if that takes too long.
-fn finish<T: Send + 'static>(
+pub(super) fn finish<T: Send + 'static>(
     world: &mut World,
     clients: &Clients,
     failure: &str,

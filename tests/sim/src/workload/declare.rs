@@ -78,6 +78,16 @@ pub async fn declare_backlog(endpoints: &Endpoints) {
     declare_topic_in(endpoints, "single", BACKLOG, one_partition()).await;
 }
 
+/// Declares a topic whose producers are told the append times of their records.
+pub async fn declare_expiring(endpoints: &Endpoints, name: &str, retain_ms: u64) {
+    let spec = TopicSpec {
+        retain_ms: Some(retain_ms),
+        log_append_time: true,
+        ..one_partition()
+    };
+    declare_topic(endpoints, name, spec).await;
+}
+
 fn one_partition() -> TopicSpec {
     TopicSpec {
         partitions: 1,

@@ -45,8 +45,8 @@ impl SequenceWriter {
         }
     }
 
-    /// Sends a batch until it is acknowledged.
-    pub async fn append(&mut self, records: u64) {
+    /// Sends a batch until it is acknowledged. Returns its append time if the topic has `LogAppendTime`, or else -1.
+    pub async fn append(&mut self, records: u64) -> i64 {
         let clients = self.client.clients.clone();
         let end = self.end + records;
         let builder = BatchBuilder::new().producer(self.id, 0, self.end as i32);
@@ -58,11 +58,13 @@ impl SequenceWriter {
         );
         let route = Route::leader(&self.topic, 0);
         let sent = self.client.complete(&route, &request);
-        let stored = producer::base_offset(&clients.write(Register::End(self.name), end as i64, sent).await);
+        let response = clients.write(Register::End(self.name), end as i64, sent).await;
+        let stored = producer::base_offset(&response);
         if stored != self.end as i64 {
             self.client
                 .wrong(format!("the batch for offset {} is stored at {stored}", self.end));
         }
         self.end = end;
+        response.responses[0].partition_responses[0].log_append_time_ms
     }
 }

@@ -1,0 +1,47 @@
+//! A single node whose clock is set back, and then corrected.
+
+use crate::support::requests::{batch, create, list_offset, produce_one, until_led};
+use harness::process::Process;
+use harness::wait::until;
+use harness::wire::Wire;
+
+const EARLIEST: i64 = -2;
+
+/// Restarts the node with a shifted clock, and connects to it once the topic `t` has a leader.
+fn restart_with_clock(node: &mut Process, shift: &str) -> Wire {
+    let library = chaos::faketime().expect("libfaketime");
+    node.kill();
+    node.set_script(&format!(
+        r#"LD_PRELOAD={} FAKETIME={shift} FAKETIME_DONT_FAKE_MONOTONIC=1 exec "$0" "$@""#,
+        library.display()
+    ));
+    node.restart();
+    let mut wire = Wire::connect(node.kafka);
+    until_led(&mut wire, "t");
+    wire
+}
+
+#[test]
+#[ignore = "needs faketime"]
+fn no_record_expires_by_the_earlier_time_of_another() {
+    let mut node = Process::with_database();
+    let mut wire = Wire::connect(node.kafka);
+    create(&mut wire, "t", 1, &[]);
+    assert_eq!(produce_one(&mut wire, "t", batch(100)), (0, 0));
+    let mut wire = restart_with_clock(&mut node, "-30d");
+    assert_eq!(produce_one(&mut wire, "t", batch(1)), (0, 100));
+
+    node.add_argument("--retention-check-seconds=1");
+    let mut wire = restart_with_clock(&mut node, "+0d");
+    node.script("ALTER TOPIC shop.orders.t RETAIN 7d");
+    // A whole pass of retention lies between the first and the third expiry in this topic.
+    create(&mut wire, "brief", 1, &[("retention.ms", "1")]);
+    for end in 1..=3 {
+        produce_one(&mut wire, "brief", batch(1));
+        until("retention runs", || list_offset(&mut wire, "brief", EARLIEST).1 == end);
+    }
+    assert_eq!(list_offset(&mut wire, "t", EARLIEST).1, 0);
+
+    let mut wire = restart_with_clock(&mut node, "+8d");
+    until("the records expire", || list_offset(&mut wire, "t", EARLIEST).1 == 101);
+}

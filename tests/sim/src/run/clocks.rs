@@ -1,0 +1,119 @@
+//! Clocks move back and forth by days, while a producer writes to a topic with a retention of a week. Each deleted
+//! record must be old enough by the append time that its producer was told, and by the clocks of the majority.
+
+use super::lasting::finish;
+use crate::client::Client;
+use crate::history::Violation;
+use crate::invariants::watermarks::Bound;
+use crate::plan::clocks::{ClockPhase, MAX_DAYS};
+use crate::workload::sequence::SequenceWriter;
+use crate::workload::{Clients, declare_expiring, list_offset};
+use crate::world::World;
+use storage::clock::own_ms;
+
+/// Name of the invariant.
+pub const NAME: &str = "retention";
+
+const TOPIC: &str = "expiring";
+const DAY_MS: i64 = 24 * 60 * 60 * 1000;
+const RETAIN_DAYS: i64 = 7;
+/// The least length of a phase. Members compare their clocks several times meanwhile.
+const PHASE_MS: u64 = 3_000;
+
+struct Observer {
+    writer: SequenceWriter,
+    client: Client,
+    /// The append time of each record, by offset.
+    append_ms: Vec<i64>,
+    /// The log start up to which deletions have been checked.
+    start: usize,
+}
+
+pub fn simulate(world: &mut World, clients: &Clients) -> Result<(), Violation> {
+    let mut observer = finish(
+        world,
+        clients,
+        "the topic is not declared",
+        Observer::new(clients.clone()),
+    )?;
+    let mut previous_days = 0;
+    for phase in &clients.plan.clock_phases {
+        begin(world, *phase);
+        // The store keeps its previous time until the members have compared their clocks again.
+        let work = observer.work(phase.days.max(previous_days));
+        observer = finish(world, clients, "records are not stored", work)?;
+        previous_days = phase.days;
+    }
+    let days = MAX_DAYS + RETAIN_DAYS + 1;
+    begin(
+        world,
+        ClockPhase {
+            days,
+            ..ClockPhase::default()
+        },
+    );
+    finish(world, clients, "old records do not expire", async move {
+        while observer.start < observer.append_ms.len() {
+            observer.check_deletions(days).await;
+        }
+    })
+}
+
+fn begin(world: &mut World, phase: ClockPhase) {
+    world.history.note(format_args!("{phase:?}"));
+    let majority = (0..world.endpoints.count()).map(|node| (node, phase.days));
+    for (node, days) in majority.chain(phase.outlier) {
+        world.set_clock(node, days * DAY_MS / 1000);
+    }
+    if let Some(node) = phase.restarts {
+        let loses_power = true;
+        let is_silent = false;
+        world.kill(node, loses_power, is_silent);
+        world.start(node);
+    }
+}
+
+impl Observer {
+    async fn new(clients: Clients) -> Self {
+        declare_expiring(&clients.endpoints, TOPIC, (RETAIN_DAYS * DAY_MS) as u64).await;
+        let mut writer = SequenceWriter::new(&clients, TOPIC).await;
+        Self {
+            append_ms: vec![writer.append(1).await],
+            writer,
+            client: Client::new(&clients, NAME),
+            start: 0,
+        }
+    }
+
+    /// Writes for one phase, in which the store's clock is at most `days` ahead.
+    async fn work(mut self, days: i64) -> Self {
+        let history = self.client.clients.endpoints.history.clone();
+        let end = history.now() + PHASE_MS;
+        while history.now() < end {
+            self.append_ms.push(self.writer.append(1).await);
+            self.check_deletions(days).await;
+        }
+        self
+    }
+
+    /// After a short pause, checks the records that were deleted since the last call.
+    async fn check_deletions(&mut self, days: i64) {
+        let endpoints = self.client.clients.endpoints.clone();
+        let start = loop {
+            endpoints.pause(200).await;
+            if let Some(start) = list_offset(&mut self.client, &self.writer.topic, 0, Bound::Start).await {
+                break start as usize;
+            }
+        };
+        for offset in self.start..start {
+            let age_ms = own_ms() + days * DAY_MS - self.append_ms[offset];
+            if age_ms < RETAIN_DAYS * DAY_MS {
+                endpoints.history.violate(Violation {
+                    invariant: NAME,
+                    what: format!("offset {offset} is deleted at an age of {age_ms} ms"),
+                });
+            }
+        }
+        self.start = start;
+    }
+}
