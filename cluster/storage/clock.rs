@@ -8,6 +8,9 @@
 //!   trusted, the later clock stamps new records, and a record expires only once both clocks say so.
 //! - Three or more: it trusts the median.
 
+mod jumps;
+
+use jumps::JumpDetector;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -35,6 +38,7 @@ pub struct Clock {
     /// Whether the store may have other members, whose clocks must then be taken into account.
     has_peers: AtomicBool,
     compared: Mutex<Option<ClockComparison>>,
+    jumps: Mutex<JumpDetector>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -84,7 +88,24 @@ impl Clock {
 
     /// The current time, milliseconds since the epoch.
     pub fn now_ms(&self) -> i64 {
-        self.checked(|times| times.now)
+        let now_ms = self.checked(|times| times.now);
+        self.jumps.lock().observe(now_ms);
+        now_ms
+    }
+
+    /// How long this process has seen the store's time run without a jump of an hour or more, as of the last call of
+    /// [`Self::now_ms`].
+    pub fn steady_for(&self) -> Duration {
+        self.jumps.lock().steady_for()
+    }
+
+    /// Whether this process has seen the store's time jump by an hour or more within the last `period`. If so, state
+    /// that seems older than `period` may in fact be younger.
+    pub fn has_jumped_within(&self, period: Duration) -> bool {
+        let now_ms = self.checked(|times| times.now);
+        let mut jumps = self.jumps.lock();
+        jumps.observe(now_ms);
+        jumps.has_jumped && jumps.steady_for() < period
     }
 
     /// The latest time that has surely passed, in milliseconds since the epoch. It decides which data has expired. It
@@ -150,6 +171,7 @@ impl Clock {
             times
         };
         self.confirm();
+        self.jumps.lock().observe(times.now);
         let is_wrong = times.now != own;
         if self.is_wrong.swap(is_wrong, Ordering::Relaxed) != is_wrong {
             let off_seconds = (own - times.now) / 1000;
@@ -302,6 +324,19 @@ mod tests {
         };
         let (time, ()) = tokio::join!(time, compared);
         assert!(time.abs_diff(others) < 60_000);
+    }
+
+    #[test]
+    fn a_jump_of_the_majority_is_remembered_after_its_correction() {
+        let day = Duration::from_secs(24 * 60 * 60);
+        let clock = Clock::default();
+        clock.compare(&[own_ms(), own_ms()]);
+        clock.compare(&[own_ms(), own_ms() - WEEK]);
+        assert!(!clock.has_jumped_within(day));
+        clock.compare(&[own_ms() - WEEK; 2]);
+        clock.compare(&[own_ms(); 2]);
+        assert!(clock.has_jumped_within(day));
+        assert!(!clock.has_jumped_within(Duration::ZERO));
     }
 
     #[test]

@@ -13,6 +13,7 @@ use smallvec::SmallVec;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 use storage::clock::Clock;
 use storage::ids::RangeId;
 use storage::machine::Payload;
@@ -20,6 +21,9 @@ use tokio::time::Instant;
 
 /// A partition forgets producers that have not written to it for 24 hours.
 const PRODUCER_EXPIRY_MS: i64 = 24 * 60 * 60 * 1000;
+/// No producer expires for this long after the node's start or a jump of the clock. By default, clients retry a batch
+/// for five minutes at most.
+const MAX_RETRY_TIME: Duration = Duration::from_secs(60 * 60);
 
 /// Maximum number of idempotent producers that a range remembers over all its partitions. Beyond this limit, the least
 /// recently active producers are forgotten early. A full table takes about 15 MB on each member.
@@ -143,13 +147,22 @@ impl Appender {
         }
     }
 
+    /// How long a producer must have been idle at `append_ms` to be forgotten. A wrong clock must not shorten that
+    /// time, because the retry of a forgotten producer is stored twice.
+    fn producer_expiry_ms(&self, append_ms: i64) -> i64 {
+        if self.clock.steady_for() < MAX_RETRY_TIME {
+            return i64::MAX;
+        }
+        // If the members' clocks disagree, `append_ms` may be ahead of the true time by this much.
+        let ahead_ms = append_ms.saturating_sub(self.clock.surely_passed_ms()).max(0);
+        PRODUCER_EXPIRY_MS.saturating_add(ahead_ms)
+    }
+
     /// Groups the batches by range. A batch that exceeds a storage quota joins no group, and gets its error in
     /// `results`.
     fn group(&self, batches: Vec<AppendBatch>, results: &mut [Option<AppendResult>]) -> SmallVec<[RangeAppend; 2]> {
         let append_ms = self.clock.now_ms();
-        // If the members' clocks disagree, `append_ms` may be ahead of the true time, and idle producers would expire
-        // too early. Their retries could then be stored twice. So extend the producer expiry by the possible error.
-        let ahead_ms = append_ms.saturating_sub(self.clock.surely_passed_ms()).max(0);
+        let producer_expiry_ms = self.producer_expiry_ms(append_ms);
         let count = batches.len();
         let mut groups = SmallVec::<[RangeAppend; 2]>::new();
         let catalog = self.ranges.catalog.view();
@@ -172,7 +185,7 @@ impl Appender {
                         range,
                         append: Append {
                             append_ms,
-                            producer_expiry_ms: PRODUCER_EXPIRY_MS.saturating_add(ahead_ms),
+                            producer_expiry_ms,
                             items: Vec::with_capacity(count),
                             max_producers: MAX_PRODUCERS,
                         },

@@ -542,6 +542,11 @@ impl Broker {
         self.parts.clock.surely_passed_ms()
     }
 
+    /// Whether the store's time has jumped within the last `period`, so that ages of up to `period` are uncertain.
+    pub fn has_clock_jumped_within(&self, period: Duration) -> bool {
+        self.parts.clock.has_jumped_within(period)
+    }
+
     /// The last measured sizes of the databases and namespaces that have a storage quota.
     pub fn storage_use(&self) -> Arc<StorageUse> {
         self.appender.storage.load_full()

@@ -62,7 +62,10 @@ impl Coordinator {
     /// Deletes the groups and committed offsets that have expired at `now_ms`, in all group scopes that this node
     /// coordinates.
     pub(super) async fn expire(&self, now_ms: i64) {
-        self.sweep(now_ms, self.config.offsets_retention).await;
+        // After a jump of the clock, a recent commit may seem old. Keep all offsets for one more retention time.
+        let is_certain = |retention: &Duration| !self.broker.has_clock_jumped_within(*retention);
+        self.sweep(now_ms, self.config.offsets_retention.filter(is_certain))
+            .await;
     }
 
     /// Like [`Self::expire`], but with the given retention of offsets. `None` keeps all offsets.

@@ -216,6 +216,8 @@ impl Compactor {
                 .map(|limit| limit / MIN_SEGMENTS)
         };
         let tombstone_ms = cleanup.tombstone_ms.unwrap_or(Cleanup::TOMBSTONE_MS);
+        // After a jump of the clock, a recent tombstone may seem expired. Keep all for one more retention time.
+        let keeps_tombstones = self.clock.has_jumped_within(Duration::from_millis(tombstone_ms));
         Compaction {
             now_ms: self.clock.surely_passed_ms(),
             up_to,
@@ -229,7 +231,11 @@ impl Compactor {
                 .now_ms()
                 .saturating_add_unsigned(tombstone_ms)
                 .min(i64::MAX / 2),
-            compacted_everywhere,
+            compacted_everywhere: if keeps_tombstones {
+                Offset(0)
+            } else {
+                compacted_everywhere
+            },
             merge_bytes: share(topic.retain_bytes),
             merge_ms: share(topic.retain_ms),
             max_keys: MAX_KEYS,

@@ -11,7 +11,6 @@ use super::start::partitions;
 use super::{MessageWriter, check_writable, too_large};
 use cluster::catalog::Topic;
 use record::{BatchBuilder, BatchLimits, NewRecord, RecordReader};
-use storage::clock::own_ms;
 
 /// Encodes a TessariQL value as a record's key, value or header value. Returns `None` for `NULL` and `NONE`.
 fn bytes(value: &Value) -> Option<Vec<u8>> {
@@ -49,7 +48,7 @@ impl MessageWriter {
         let headers: Vec<_> = header_names.zip(header_values.iter().map(Option::as_deref)).collect();
         let mut builder = BatchBuilder::new();
         let new = NewRecord {
-            timestamp: own_ms(),
+            timestamp: self.broker.now_ms(),
             key: key.as_deref(),
             value: value.as_deref(),
             headers: &headers,

@@ -26,7 +26,6 @@ use partition_log::Offset;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
-use storage::clock::own_ms;
 use storage::ids::PartitionId;
 
 pub(super) const DEFAULT_LIMIT: u64 = 100;
@@ -166,7 +165,7 @@ impl MessageReader {
         let from = start.map_or_else(|| stored.collect(), <[Offset]>::to_vec);
         let scan = self.scanner.scan(work.scan(from)).await?;
 
-        let commit_ms = own_ms();
+        let commit_ms = self.broker.now_ms();
         let mut changes = Vec::new();
         let mut notes = Vec::new();
         for part in &scan.partitions {

@@ -18,7 +18,6 @@ use consumer_groups::group_scope_of;
 use consumer_groups::reader_name;
 use partition_log::Offset;
 use std::sync::Arc;
-use storage::clock::own_ms;
 use storage::ids::PartitionId;
 
 /// Runs RESET GROUP. Returns, for each partition, the old and the new committed offset and the resulting lag.
@@ -71,7 +70,7 @@ async fn reset_once(
         .map(|index| PartitionQuery::new(topic, index, OffsetQuery::Offsets));
     let results = broker.queries.query_offsets(queries.collect()).await;
 
-    let commit_ms = own_ms();
+    let commit_ms = broker.now_ms();
     let mut rows = Vec::new();
     let mut changes = Vec::new();
     for ((index, target), result) in partitions.zip(targets).zip(results) {

@@ -1,6 +1,6 @@
 //! A single node whose clock is set back, and then corrected.
 
-use crate::support::requests::{batch, create, list_offset, produce_one, until_led};
+use crate::support::requests::{batch, create, idempotent_batch, list_offset, new_producer_id, produce_one, until_led};
 use harness::process::Process;
 use harness::wait::until;
 use harness::wire::Wire;
@@ -44,4 +44,16 @@ fn no_record_expires_by_the_earlier_time_of_another() {
 
     let mut wire = restart_with_clock(&mut node, "+8d");
     until("the records expire", || list_offset(&mut wire, "t", EARLIEST).1 == 101);
+}
+
+#[test]
+#[ignore = "needs faketime"]
+fn a_retry_is_stored_once_although_the_clock_was_corrected_meanwhile() {
+    let mut node = Process::with_database();
+    create(&mut Wire::connect(node.kafka), "t", 1, &[]);
+    let mut wire = restart_with_clock(&mut node, "-30d");
+    let batch = idempotent_batch(new_producer_id(&mut wire), 0, 0);
+    assert_eq!(produce_one(&mut wire, "t", batch.clone()), (0, 0));
+    let mut wire = restart_with_clock(&mut node, "+0d");
+    assert_eq!(produce_one(&mut wire, "t", batch), (0, 0));
 }

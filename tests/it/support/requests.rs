@@ -108,6 +108,24 @@ pub fn batch(records: usize) -> Bytes {
     batch_of(&vec![1; records], Compression::None)
 }
 
+pub fn new_producer_id(wire: &mut Wire) -> i64 {
+    let request = InitProducerIdRequest::default().with_transactional_id(None);
+    let mut id = -1;
+    until("a producer id is issued", || {
+        let response: InitProducerIdResponse = wire.call(ApiKey::InitProducerId, 4, &request);
+        id = response.producer_id.0;
+        response.error_code == 0
+    });
+    id
+}
+
+/// A batch with one record of an idempotent producer.
+pub fn idempotent_batch(producer: i64, epoch: i16, sequence: i32) -> Bytes {
+    let mut builder = BatchBuilder::new().producer(producer, epoch, sequence);
+    builder.push(NewRecord::default()).expect("a record");
+    builder.build().expect("a batch")
+}
+
 /// A batch with one incompressible record of about `bytes` bytes.
 pub fn large(bytes: usize) -> Bytes {
     let mut builder = BatchBuilder::new();

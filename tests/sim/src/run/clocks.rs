@@ -89,6 +89,10 @@ impl Observer {
     async fn work(mut self, days: i64) -> Self {
         let history = self.client.clients.endpoints.history.clone();
         let end = history.now() + PHASE_MS;
+        // Repeat the last batch under the new clocks, as if its response was lost. It must keep its offset.
+        self.client.clients.endpoints.pause(PHASE_MS / 2).await;
+        self.writer.end -= 1;
+        self.writer.append(1).await;
         while history.now() < end {
             self.append_ms.push(self.writer.append(1).await);
             self.check_deletions(days).await;
