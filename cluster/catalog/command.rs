@@ -237,6 +237,8 @@ pub enum CatalogCommand {
     WithTopicLimit { max: u32, command: Box<CatalogCommand> },
     /// Allocates a block of producer ids. No id is allocated twice.
     AllocateProducerIds { count: u32 },
+    /// Like [`Self::AllocateProducerIds`], but skips the ids below `min_id`. Needs store version 2.
+    AllocateProducerIdsFrom { min_id: i64, count: u32 },
     /// Declares a user. The first user closes the store to anonymous clients.
     DefineUser {
         name: String,

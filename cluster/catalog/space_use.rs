@@ -33,7 +33,7 @@ impl CatalogCommand {
             | Self::CountWrongPasswordFrom { .. }
             | Self::ForgetWrongPasswords { .. }
             | Self::RecordAuthentication { .. } => SpaceUse::Maintenance,
-            Self::AllocateProducerIds { .. } => SpaceUse::Update,
+            Self::AllocateProducerIds { .. } | Self::AllocateProducerIdsFrom { .. } => SpaceUse::Update,
             Self::DefineNamespace { .. }
             | Self::DefineDatabase { .. }
             | Self::DefineTopic { .. }

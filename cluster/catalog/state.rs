@@ -436,6 +436,10 @@ impl CatalogState {
                     .ok_or_else(|| CatalogError::InvalidValue("no producer ids are left".into()))?;
                 return Ok(CatalogReply::ProducerIds(first));
             }
+            CatalogCommand::AllocateProducerIdsFrom { min_id, count } => {
+                self.next.producer_id = self.next.producer_id.max(min_id);
+                return self.apply_command(CatalogCommand::AllocateProducerIds { count });
+            }
             CatalogCommand::DefineUser { only_first: true, .. } if !self.is_open() => {}
             CatalogCommand::DefineUser {
                 name,

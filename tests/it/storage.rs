@@ -13,3 +13,4 @@ mod kill;
 mod newer_versions;
 #[cfg(target_os = "linux")]
 mod slow_disk;
+mod volume_snapshots;

@@ -152,7 +152,7 @@ fn a_producer_id_is_unknown_only_by_a_confirmed_catalog() {
     store.firewall.heal();
     until("the batch is stored", || send(id) == Some(0));
     until("an id that was never issued is refused", || {
-        send(id + 1_000_000) == Some(ResponseError::UnknownProducerId.code())
+        send(2 * id) == Some(ResponseError::UnknownProducerId.code())
     });
 }
 

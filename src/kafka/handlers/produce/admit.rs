@@ -64,6 +64,9 @@ pub(super) async fn admit(
             }
             Err(error) => refuse(call, response, &target, error),
             Ok(batch) if batch.header.producer_id >= newest.next_producer_id() => {
+                // The store may have been restored to a state from before it issued the id. Clients react to the error
+                // with a new epoch of the same id, which must then be accepted.
+                Box::pin(call.broker().producer_ids.skip_forgotten()).await;
                 refuse(call, response, &target, unknown_producer(&batch.header));
             }
             Ok(batch) if must_redirect(call, acks, &target, &batch) => {
