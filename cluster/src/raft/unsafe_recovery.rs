@@ -19,6 +19,10 @@ use storage::wal::{self, GroupLog};
 /// A forced recovery raises the range's term by this much. Lost members may have led in terms that this node never saw,
 /// and reusing such a term would give it two leaders.
 const SKIPPED_TERMS: u64 = 1000;
+/// The start of 2026, in milliseconds since 1970. Terms that are derived from the time count the seconds since then.
+const TERM_EPOCH_MS: i64 = 1_767_225_600_000;
+/// Leader epochs have 31 bits. A clock that is far ahead must leave half of them for later elections.
+const MAX_TERM_BY_TIME: i64 = 1 << 30;
 /// How many bytes of the Raft log are read at a time.
 const READ_BYTES: usize = 1 << 20;
 
@@ -119,16 +123,7 @@ impl RangeHost {
         let node = self.inner.node;
         let voted = group.state().vote.map_or(0, |vote| vote.term);
         let term = voted.max(last.map_or(0, |last| last.term)) + SKIPPED_TERMS;
-        let vote = wal::Vote {
-            term,
-            node,
-            committed: false,
-        };
-        durable(|done| {
-            group.save_vote(vote, done);
-            Ok(())
-        })
-        .await?;
+        self.vote_for_self(&group, term).await?;
         // If the node crashed just after installing a snapshot, its checkpoint may be ahead of the end of its log.
         // Purge the log up to the checkpoint, so that the next entry follows without a gap.
         if let Some(covered) = last.filter(|last| group.state().last < Some(*last)) {
@@ -142,6 +137,43 @@ impl RangeHost {
         })?;
         durable(|done| group.append(vec![entry], done)).await?;
         Ok(())
+    }
+
+    /// Raises the terms of all ranges beyond any that the store may have used since this data directory was copied.
+    /// Kafka clients see terms as leader epochs, and notice the loss of records only if no epoch is used twice. No
+    /// range may be running. Durable when this returns.
+    ///
+    /// The highest term becomes at least the number of seconds from the start of 2026 to `now_ms`, so a second restore
+    /// of the same copy gets higher terms than the first. All terms rise by the same amount, which keeps a child's
+    /// term above its parent's.
+    ///
+    /// # Errors
+    /// The log can't be written. The call may be repeated.
+    pub async fn skip_terms(&self, now_ms: i64) -> Result<(), HostError> {
+        let groups = self.ranges_in_log().into_iter().map(|range| self.group(range));
+        let terms: Vec<_> = groups
+            .filter_map(|group| Some((group.state().vote?.term, group)))
+            .collect();
+        let highest = terms.iter().map(|(term, _)| *term).max().unwrap_or(0);
+        let seconds = ((now_ms - TERM_EPOCH_MS) / 1000).clamp(0, MAX_TERM_BY_TIME) as u64;
+        let skipped = seconds.saturating_sub(highest).max(SKIPPED_TERMS);
+        for (term, group) in terms {
+            self.vote_for_self(&group, term + skipped).await?;
+        }
+        Ok(())
+    }
+
+    async fn vote_for_self(&self, group: &GroupLog, term: u64) -> io::Result<()> {
+        let vote = wal::Vote {
+            term,
+            node: self.inner.node,
+            committed: false,
+        };
+        durable(|done| {
+            group.save_vote(vote, done);
+            Ok(())
+        })
+        .await
     }
 
     /// Appends a command directly to a range's log, bypassing Raft. Call it after [`Self::force_sole_voter`], while the

@@ -30,6 +30,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::Path;
 use std::sync::Arc;
+use storage::clock::own_ms;
 use storage::fs::{FileSystem, Overlay};
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use storage::machine::Machine;
@@ -88,9 +89,13 @@ pub async fn recover_in(
             catalog,
             marker,
         };
-        let report = recovery.continue_alone(what).await?;
+        let mut report = recovery.continue_alone(what).await?;
         if what.accept_files {
             recovery.raise_terms().await?;
+        }
+        if what.from_snapshot {
+            host.skip_terms(own_ms()).await?;
+            report += "leader epochs continue above all that were used since the snapshot\n";
         }
         Ok(report)
     };

@@ -91,6 +91,11 @@ pub struct UnsafeRecover {
     #[arg(long)]
     pub accept_files: bool,
 
+    /// The whole store was restored from snapshots of its volumes. Run this on each restored member before any of them
+    /// starts, so that consumers notice which records are gone.
+    #[arg(long)]
+    pub from_snapshot: bool,
+
     /// Recover even if the members in --lost have the only replicas of some ranges. The data of those ranges is lost.
     #[arg(long, alias = "give-up-only-copies")]
     pub give_up_only_replicas: bool,

@@ -172,6 +172,7 @@ impl Beginning {
             path: DATA.into(),
             lost: others.map(|member| format!("member{member}")).collect(),
             accept_files: false,
+            from_snapshot: false,
             incarnation: None,
         };
         recover_in(self.files.for_process(), &request, host_config(&self.plan)).await
