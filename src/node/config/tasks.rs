@@ -92,7 +92,8 @@ pub struct UnsafeRecover {
     pub accept_files: bool,
 
     /// The whole store was restored from snapshots of its volumes. Run this on each restored member before any of them
-    /// starts, so that consumers notice which records are gone.
+    /// starts, so that consumers notice which records are gone. The snapshots must be of one instant, or of a stopped
+    /// store. Otherwise restore only one member, and list the others with --lost.
     #[arg(long)]
     pub from_snapshot: bool,
 
