@@ -46,6 +46,9 @@ const SEARCH_TIME: Duration = Duration::from_secs(2);
 /// memory. Further searches wait for a permit before each round of reads.
 pub(super) const MAX_SEARCHES: usize = 8;
 
+/// How many scans may load batches at the same time from topics that accept larger batches than the default.
+const MAX_LARGE_LOADS: usize = 8;
+
 /// The sort key of a message: its append time, partition and offset. To sort the newest first, the bits of all three
 /// are inverted.
 type Rank = [i64; 3];
@@ -401,6 +404,9 @@ pub(super) struct Scanner {
     pub(super) search_time: Duration,
     /// Limits how many scans with a filter read and decode batches at the same time.
     pub(super) searches: Semaphore,
+    /// Limits the loads that may far exceed their reservation. Reserving the largest possible batch instead would fill
+    /// the pool with a few reads of small messages, and a scan that has found messages can't wait for memory.
+    large_loads: Semaphore,
 }
 
 impl Scanner {
@@ -411,6 +417,7 @@ impl Scanner {
             search_bytes: SEARCH_BYTES,
             search_time: SEARCH_TIME,
             searches: Semaphore::new(MAX_SEARCHES),
+            large_loads: Semaphore::new(MAX_LARGE_LOADS),
         }
     }
 
@@ -442,14 +449,16 @@ impl Scanner {
             }
             let reserved = scan.memory.bytes();
             let max_batch_bytes = scan.topic.max_bytes.unwrap_or(self.max_message_bytes) as usize;
-            let round_bytes = ROUND_BYTES.min(wanted.len() * part_bytes);
-            scan.memory
-                .reserve(BatchQuery::memory(round_bytes, max_batch_bytes))
-                .await?;
+            scan.memory.reserve(ROUND_BYTES.min(wanted.len() * part_bytes)).await?;
             // `ok()` hides no error: acquiring fails only if the semaphore is closed, which never happens.
             let _permit = match scan.filter {
                 Some(_) => self.searches.acquire().await.ok(),
                 None => None,
+            };
+            let load_permit = if max_batch_bytes > BatchLimits::DEFAULT_MAX_BATCH_BYTES {
+                self.large_loads.acquire().await.ok()
+            } else {
+                None
             };
             let query = |part_index: &usize| BatchQuery {
                 topic: scan.topic.clone(),
@@ -463,6 +472,7 @@ impl Scanner {
             let batches = runs.iter().flatten().flat_map(|run| &run.batches);
             let read: usize = batches.map(|batch| batch.bytes.len()).sum();
             scan.memory.try_resize(reserved + read)?;
+            drop(load_permit);
             bytes += read;
             part_bytes = ROUND_BYTES.min(part_bytes * 4);
             // Use a blocking thread, because decompressing and decoding take long.

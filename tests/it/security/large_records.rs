@@ -96,3 +96,18 @@ fn a_range_of_one_entry_may_exceed_the_limit_of_a_reply() {
     let reply = RedisWire::connect(node.resp).ask(&["XRANGE", "t", "-", "+", "COUNT", "1"]);
     assert!(reply.len() > 17 << 20, "{reply}");
 }
+
+#[test]
+fn concurrent_reads_of_small_messages_succeed_in_a_topic_that_accepts_large_ones() {
+    let node = node_with(&vec![batch_with(&[b'x'; 2_000], 0, Compression::None); 50]);
+    node.script("ALTER TOPIC shop.orders.t MAX BYTES 16000000");
+    std::thread::scope(|scope| {
+        for _ in 0..10 {
+            scope.spawn(|| {
+                for _ in 0..10 {
+                    node.script("READ FROM shop.orders.t LIMIT 50");
+                }
+            });
+        }
+    });
+}
