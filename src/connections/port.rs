@@ -231,7 +231,11 @@ impl<P: Protocol> Listener<P> {
             let Some(accepted) = listener.try_accept()? else {
                 break;
             };
-            self.accept(accepted, ended);
+            // This loop can't wait for evicted connections to close, and the queue may hold more connections than there
+            // are free descriptors. A connection of an ended tenure is closed soon anyway.
+            if !self.registry.is_overfull() {
+                self.accept(accepted, ended);
+            }
         }
         Ok(())
     }
