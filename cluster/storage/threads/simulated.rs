@@ -53,6 +53,8 @@ impl Job {
         let stack = STACKS
             .with_borrow_mut(Vec::pop)
             .unwrap_or_else(|| DefaultStack::new(STACK_BYTES).expect("a coroutine's stack"));
+        // corosensei panics if a coroutine's closure is larger than 1 KiB.
+        let run = Box::new(run);
         let coroutine = Coroutine::with_stack(stack, move |yielder: &Yielder<(), Wait>, ()| {
             CURRENT_YIELDER.set(yielder);
             run();
