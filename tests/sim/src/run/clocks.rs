@@ -19,6 +19,9 @@ const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 const RETAIN_DAYS: i64 = 7;
 /// The least length of a phase. Members compare their clocks several times meanwhile.
 const PHASE_MS: u64 = 3_000;
+/// The longest pause between two writes. A phase should not fill a segment: retention would stop at that segment, and
+/// never judge the next one, which has mixed times.
+const MAX_PAUSE_MS: u64 = 800;
 
 struct Observer {
     writer: SequenceWriter,
@@ -89,10 +92,14 @@ impl Observer {
     async fn work(mut self, days: i64) -> Self {
         let history = self.client.clients.endpoints.history.clone();
         let end = history.now() + PHASE_MS;
-        // Repeat the last batch under the new clocks, as if its response was lost. It must keep its offset.
-        self.client.clients.endpoints.pause(PHASE_MS / 2).await;
-        self.writer.end -= 1;
-        self.writer.append(1).await;
+        // Some phases repeat the last batch under the new clocks, as if its response was lost. It must keep its offset.
+        // The others keep writing, so that one segment gets times from before and after the change.
+        let endpoints = &self.client.clients.endpoints;
+        if endpoints.any(3) == 0 {
+            endpoints.pause(PHASE_MS / 2).await;
+            self.writer.end -= 1;
+            self.writer.append(1).await;
+        }
         while history.now() < end {
             self.append_ms.push(self.writer.append(1).await);
             self.check_deletions(days).await;
@@ -104,7 +111,7 @@ impl Observer {
     async fn check_deletions(&mut self, days: i64) {
         let endpoints = self.client.clients.endpoints.clone();
         let start = loop {
-            endpoints.pause(200).await;
+            endpoints.pause(MAX_PAUSE_MS).await;
             if let Some(start) = list_offset(&mut self.client, &self.writer.topic, 0, Bound::Start).await {
                 break start as usize;
             }
