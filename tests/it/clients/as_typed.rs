@@ -111,7 +111,7 @@ impl Host {
         self.script(&format!("USE NAMESPACE shop; USE DATABASE orders; {script}"))
     }
 
-    /// Defines an owner, as whom all later scripts run, and another user.
+    /// Defines an owner and another user. All later scripts run as the owner.
     fn define_user(&mut self, name: &str, role: &str) {
         self.script(&format!("DEFINE USER root ROLE owner PASSWORD '{PASSWORD}'"));
         self.environment.push(("TESSARIDB_USER", "root".into()));
