@@ -18,6 +18,7 @@ mod checkpoint;
 mod commits;
 mod config;
 mod disk;
+mod divergence;
 mod down;
 mod headroom;
 mod heartbeats;

@@ -95,10 +95,12 @@ fn requests(
             if request.prev_log_id.is_none() && !request.entries.is_empty() && host.needs_snapshot(RangeId(range)) {
                 return Err(predates_split());
             }
+            let replica = running(&host, range)?;
+            replica.check_history(&request).map_err(stopped)?;
             // Only entries that are not applied yet are checked against the free disk space. Applied entries take no
             // new space, but may arrive again: a new leader resends old entries while it searches for the end of this
             // follower's log.
-            let applied = running(&host, range)?.state().next.load(Relaxed);
+            let applied = replica.state().next.load(Relaxed);
             let new = request.entries.iter().filter(|entry| entry.log_id.index >= applied);
             if !host.admit_as_follower(RangeId(range), new.filter_map(command)) {
                 return Err(disk_is_full());
