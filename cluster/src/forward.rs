@@ -38,6 +38,7 @@ use crate::lease::{Leases, Origin, Tenures};
 use crate::peer::{PeerServer, Peers};
 use crate::raft::{Applied, MAX_COMMAND, ProposeError, Range, RangeHost};
 use crate::routes::Routes;
+use crate::timing::Timing;
 use bytes::Bytes;
 use forward_stream::ForwardStream;
 use futures::future::{BoxFuture, FutureExt};
@@ -129,7 +130,12 @@ enum CommandRoute {
 impl Forward {
     /// Must be called within a tokio runtime.
     pub fn new(parts: ForwardParts) -> Self {
-        let leases = Arc::new(Leases::new(parts.node, parts.host.lease(), parts.tenures.clone()));
+        let leases = Arc::new(Leases::new(
+            parts.node,
+            parts.host.timing(),
+            parts.tenures.clone(),
+            parts.host.liveness().clone(),
+        ));
         let stop = CancellationToken::new();
         if let Some(peers) = parts.peers.clone() {
             let host = parts.host.clone();
@@ -153,6 +159,11 @@ impl Forward {
     /// The leases between this node and the other members.
     pub fn leases(&self) -> Arc<Leases> {
         self.inner.leases.clone()
+    }
+
+    /// The time limits on other members.
+    pub fn timing(&self) -> Timing {
+        self.inner.parts.host.timing()
     }
 
     /// Stops renewing the leases. Call it when the node stops.

@@ -32,86 +32,65 @@ pub(crate) use granted::TicketState;
 pub use origin::Origin;
 pub use tenure::{Tenure, Tenures};
 
+use crate::liveness::{Evidence, ExpiredLeases, Liveness};
 use crate::peer::{Class, PeerError, Peers};
+use crate::timing::Timing;
 use acquired::AcquiredLease;
 use granted::GrantedLeases;
 use parking_lot::{Mutex, RwLock};
 use proto::forward_client::ForwardClient;
 use proto::{RenewRequest, RenewResponse};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::clock::next_tick;
 use storage::ids::NodeId;
 use storage::planted::{self, Bug};
-use storage::tasks;
 use tenure::TenureKeeper;
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
 /// A stream of lease renewals is reopened once this many renewals have got no response.
 const MAX_IN_FLIGHT: usize = 12;
-/// The upper limit on the interval between lease renewals. It ensures that a member gets a new lease soon after an
-/// outage, even if the lease duration is long.
-const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The interval between two renewals of a lease with the duration `lease`. It is a small part of that duration, so that
-/// a member can stall briefly without losing the lease.
-pub(crate) fn renewal_interval(lease: Duration) -> Duration {
-    MAX_RENEWAL_INTERVAL.min(lease / 5)
-}
-
-/// How long tickets stay valid after a lease renewal: the lease's duration plus one renewal interval. The member that
-/// grants the lease measures this time from its response to the previous renewal. If it measured from the arrival of
-/// the new renewal, a network delay could keep tickets valid for longer than the lease's holder expects.
-fn validity(lease: Duration) -> Duration {
-    lease + renewal_interval(lease)
-}
 
 /// The leases of this node. It holds a lease from every other member, and grants a lease to every other member.
 pub struct Leases {
     me: NodeId,
     /// A random number that distinguishes this process from earlier processes of the same node.
     run: u64,
-    duration: Duration,
+    timing: Timing,
     by_grantor: RwLock<BTreeMap<NodeId, Arc<AcquiredLease>>>,
     granted: Arc<GrantedLeases>,
     keeper: Mutex<TenureKeeper>,
     /// Signals that this node has acquired a lease that was missing or had expired.
     acquired: watch::Sender<()>,
-    silent: watch::Sender<BTreeSet<NodeId>>,
+    liveness: Liveness,
 }
 
 impl Leases {
-    pub(crate) fn new(me: NodeId, duration: Duration, tenures: Tenures) -> Self {
+    pub(crate) fn new(me: NodeId, timing: Timing, tenures: Tenures, liveness: Liveness) -> Self {
         Self {
             me,
             run: rand::random(),
-            duration,
+            timing,
             by_grantor: RwLock::default(),
             granted: Arc::new(GrantedLeases::new()),
-            keeper: Mutex::new(TenureKeeper::new(tenures, duration)),
+            keeper: Mutex::new(TenureKeeper::new(tenures, timing.lease())),
             acquired: watch::Sender::default(),
-            silent: watch::Sender::default(),
+            liveness,
         }
     }
 
     pub(crate) fn duration(&self) -> Duration {
-        self.duration
+        self.timing.lease()
     }
 
     /// The longest time from abandoning a forwarded change until its receiver is certain to refuse the change.
     pub fn longest_fence(&self) -> Duration {
-        validity(self.duration)
-    }
-
-    /// Watches the set of members that have gone silent: they did not renew the lease that this node granted them.
-    pub(crate) fn silent(&self) -> watch::Receiver<BTreeSet<NodeId>> {
-        self.silent.subscribe()
+        self.timing.ticket_validity()
     }
 
     /// A channel that signals when this node has acquired a lease. A caller for which [`Self::ticket`] returned `None`
@@ -160,7 +139,7 @@ impl Leases {
         let known = request.lease;
         let (lease, clock_ms) = self.granted.renew(to, request);
         if lease != known {
-            self.publish_silent();
+            self.report_expiries();
             // `to` has just been granted a new lease, so it has started or reconnected. The lease that this node holds
             // at `to` has then probably expired too, so renew it at once.
             if let Some(lease) = self.lease_from(to) {
@@ -178,33 +157,28 @@ impl Leases {
     /// Keeps renewing this node's lease at each other member, and watches for leases that expire. Runs until the future
     /// is dropped. `voters` returns the voters of the catalog.
     pub(crate) async fn run(self: Arc<Self>, peers: Peers, voters: impl Fn() -> Vec<NodeId>) {
-        let mut addresses = peers.addresses();
-        // The task that renews the lease at each member. Removing a member's entry aborts its task.
-        let mut renewals: BTreeMap<NodeId, JoinSet<()>> = BTreeMap::new();
-        loop {
-            let members = addresses.borrow_and_update().clone();
-            renewals.retain(|node, _| members.contains_key(node));
-            self.by_grantor.write().retain(|node, _| members.contains_key(node));
-            self.granted.forget_expired_unless(|node| members.contains_key(&node));
-            for &node in members.keys().filter(|node| **node != self.me) {
-                renewals.entry(node).or_insert_with(|| {
-                    let mut task = JoinSet::new();
-                    let renewing = self.clone().renew(peers.clone(), node, self.add_member(node));
-                    tasks::spawn_in(&mut task, "lease-renewal", renewing);
-                    task
-                });
+        let renew = |node| self.clone().renew(peers.clone(), node, self.add_member(node));
+        let renewals = peers.for_each_member("lease-renewal", renew, |_| {});
+        let expiries = async {
+            let mut addresses = peers.addresses();
+            loop {
+                let members = addresses.borrow_and_update().clone();
+                self.by_grantor.write().retain(|node, _| members.contains_key(node));
+                self.granted.forget_expired_unless(|node| members.contains_key(&node));
+                self.liveness.retain(|node| members.contains_key(&node));
+                self.keeper.lock().voters = voters();
+                let next = self.check_expiries();
+                tokio::select! {
+                    () = sleep_until(next), if !members.is_empty() => {}
+                    changed = addresses.changed() => if changed.is_err() { return },
+                }
             }
-            self.keeper.lock().voters = voters();
-            let next = self.check_expiries();
-            tokio::select! {
-                () = sleep_until(next), if !renewals.is_empty() => {}
-                changed = addresses.changed() => if changed.is_err() { return },
-            }
-        }
+        };
+        futures::future::join(renewals, expiries).await;
     }
 
     fn add_member(&self, node: NodeId) -> Arc<AcquiredLease> {
-        let new = || Arc::new(AcquiredLease::new(self.duration));
+        let new = || Arc::new(AcquiredLease::new(self.timing));
         self.by_grantor.write().entry(node).or_insert_with(new).clone()
     }
 
@@ -212,21 +186,28 @@ impl Leases {
     /// check.
     fn check_expiries(&self) -> Instant {
         self.update_tenure();
-        self.publish_silent();
+        self.report_expiries();
         let leases = self.by_grantor.read();
         let expiries = leases.values().filter_map(|lease| lease.check_expiry());
         let expiries = expiries.chain(self.granted.next_expiry());
-        expiries.fold(next_tick(renewal_interval(self.duration)), Instant::min)
+        expiries.fold(next_tick(self.timing.renewal_interval()), Instant::min)
     }
 
-    fn publish_silent(&self) {
+    #[allow(clippy::readonly_write_lock)]
+    fn report_expiries(&self) {
         if planted::has(Bug::WaitsForSilentLeader) {
             return;
         }
-        self.silent.send_if_modified(|silent| {
-            let before = std::mem::replace(silent, self.granted.expired());
-            before != *silent
-        });
+        // The write lock keeps an older observation of another thread from replacing a newer one.
+        let leases = self.by_grantor.write();
+        let granted = self.granted.expired();
+        for (node, lease) in leases.iter() {
+            let expired = ExpiredLeases {
+                acquired: lease.is_overdue(),
+                granted: granted.contains(node),
+            };
+            self.liveness.observe(*node, Evidence::Leases(expired));
+        }
     }
 
     fn update_tenure(&self) {
@@ -247,7 +228,7 @@ impl Leases {
             let Err(error) = self.renew_on_stream(&peers, node, &lease).await;
             tracing::debug!(%node, %error, "a stream of renewals has ended");
             // Pause before reconnecting, but reconnect at once if the member has just started.
-            let _ = timeout(renewal_interval(self.duration), lease.until_hurried()).await;
+            let _ = timeout(self.timing.renewal_interval(), lease.until_hurried()).await;
         }
     }
 
@@ -262,7 +243,7 @@ impl Leases {
         let silent = || PeerError::Unreachable("no reply to the renewals".into());
         let (renewals, outgoing) = mpsc::channel(MAX_IN_FLIGHT);
         let mut client = ForwardClient::new(peers.channel(node, Class::Urgent)?);
-        let opened = timeout(2 * self.duration, client.renew(ReceiverStream::new(outgoing))).await;
+        let opened = timeout(self.timing.response(), client.renew(ReceiverStream::new(outgoing))).await;
         let mut replies = opened.map_err(|_| silent())??.into_inner();
         let mut in_flight = VecDeque::new();
         let mut due = Instant::now();
@@ -273,7 +254,7 @@ impl Leases {
                     self.accept(lease, sequence, sent, reply);
                     continue;
                 }
-                () = sleep_until(due) => due = next_tick(renewal_interval(self.duration)),
+                () = sleep_until(due) => due = next_tick(self.timing.renewal_interval()),
                 () = lease.until_hurried(), if in_flight.is_empty() => {}
             }
             let renewal = lease.next_request(self.run);
@@ -297,6 +278,7 @@ impl Leases {
         lease.renewed(sequence, sent, reply);
         self.update_tenure();
         if was_expired {
+            self.report_expiries();
             self.acquired.send_replace(());
         }
     }

@@ -14,7 +14,9 @@
 pub mod catalog;
 pub mod forward;
 pub mod lease;
+pub mod liveness;
 pub mod membership;
 pub mod peer;
 pub mod raft;
 pub mod routes;
+pub mod timing;

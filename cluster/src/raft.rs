@@ -19,7 +19,6 @@ mod commits;
 mod config;
 mod disk;
 mod divergence;
-mod down;
 mod headroom;
 mod heartbeats;
 mod host;

@@ -44,8 +44,6 @@ struct LatestTerm {
     leader: Option<NodeId>,
     /// Whether this node leads the range, and is ready to serve requests.
     serves_here: bool,
-    /// Whether the leader's process has ended, or its lease has expired.
-    ended: bool,
     /// When this node last stopped serving the range.
     served_until: Option<Instant>,
 }
@@ -136,7 +134,7 @@ impl Routes {
     pub fn set_members(&self, members: MemberStatus) {
         let now = Arc::new(members);
         let before = self.inner.members.swap(now.clone());
-        if before.cut_off != now.cut_off || before.no_majority != now.no_majority {
+        if before.down != now.down || before.no_majority != now.no_majority {
             self.inner.changed.send_modify(|version| *version += 1);
         }
     }
@@ -180,26 +178,6 @@ impl Routes {
         self.change(|terms| terms.entry(range).or_default().merge(term, leader));
     }
 
-    /// Records that the process of `node` has ended, or that its lease has expired. The ranges that it led count as
-    /// having no leader until a new leader is reported, or until `node` responds again.
-    pub fn member_is_down(&self, node: NodeId) {
-        if node != self.inner.node {
-            self.set_ended(node, true);
-        }
-    }
-
-    /// Records that `node` is alive. It counts again as the leader of the ranges that it was last known to lead.
-    pub fn member_responds(&self, node: NodeId) {
-        self.set_ended(node, false);
-    }
-
-    fn set_ended(&self, node: NodeId, ended: bool) {
-        self.change(|terms| {
-            let led = terms.values_mut().filter(|known| known.leader == Some(node));
-            led.for_each(|known| known.ended = ended);
-        });
-    }
-
     fn change(&self, change: impl Fn(&mut LatestTerms)) {
         let before = self.inner.terms.rcu(|terms| {
             let mut terms = LatestTerms::clone(terms);
@@ -232,12 +210,11 @@ impl Table {
         led.filter_map(|(_, known)| known.served_until).max()
     }
 
-    /// The leader of a range. `None` during an election, if no member has reported a leader, if the leader's process
-    /// has ended, or if this node can't reach the leader.
+    /// The leader of a range. `None` during an election, if no member has reported a leader, or if the leader is down.
     pub fn range(&self, range: RangeId) -> Option<Leader> {
-        let known = self.terms.get(&range).filter(|known| !known.ended)?;
+        let known = self.terms.get(&range)?;
         Some(Leader {
-            node: known.leader.filter(|node| !self.members.cut_off.contains(node))?,
+            node: known.leader.filter(|node| !self.members.down.contains(node))?,
             epoch: known.term,
             serves_here: known.serves_here,
         })
@@ -305,20 +282,18 @@ mod tests {
         let hear = |range, term, leader| routes.hear(RangeId(range), term, Some(NodeId(leader)));
         hear(1, 4, 2);
         hear(2, 4, 3);
-        routes.member_is_down(NodeId(2));
+        routes.set_members(MemberStatus {
+            down: [NodeId(2)].into(),
+            ..MemberStatus::default()
+        });
         assert_eq!((leader(&routes, 1), leader(&routes, 2)), (None, Some((3, 4, false))));
         // A report from a member that has not noticed that the leader is down changes nothing.
         hear(1, 4, 2);
         assert_eq!(leader(&routes, 1), None);
         hear(1, 5, 3);
         assert_eq!(leader(&routes, 1), Some((3, 5, false)));
-        // The member returns and leads again.
         hear(1, 6, 2);
-        assert_eq!(leader(&routes, 1), Some((2, 6, false)));
-        // The member had not ended; it was only unreachable.
-        routes.member_is_down(NodeId(2));
-        assert_eq!(leader(&routes, 1), None);
-        routes.member_responds(NodeId(2));
+        routes.set_members(MemberStatus::default());
         assert_eq!(leader(&routes, 1), Some((2, 6, false)));
     }
 

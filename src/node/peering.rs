@@ -9,6 +9,7 @@ use cluster::lease::Tenures;
 use cluster::membership::{Identity, Membership, MembershipTasks, StoreHandles, has_declarations};
 use cluster::peer::{DataDirState, LeadershipFeed, PeerServer, Peers, Serving, Transport};
 use cluster::raft::RangeHost;
+use cluster::timing::Timing;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,6 +64,7 @@ pub struct PeerPort {
     pub claimed: Option<Uuid>,
     /// Tells the client ports when this node was out of contact with the other members.
     pub tenures: Tenures,
+    pub timing: Timing,
 }
 
 impl PeerPort {
@@ -72,6 +74,7 @@ impl PeerPort {
         announcement: ReportedAddresses,
         claimed: Option<Uuid>,
         tenures: Tenures,
+        timing: Timing,
     ) -> anyhow::Result<Option<(Self, MemberCertificate)>> {
         let (Some(address), Some(credential), Some(key), Some(ca)) = (
             &config.cluster_address,
@@ -98,6 +101,7 @@ impl PeerPort {
             announcement,
             claimed,
             tenures,
+            timing,
         };
         Ok(Some((port, certificate)))
     }
@@ -167,7 +171,9 @@ impl Peering {
             port.transport.clone(),
             identity.node_status(),
             identity.addresses(),
-        );
+        )
+        .with_timing(port.timing);
+        let identity = identity.with_peers(&peers);
         let membership = Membership::new(identity.clone(), port.announcement.clone());
         Self {
             port: port.clone(),

@@ -70,8 +70,9 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
     let mut ports = ClientPorts::bind(config, &reason).await?;
     let announced = advertise::announced(config, ports.http_address, &ports.kafka_addresses);
     let tenures = ports.shared.tenures.clone();
+    let timing = settings::timing(config);
     // Keep `member_certificate` alive: changed certificate files are reloaded only while it exists.
-    let (port, member_certificate) = PeerPort::bind(&config.cluster, announced.clone(), claimed, tenures)
+    let (port, member_certificate) = PeerPort::bind(&config.cluster, announced.clone(), claimed, tenures, timing)
         .await?
         .unzip();
     let data_dir = DataDir::claim(config)?;

@@ -5,6 +5,7 @@ use crate::config::{Config, Validate};
 use auth::topic_names::TopicNames;
 use broker::{BrokerConfig, ScrubConfig};
 use cluster::raft::HostConfig;
+use cluster::timing::Timing;
 use connections::{MemoryBudget, PortLimits};
 use consumer_groups::GroupConfig;
 use http_api::{ConsoleSettings, RecordDecoder};
@@ -26,6 +27,10 @@ pub fn store(config: &Config, dir: &Path) -> StoreSettings {
     }
 }
 
+pub(super) fn timing(config: &Config) -> Timing {
+    Timing::new(Duration::from_millis(config.limits.lease_ms))
+}
+
 fn host(config: &Config, dir: &Path) -> HostConfig {
     let defaults = HostConfig::default();
     HostConfig {
@@ -38,7 +43,7 @@ fn host(config: &Config, dir: &Path) -> HostConfig {
             other_dirs: vec![dir.to_path_buf(), dir.join("topics")],
             ..WalConfig::default()
         },
-        lease: Duration::from_millis(config.limits.lease_ms),
+        lease: timing(config).lease(),
         checkpoint_bytes: config.storage.checkpoint_bytes,
         checkpoint_interval: Duration::from_secs(config.storage.checkpoint_seconds),
         log_span: config.storage.checkpoint_bytes.saturating_mul(4),

@@ -12,14 +12,16 @@ type Table = &'static [(&'static str, &'static str)];
 
 /// The modules of `cluster`, from top to bottom.
 const CLUSTER: Table = &[
-    ("membership", "catalog lease peer raft routes"),
+    ("membership", "catalog lease liveness peer raft routes timing"),
     // Any member can propose declarations: they are forwarded.
-    ("catalog", "forward raft"),
-    ("forward", "lease peer raft routes"),
+    ("catalog", "forward raft timing"),
+    ("forward", "lease peer raft routes timing"),
     ("routes", "raft"),
-    ("raft", "lease peer"),
-    ("lease", "peer"),
-    ("peer", ""),
+    ("raft", "lease liveness peer timing"),
+    ("lease", "liveness peer timing"),
+    ("peer", "liveness timing"),
+    ("liveness", ""),
+    ("timing", ""),
 ];
 
 /// The same for `storage`.

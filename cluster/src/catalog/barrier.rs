@@ -13,15 +13,11 @@ use super::handle::Catalog;
 use crate::raft::ProposeError;
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::time::Duration;
 use storage::ids::SYSTEM_RANGE;
 use storage::planted::{self, Bug};
 use storage::tasks;
 use tokio::sync::watch;
 use tokio::time::timeout;
-
-/// How long a read barrier on the catalog may take. The time is long enough for an election.
-const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The channel on which callers wait for the next read barrier. That barrier starts when the running one ends. If it
 /// succeeds, a value is sent, and if it fails, the sender is dropped. `None` while no barrier is running.
@@ -43,7 +39,8 @@ impl Catalog {
         if self.range.leads_alone() {
             return Ok(());
         }
-        if !self.lags() && matches!(timeout(BARRIER_TIMEOUT, self.join_round().changed()).await, Ok(Ok(()))) {
+        let limit = self.timing().failover();
+        if !self.lags() && matches!(timeout(limit, self.join_round().changed()).await, Ok(Ok(()))) {
             return Ok(());
         }
         let range = SYSTEM_RANGE;
@@ -91,7 +88,7 @@ impl Catalog {
             tokio::select! {
                 biased;
                 () = callers.closed() => {}
-                passed = timeout(BARRIER_TIMEOUT, self.catch_up()) => if passed == Ok(true) {
+                passed = timeout(self.timing().failover(), self.catch_up()) => if passed == Ok(true) {
                     callers.send_replace(());
                 }
             }

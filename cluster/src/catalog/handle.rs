@@ -7,9 +7,9 @@ use super::machine::{CatalogMachine, PublishedCatalog};
 use super::{CatalogCommand, CatalogReply, CatalogResult};
 use crate::forward::{Forward, WeakForward};
 use crate::raft::{Applied, ProposeError, Range};
+use crate::timing::Timing;
 use arc_swap::ArcSwap;
 use std::sync::Arc;
-use std::time::Duration;
 use storage::ids::SYSTEM_RANGE;
 use storage::machine::LogIndex;
 use tokio::sync::watch;
@@ -25,11 +25,6 @@ pub enum CatalogFailure {
     #[error(transparent)]
     Range(#[from] ProposeError),
 }
-
-/// How long a proposal waits for the system range to have a leader.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a proposal waits for this node to apply its command, after the leader has applied it.
-const LOCAL_APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A handle to the catalog. Cheap to clone.
 #[derive(Clone)]
@@ -66,6 +61,11 @@ impl Catalog {
     /// Called when the node stops: a checkpoint of the catalog then no longer waits for space on a full disk.
     pub fn close(&self) {
         self.shared.stop.cancel();
+    }
+
+    /// The time limits on other members.
+    pub fn timing(&self) -> Timing {
+        self.range.timing()
     }
 
     /// The free space of this node's disk.
@@ -118,12 +118,15 @@ impl Catalog {
         let command = command.encode()?;
         let Applied { index, response } = match self.forward.load().upgrade() {
             Some(forward) => {
-                let deadline = Instant::now() + LEADER_TIMEOUT;
+                let deadline = Instant::now() + self.timing().failover();
                 forward.propose(SYSTEM_RANGE, command, deadline).await?
             }
             None => self.range.submit(command).await?.await?,
         };
-        if timeout(LOCAL_APPLY_TIMEOUT, self.wait_applied(index)).await.is_err() {
+        if timeout(self.timing().synced_response(), self.wait_applied(index))
+            .await
+            .is_err()
+        {
             tracing::warn!(?index, "this node's catalog lags behind the leader's");
         }
         let outcome: CatalogResult = serde_json::from_slice(&response)

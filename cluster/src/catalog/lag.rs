@@ -4,15 +4,7 @@ use super::CatalogProgress;
 use super::handle::Catalog;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::Duration;
 use tokio::time::{Instant, timeout};
-
-/// This node's catalog counts as lagging if it has not applied a change this long after the leader reported it. A
-/// healthy member receives each change within one heartbeat.
-const MAX_LAG: Duration = Duration::from_secs(5);
-
-/// How long a request waits for this node to apply a change of users or permissions.
-const PERMISSIONS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Rejected: this node does not know the current permissions. Another member may be able to serve the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -41,10 +33,11 @@ impl Catalog {
         }
     }
 
-    /// Whether this node's catalog has been behind the leader's for several seconds (`MAX_LAG`).
+    /// Whether this node's catalog has been behind the leader's for longer than slow syncs can explain.
     pub fn lags(&self) -> bool {
         let awaited = *self.shared.lag.awaited.lock();
-        awaited.is_some_and(|(version, since)| self.view().version() < version && since.elapsed() >= MAX_LAG)
+        let limit = self.timing().synced_response();
+        awaited.is_some_and(|(version, since)| self.view().version() < version && since.elapsed() >= limit)
     }
 
     /// Waits until [`Catalog::view`] has every change of users and permissions that the leader has reported. Call this
@@ -58,7 +51,12 @@ impl Catalog {
             return Ok(());
         }
         let mut changed = self.changed();
-        match timeout(PERMISSIONS_TIMEOUT, changed.wait_for(|version| *version >= wanted)).await {
+        match timeout(
+            self.timing().synced_response(),
+            changed.wait_for(|version| *version >= wanted),
+        )
+        .await
+        {
             Ok(Ok(_)) => Ok(()),
             _ => Err(CatalogLags),
         }

@@ -4,13 +4,9 @@ use super::{Forward, ForwardError};
 use crate::peer::{Class, PeerError};
 use proto::forward_client::ForwardClient;
 use proto::{HandOverRequest, node_bytes};
-use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
 use storage::tasks;
 use tokio::time::timeout;
-
-/// The time limit for a leader transfer. It is long enough for two elections, which a failed transfer can take.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Forward {
     /// Transfers the leadership of a range to the voter `to`.
@@ -33,7 +29,7 @@ impl Forward {
             client.hand_over(request).await.map_err(PeerError::from)?;
             Ok(())
         };
-        timeout(HAND_OVER_TIMEOUT, transfer)
+        timeout(self.timing().failover(), transfer)
             .await
             .map_err(|_| ForwardError::late())?
     }

@@ -11,7 +11,7 @@
 //! up.
 
 use super::{Forward, MAX_MESSAGE};
-use crate::lease::{Origin, Ticket, renewal_interval};
+use crate::lease::{Origin, Ticket};
 use crate::peer::{Class, PeerError};
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt};
@@ -216,7 +216,7 @@ impl Forward {
 
     async fn wait_for_ticket(&self, to: NodeId) -> Result<Ticket, ForwardError> {
         let leases = &self.inner.leases;
-        let deadline = Instant::now() + LEASE_WAIT_RENEWALS * renewal_interval(leases.duration());
+        let deadline = Instant::now() + LEASE_WAIT_RENEWALS * self.timing().renewal_interval();
         let mut acquired = leases.acquired();
         loop {
             if let Some(ticket) = leases.ticket(to) {

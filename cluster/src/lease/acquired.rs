@@ -1,7 +1,8 @@
 //! The sender's side: the lease that this node holds from one member, and the tickets of the changes that this node
 //! forwards to that member.
 
-use super::{Origin, validity};
+use super::Origin;
+use crate::timing::Timing;
 use parking_lot::Mutex;
 use proto::{RenewRequest, RenewResponse};
 use std::collections::BTreeMap;
@@ -13,7 +14,8 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 pub(super) struct AcquiredLease {
-    duration: Duration,
+    timing: Timing,
+    created: Instant,
     state: Mutex<AcquiredLeaseState>,
     /// The sequence number of the last renewal that the grantor has confirmed.
     confirmed: watch::Sender<u64>,
@@ -59,9 +61,10 @@ pub(super) struct Fence {
 }
 
 impl AcquiredLease {
-    pub fn new(duration: Duration) -> Self {
+    pub fn new(timing: Timing) -> Self {
         Self {
-            duration,
+            timing,
+            created: Instant::now(),
             state: Mutex::default(),
             confirmed: watch::Sender::default(),
             hurry: Notify::new(),
@@ -71,7 +74,7 @@ impl AcquiredLease {
     pub fn ticket(self: Arc<Self>, origin: Origin) -> Option<Ticket> {
         origin.note_receiver(&self, None);
         let mut state = self.state.lock();
-        let last = state.last.filter(|last| last.sent.elapsed() < self.duration)?;
+        let last = state.last.filter(|last| last.sent.elapsed() < self.timing.lease())?;
         // Issue no ticket if the client may have given up. Hold the lease's lock during this check. Otherwise the
         // thread could stall after the check, and later issue a valid ticket for a client that has given up meanwhile.
         if origin.is_late() {
@@ -104,7 +107,7 @@ impl AcquiredLease {
             sequence: state.sequence,
             lease: reply.lease,
             clock_ms: reply.clock_ms,
-            validity_ms: validity(self.duration).as_millis().try_into().unwrap_or(u32::MAX),
+            validity_ms: self.timing.ticket_validity().as_millis().try_into().unwrap_or(u32::MAX),
             open_tickets,
         }
     }
@@ -118,7 +121,7 @@ impl AcquiredLease {
             let there = Duration::from_millis(reply.clock_ms.saturating_sub(last.reply.clock_ms));
             let here = last.sent.elapsed();
             let drift = here / 100;
-            there > here + drift + self.duration / 2
+            there > here + drift + self.timing.lease() / 2
         })
     }
 
@@ -135,11 +138,16 @@ impl AcquiredLease {
         self.state.lock().last.map(|last| last.sent)
     }
 
+    /// Whether the lease has expired, or has not been granted within its duration in the first place.
+    pub fn is_overdue(&self) -> bool {
+        self.renewed_at().unwrap_or(self.created).elapsed() >= self.timing.lease()
+    }
+
     /// Returns the time at which the lease expires. If it has expired already, returns `None` and cancels the token
     /// that [`Self::expiry`] has handed out.
     pub fn check_expiry(&self) -> Option<Instant> {
         let mut state = self.state.lock();
-        let expires = state.last.map(|last| last.sent + self.duration);
+        let expires = state.last.map(|last| last.sent + self.timing.lease());
         let expires = expires.filter(|at| *at > Instant::now());
         if expires.is_none() && std::mem::take(&mut state.is_valid) && !planted::has(Bug::WaitsForSilentLeader) {
             std::mem::take(&mut state.expiry).cancel();
@@ -200,7 +208,7 @@ impl Drop for Ticket {
         };
         let fence = state.last.map(|last| Fence {
             sequence: state.sequence,
-            expires: last.received + validity(self.lease.duration),
+            expires: last.received + self.lease.timing.ticket_validity(),
         });
         drop(state);
         origin.note_receiver(&self.lease, fence);

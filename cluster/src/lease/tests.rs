@@ -5,6 +5,7 @@ use futures::FutureExt;
 use tokio::time::advance;
 
 const LEASE: Duration = Duration::from_secs(1);
+const TIMING: Timing = Timing::new(LEASE);
 const SENDER: NodeId = NodeId(1);
 const RECEIVER: NodeId = NodeId(2);
 
@@ -19,12 +20,12 @@ struct Pair {
 impl Pair {
     fn new() -> Self {
         let tenures = Tenures::default();
-        let sender = Leases::new(SENDER, LEASE, tenures.clone());
+        let sender = Leases::new(SENDER, TIMING, tenures.clone(), Liveness::default());
         sender.keeper.lock().voters = [1, 2, 3].map(NodeId).into();
         let pair = Self {
             lease: sender.add_member(RECEIVER),
             sender,
-            receiver: Leases::new(RECEIVER, LEASE, Tenures::default()),
+            receiver: Leases::new(RECEIVER, TIMING, Tenures::default(), Liveness::default()),
             tenures,
         };
         pair.renew();
@@ -95,7 +96,7 @@ async fn a_tenure_lasts_while_a_majority_responds_and_ends_with_a_freeze() {
     let client = pair.connect();
     let ticket = pair.ticket(&client).unwrap();
     for _ in 0..20 {
-        advance(renewal_interval(LEASE)).await;
+        advance(TIMING.renewal_interval()).await;
         pair.renew();
     }
     assert_eq!(pair.state(ticket.id()), TicketState::Open);
@@ -114,7 +115,7 @@ async fn connections_from_a_time_without_a_majority_end_with_it() {
     pair.sender.check_expiries();
     let client = pair.connect();
     for _ in 0..20 {
-        advance(renewal_interval(LEASE)).await;
+        advance(TIMING.renewal_interval()).await;
         pair.sender.check_expiries();
     }
     assert!(!client.is_late());
@@ -160,7 +161,7 @@ async fn a_disconnect_after_a_failed_health_check_makes_requests_late() {
 
 #[tokio::test(start_paused = true)]
 async fn a_call_from_before_the_first_renewal_ends_with_the_lease() {
-    let leases = Leases::new(SENDER, LEASE, Tenures::default());
+    let leases = Leases::new(SENDER, TIMING, Tenures::default(), Liveness::default());
     let expiry = leases.expiry(RECEIVER);
     leases.accept(
         &leases.add_member(RECEIVER),

@@ -259,7 +259,7 @@ impl Adoptions {
         };
         let broker = member.broker;
         let state = store.catalog.view();
-        let may_replace = |node, loss| redundancy::check_node(&state, &self.gossip.view_of_running(), node, loss);
+        let may_replace = |node, loss| redundancy::check_node(&state, &self.gossip.seen(), node, loss);
         let finding = judge(member, was_member, &greeting, &state, may_replace)?;
         if let Finding::Adopt(_) | Finding::Unbind(_) = finding {
             check_inherited_address(store, &state, member).await?;

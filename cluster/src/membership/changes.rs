@@ -12,9 +12,6 @@ use storage::tasks;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
-/// The time limit for one membership change or leader transfer. After it, the control loop decides again what to do
-/// with the range, although Raft may still complete the change.
-pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause before the next change of a range, after a change was refused or has failed.
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(2);
 /// The pause before a range's leader transfer is tried again after a failure. Each failed transfer costs an election.
@@ -68,7 +65,8 @@ async fn execute(host: RangeHost, range: RangeId, step: Step, failed_transfers: 
         Step::Transfer(_) => "leader",
         _ => "replicas",
     };
-    match timeout(CHANGE_TIMEOUT, change).await {
+    // After a timeout, the control loop decides again, although Raft may still complete the change.
+    match timeout(host.timing().failover(), change).await {
         Ok(Ok(())) => tracing::info!(%range, ?step, "changed the {subject} of a range"),
         // This node has lost the leadership, or another change is in progress. Neither needs a warning: the range's
         // leader tries again in a later round of its control loop.

@@ -9,32 +9,29 @@ use std::time::Duration;
 use storage::ids::RangeId;
 use tokio::time::Instant;
 
-/// A replica is out of sync if it lacks an entry that was committed this long ago.
-const MAX_LAG_TIME: Duration = Duration::from_secs(5);
-
 /// A range's commit index at two earlier times. A replica that has not reached one of these indexes has been behind at
 /// least since that time. A field is `None` if no commit index is known for its time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EarlierCommits {
     /// The commit index at the previous status report.
     pub previous: Option<u64>,
-    /// The range's commit index as it was [`MAX_LAG_TIME`] before now.
+    /// The range's commit index as it was `max_lag` before now. A replica that lacks it is out of sync.
     pub overdue: Option<u64>,
 }
 
-/// The recent commit indexes of each range: one sample for each status report in the last [`MAX_LAG_TIME`], and one
+/// The recent commit indexes of each range: one sample for each status report in the last `max_lag`, and one
 /// older sample.
 #[derive(Default)]
 pub(super) struct CommitHistory(BTreeMap<RangeId, VecDeque<(Instant, Option<u64>)>>);
 
 impl CommitHistory {
     /// Records a range's current commit index for a new status report. Returns two earlier commit indexes of the range:
-    /// the one at the previous report, and the one from `MAX_LAG_TIME` ago.
-    pub fn record(&mut self, range: RangeId, committed: Option<u64>) -> EarlierCommits {
+    /// the one at the previous report, and the one from `max_lag` ago.
+    pub fn record(&mut self, range: RangeId, committed: Option<u64>, max_lag: Duration) -> EarlierCommits {
         let samples = self.0.entry(range).or_default();
         let previous = samples.back().map_or(committed, |(_, index)| *index);
         samples.push_back((Instant::now(), committed));
-        let old = samples.partition_point(|(at, _)| at.elapsed() >= MAX_LAG_TIME);
+        let old = samples.partition_point(|(at, _)| at.elapsed() >= max_lag);
         samples.drain(..old.saturating_sub(1));
         let overdue = samples[0].1.filter(|_| old > 0);
         EarlierCommits { previous, overdue }
@@ -54,7 +51,7 @@ mod tests {
     async fn a_commit_is_overdue_after_five_seconds() {
         let mut history = CommitHistory::default();
         for second in 0..20_u64 {
-            let earlier = history.record(RangeId(1), Some(second));
+            let earlier = history.record(RangeId(1), Some(second), Duration::from_secs(5));
             assert_eq!(earlier.previous, Some(second.saturating_sub(1)));
             assert_eq!(earlier.overdue, second.checked_sub(5));
             tokio::time::advance(Duration::from_secs(1)).await;

@@ -1,6 +1,6 @@
 //! The controller on the catalog's leader: derives catalog commands from the members' status reports.
 
-use super::gossip::{ClusterView, Gossip, HIDDEN_AFTER, ReplicaReport};
+use super::gossip::{ClusterView, Gossip, ReplicaReport};
 use super::placement::placement;
 use super::steps::Goal;
 use crate::catalog::{Candidate, CatalogState, MemberCommand, MemberPhase, RangeRow};
@@ -49,7 +49,8 @@ impl Controller {
         let limit = state.reassignments().replace_after_ms.map(Duration::from_millis);
         // Declare no member absent just after this node has started or become the controller. Reports from other
         // members may be missing only because this node itself was down or cut off.
-        let Some(limit) = limit.filter(|limit| started.elapsed() >= *limit && self.since.elapsed() >= HIDDEN_AFTER)
+        let Some(limit) =
+            limit.filter(|limit| started.elapsed() >= *limit && self.since.elapsed() >= gossip.timing.response())
         else {
             return BTreeSet::new();
         };

@@ -2,8 +2,10 @@
 
 use super::commits::EarlierCommits;
 use crate::catalog::{CatalogProgress, ReportedAddresses};
+use crate::liveness::Liveness;
 use crate::peer::BrokenLinks;
 use crate::raft::{DiskState, MemberProgress, RangeProgress, StateDigest};
+use crate::timing::Timing;
 use parking_lot::Mutex;
 use proto::MemberLoad;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,14 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::{BrokerId, NodeId, RangeId, SYSTEM_RANGE};
 use storage::machine::RangeUsage;
-use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// A member without a report for this long counts as silent.
-pub(super) const SILENT_AFTER: Duration = Duration::from_secs(3);
-/// A member that is silent for this long is hidden from clients. The time is longer than an election takes, so that a
-/// leader that is merely busy is not hidden while it still leads.
-pub(super) const HIDDEN_AFTER: Duration = Duration::from_secs(6);
 /// The interval between a member's status reports. It is twice as long once nothing has changed for a while.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -61,13 +57,13 @@ pub struct RangeReport {
 
 impl RangeReport {
     /// Builds the report of a range that this node leads. `usage` is left at its default.
-    pub fn of(progress: &RangeProgress, committed: EarlierCommits) -> Self {
+    pub fn of(progress: &RangeProgress, committed: EarlierCommits, timing: Timing) -> Self {
         let last = progress.last.map_or(0, |last| last + 1);
         let member = |member: &MemberProgress| ReplicaReport {
             voter: member.voter,
             lag_entries: last.saturating_sub(member.matched.map_or(0, |matched| matched + 1)),
             lag_bytes: member.lag_bytes,
-            heard: member.silent_for.is_some_and(|silent| silent < SILENT_AFTER),
+            heard: member.silent_for.is_some_and(|silent| silent < timing.response()),
             is_copying: member.matched < progress.purged,
             lacks_committed: member.matched < committed.previous,
             is_stalled: member.matched < committed.overdue,
@@ -145,6 +141,13 @@ pub struct StatusReport {
     pub broken_links: BrokenLinks,
 }
 
+impl StatusReport {
+    /// Whether the member has started its ranges and opened its client ports.
+    pub fn serves_clients(&self) -> bool {
+        self.load.as_ref().is_some_and(|load| load.starting.is_none())
+    }
+}
+
 /// The last report of each member, and when it arrived.
 type LastReports = BTreeMap<NodeId, (Arc<StatusReport>, Instant)>;
 
@@ -152,9 +155,8 @@ type LastReports = BTreeMap<NodeId, (Arc<StatusReport>, Instant)>;
 #[derive(Clone, Default)]
 pub struct Gossip {
     reported: Arc<Mutex<LastReports>>,
-    /// Members whose process has ended since their last report.
-    ended: Arc<Mutex<BTreeSet<NodeId>>>,
-    one_ended: Arc<Notify>,
+    liveness: Liveness,
+    pub(super) timing: Timing,
 }
 
 /// A snapshot of the status reports of all members.
@@ -173,31 +175,23 @@ pub struct ClusterView {
 }
 
 impl Gossip {
+    pub fn new(liveness: Liveness, timing: Timing) -> Self {
+        let reported = Arc::default();
+        Self {
+            reported,
+            liveness,
+            timing,
+        }
+    }
+
     /// Stores a report of `node`.
     pub fn put(&self, node: NodeId, report: StatusReport) {
-        self.ended.lock().remove(&node);
         self.reported.lock().insert(node, (Arc::new(report), Instant::now()));
     }
 
-    /// Notes that the process of `node` has ended.
-    pub fn set_ended(&self, node: NodeId) {
-        self.ended.lock().insert(node);
-        self.one_ended.notify_one();
-    }
-
-    /// Resolves after a call of [`Self::set_ended`]. Only one task may wait here.
-    pub async fn until_member_ends(&self) {
-        self.one_ended.notified().await;
-    }
-
-    /// The members whose process is known to have ended since their last report.
-    pub fn ended(&self) -> BTreeSet<NodeId> {
-        self.ended.lock().clone()
-    }
-
-    /// Members with a recent report, whose process is not known to have ended.
+    /// The members that respond, and whose last report is recent enough to act on.
     pub fn running(&self) -> BTreeSet<NodeId> {
-        &self.reporting_within(SILENT_AFTER) - &*self.ended.lock()
+        &self.reporting_within(self.timing.response()) - &self.liveness.unresponsive()
     }
 
     /// The members whose last status report arrived less than `silence` ago.
@@ -210,7 +204,6 @@ impl Gossip {
     /// Removes the status reports of the nodes for which `members` returns false.
     pub fn retain(&self, members: impl Fn(NodeId) -> bool) {
         self.reported.lock().retain(|node, _| members(*node));
-        self.ended.lock().retain(|node| members(*node));
     }
 
     /// The current times on the other members' clocks, in milliseconds since the epoch, estimated from their recent
@@ -221,25 +214,21 @@ impl Gossip {
     pub fn clocks(&self, me: NodeId, is_member: impl Fn(NodeId) -> bool) -> Vec<i64> {
         let reported = self.reported.lock();
         let others = reported.iter().filter(|(node, _)| **node != me && is_member(**node));
-        let lately = others.filter(|(_, (report, at))| report.clock_ms > 0 && at.elapsed() < SILENT_AFTER);
+        let lately = others.filter(|(_, (report, at))| report.clock_ms > 0 && at.elapsed() < self.timing.response());
         lately
             .map(|(_, (report, at))| report.clock_ms.saturating_add(at.elapsed().as_millis() as i64))
             .collect()
     }
 
-    /// A snapshot of the reports, in which members with a recent report count as live.
+    /// A snapshot of the reports, in which the [running](Self::running) members count as live.
     pub fn seen(&self) -> ClusterView {
-        self.view_within(SILENT_AFTER)
-    }
-
-    /// Like [`Self::seen`], but a member counts as live if the age of its last report is less than `silence`.
-    pub fn view_within(&self, silence: Duration) -> ClusterView {
-        self.view(self.reporting_within(silence))
-    }
-
-    /// Like [`Self::seen`], but only [running](Self::running) members count as live.
-    pub fn view_of_running(&self) -> ClusterView {
         self.view(self.running())
+    }
+
+    /// Like [`Self::seen`], but also keeps the last reports of members that have just gone down. Clients thus see the
+    /// replicas of a range as unchanged during its election.
+    pub fn recently_seen(&self) -> ClusterView {
+        self.view(self.reporting_within(self.timing.response()))
     }
 
     fn view(&self, live: BTreeSet<NodeId>) -> ClusterView {
@@ -291,15 +280,6 @@ impl ClusterView {
         let members = reports.flat_map(|report| &report.members);
         let heard = members.filter(|(_, member)| member.heard).map(|(node, _)| *node);
         heard.chain(self.live.iter().copied()).collect()
-    }
-
-    /// The members that have not started their ranges yet. They are recognised by their empty status reports.
-    pub fn starting(&self) -> BTreeSet<NodeId> {
-        let empty = self
-            .reports
-            .iter()
-            .filter(|(_, report)| report.supported_store_version == 0);
-        empty.map(|(node, _)| *node).collect()
     }
 
     /// Whether the node reported that it is stopping.
@@ -387,7 +367,7 @@ mod tests {
                 members: voters.into_iter().zip([member(Some(120)), member(matched)]).collect(),
                 joint: None,
             };
-            RangeReport::of(&progress, EarlierCommits::default())
+            RangeReport::of(&progress, EarlierCommits::default(), Timing::default())
         };
         for matched in [None, Some(99)] {
             let report = report(matched);

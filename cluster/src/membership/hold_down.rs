@@ -4,13 +4,10 @@
 //! The cause does not matter: the member was cut off or frozen, its link or disk is too slow, or a transfer to it
 //! failed. The member must stay connected for some time, the *hold-down*, before it gets leaderships back. Each further
 //! loss doubles that time. A restart ends the hold-down, so that a rolling restart is not delayed.
-//!
-//! A member is also held down until it has started its replicas. After a quick restart, the leaders of its ranges still
-//! count the member as caught up, but a transfer to it would fail.
 
 use super::connectivity::are_connected;
 use super::gossip::ClusterView;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
 use tokio::time::Instant;
@@ -27,7 +24,6 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(30 * 60);
 pub(super) struct HoldDowns {
     expected: BTreeMap<RangeId, ExpectedLeader>,
     members: BTreeMap<NodeId, HoldDown>,
-    starting: BTreeSet<NodeId>,
 }
 
 /// A member that is expected to lead a range: either the preferred leader, if it leads already, or the target of a
@@ -58,7 +54,6 @@ impl HoldDowns {
         me: NodeId,
         ranges: impl IntoIterator<Item = (RangeId, Option<NodeId>)>,
     ) {
-        self.starting = seen.starting();
         self.members.retain(|node, hold_down| {
             if !seen.live.contains(node) || !are_connected(seen, me, *node) {
                 hold_down.last_fault = Instant::now();
@@ -124,11 +119,10 @@ impl HoldDowns {
     }
 
     /// Whether a member should not be made the leader of any range for now. That is so if it has recently lost a
-    /// leadership, or has not started its ranges yet.
+    /// leadership.
     pub fn applies_to(&self, node: NodeId) -> bool {
         let hold_down = self.members.get(&node);
-        self.starting.contains(&node)
-            || hold_down.is_some_and(|hold_down| hold_down.last_fault.elapsed() < hold_down.period)
+        hold_down.is_some_and(|hold_down| hold_down.last_fault.elapsed() < hold_down.period)
     }
 }
 
@@ -162,7 +156,6 @@ mod tests {
             let report = |node| {
                 let mut report = StatusReport {
                     process: self.process,
-                    supported_store_version: 1,
                     ..StatusReport::default()
                 };
                 report.broken_links.cut_off.extend(self.is_cut.then_some(OTHER));
@@ -230,16 +223,6 @@ mod tests {
         assert_eq!(pair.remaining().await, 0, "the transfer is in progress");
         pair.elect(ME);
         assert_eq!(pair.remaining().await, 15);
-    }
-
-    #[test]
-    fn a_member_gets_no_leadership_until_it_has_started_its_ranges() {
-        let mut pair = Pair::default();
-        let seen = ClusterView::new([(OTHER, Arc::default())].into(), [OTHER].into());
-        pair.hold_downs.observe(&seen, ME, []);
-        assert!(pair.hold_downs.applies_to(OTHER));
-        pair.observe(ME);
-        assert!(!pair.hold_downs.applies_to(OTHER));
     }
 
     #[test]

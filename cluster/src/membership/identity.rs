@@ -79,6 +79,12 @@ impl Identity {
             .send_modify(|status| update(status.observed.entry(node).or_default()));
     }
 
+    /// Makes this node judge the status reports of other members with the liveness table and time limits of `peers`.
+    pub fn with_peers(self, peers: &Peers) -> Self {
+        let gossip = Gossip::new(peers.liveness().clone(), peers.timing());
+        Self { gossip, ..self }
+    }
+
     /// Sets further addresses (`host:port`) at which to search for members that don't respond.
     pub fn with_seeds(self, seeds: &[String]) -> Self {
         let seeds = seeds.into();

@@ -1,7 +1,6 @@
 //! Proposes the controller's commands. Failed commands are not retried here, because the controller derives its
 //! commands anew from the catalog each time it runs.
 
-use super::changes::CHANGE_TIMEOUT;
 use super::gossip::REPORT_INTERVAL;
 use crate::catalog::{Catalog, CatalogCommand, CatalogFailure, MemberCommand};
 use crate::raft::ProposeError;
@@ -12,7 +11,11 @@ pub(super) async fn propose(catalog: Catalog, commands: Vec<MemberCommand>) {
     let mut has_failed = false;
     for command in commands {
         tracing::info!(?command, "changing the membership");
-        let outcome = timeout(CHANGE_TIMEOUT, catalog.propose(CatalogCommand::Member(command))).await;
+        let outcome = timeout(
+            catalog.timing().failover(),
+            catalog.propose(CatalogCommand::Member(command)),
+        )
+        .await;
         let outcome = outcome.unwrap_or_else(|_| Err(ProposeError::Unknown("no response in time").into()));
         let Err(error) = outcome else { continue };
         tracing::warn!(%error, "a membership change failed; it will be tried again");

@@ -2,12 +2,12 @@
 
 use super::adoption::Adoptions;
 use super::cadence::Cadence;
-use super::changes::{CHANGE_TIMEOUT, Changes};
+use super::changes::Changes;
 use super::commits::{CommitHistory, EarlierCommits};
 use super::connectivity::{are_connected, is_isolated};
 use super::controller::{Controller, range_goal, system_goal};
 use super::disks;
-use super::gossip::{ClusterView, Gossip, HIDDEN_AFTER, REPORT_INTERVAL, RangeReport, StatusReport};
+use super::gossip::{ClusterView, Gossip, REPORT_INTERVAL, RangeReport, StatusReport};
 use super::hold_down::HoldDowns;
 use super::identity::Identity;
 use super::in_sync::{NotInSync, SyncWatch};
@@ -16,13 +16,15 @@ use super::overview::{Overview, overview};
 use super::progress::ProgressWatch;
 use super::proposals::propose;
 use super::redundancy::{self, Loss, Replica};
-use super::status::{hide_ended, note_silent, status};
+use super::status::{note_down, status};
 use super::steps::{Step, next_step};
 use crate::catalog::{Catalog, CatalogState, ReportedAddresses};
 use crate::lease::Leases;
+use crate::liveness::LivenessState;
 use crate::peer::Peers;
 use crate::raft::{DiskState, RangeHost, RangeProgress};
 use crate::routes::{MemberStatus, Routes};
+use crate::timing::Timing;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use proto::MemberLoad;
@@ -78,7 +80,6 @@ pub struct StoreHandles {
     pub host: RangeHost,
     pub peers: Peers,
     pub routes: Routes,
-    /// The leases, which tell whether a member is silent.
     pub leases: Arc<Leases>,
 }
 
@@ -187,7 +188,7 @@ impl Membership {
     /// # Errors
     /// The node must not rejoin yet. The message says what it must wait for.
     pub fn may_rejoin(&self, state: &CatalogState) -> Result<(), String> {
-        let seen = self.inner.gossip.view_of_running();
+        let seen = self.inner.gossip.seen();
         let loss = Loss::DataDir {
             is_serving: true,
             can_replicate: !state.reassignments().is_paused && seen.disk(self.me()) == DiskState::Healthy,
@@ -201,7 +202,7 @@ impl Membership {
     /// # Errors
     /// The files must stay for now. The message says what the node must wait for.
     pub fn may_delete(&self, state: &CatalogState, host: &RangeHost, range: RangeId) -> Result<(), String> {
-        let seen = self.inner.gossip.view_of_running();
+        let seen = self.inner.gossip.seen();
         let in_use = state.ranges().filter(|row| !row.is_empty());
         let mut affected =
             in_use.filter(|row| row.id == range || row.ancestors.contains(&range) && host.range(row.id).is_none());
@@ -234,7 +235,14 @@ impl Membership {
         let deadline = Instant::now() + SUCCESSOR_TIMEOUT;
         while let Some(progress) = store.host.progress(range) {
             let seen = self.inner.gossip.seen();
-            let mut voters = replicas(self.me(), range, &progress, &store.catalog.view(), &seen);
+            let mut voters = replicas(
+                self.me(),
+                range,
+                &progress,
+                &store.catalog.view(),
+                &seen,
+                store.host.timing(),
+            );
             voters.retain(|node, replica| {
                 let is_there = replica.heard && !replica.is_ineligible && seen.live.contains(node);
                 *node != self.me() && replica.voter && is_there
@@ -245,7 +253,12 @@ impl Membership {
             let ready = voters.iter().filter(|(_, replica)| replica.ready());
             // Choose the ready voter that leads the fewest ranges.
             if let Some(to) = ready.map(|(node, _)| *node).min_by_key(|node| seen.led(*node)) {
-                match timeout(CHANGE_TIMEOUT, store.host.transfer_leader(range, to)).await {
+                match timeout(
+                    store.host.timing().synced_response(),
+                    store.host.transfer_leader(range, to),
+                )
+                .await
+                {
                     Ok(Ok(())) => tracing::info!(%range, %to, "leadership transferred"),
                     Ok(Err(error)) => tracing::warn!(%range, %to, %error, "leadership not transferred"),
                     Err(_) => tracing::warn!(%range, %to, "leadership not transferred in time"),
@@ -289,18 +302,18 @@ impl Membership {
         store.routes.set_members(if self.is_alone(&state) {
             MemberStatus::default()
         } else {
-            let seen = self.inner.gossip.view_within(HIDDEN_AFTER);
+            let seen = self.inner.gossip.recently_seen();
             let system = store.host.range(SYSTEM_RANGE);
             let voters = system.map(|range| range.voters()).unwrap_or_default();
-            let mut status = status(&state, self.me(), &seen, voters, started.elapsed() < HIDDEN_AFTER);
-            note_silent(&mut status, &state, &store.leases.silent().borrow());
+            let is_starting = started.elapsed() < store.host.timing().response();
+            let mut status = status(&state, self.me(), &seen, voters, is_starting);
+            note_down(&mut status, &state, store.host.liveness().down());
             status.moved = self.inner.identity.moved.borrow().clone();
             status.stuck = self.inner.progress.stuck(&state, self.me(), &seen);
             match status.no_majority {
                 Some(_) => self.inner.sync.lock().note_no_majority(),
                 None => self.inner.sync.lock().update(&state, self.me(), &seen),
             }
-            hide_ended(&mut status, &self.inner.gossip.ended());
             status
         });
     }
@@ -332,7 +345,7 @@ impl Membership {
     async fn run(self, store: StoreHandles, started: Instant) {
         let mut changed = store.catalog.changed();
         let mut broken_links = store.peers.broken_links();
-        let mut silent = store.leases.silent();
+        let mut liveness = store.host.liveness().changes();
         let mut tick = clock::ticks(REPORT_INTERVAL);
         let mut work = LoopState {
             started,
@@ -372,9 +385,8 @@ impl Membership {
                 // If this node is the store's only member, skip the timer: it has nothing to report or to reassign
                 // until the catalog changes.
                 () = self.next_round(&store, &mut tick, &mut work.cadence), if !is_alone => continue,
-                () = self.inner.gossip.until_member_ends() => {}
+                () = liveness.next() => {}
                 Ok(()) = broken_links.changed() => {}
-                Ok(()) = silent.changed() => {}
                 Some(_) = work.proposals.join_next() => {}
                 changed = changed.changed() => if changed.is_err() { return },
             }
@@ -422,9 +434,10 @@ impl Membership {
             }
         }
         for (range, progress) in &led {
-            let mut replicas = replicas(me, *range, progress, &state, &seen);
+            let mut replicas = replicas(me, *range, progress, &state, &seen, store.host.timing());
             for (node, replica) in &mut replicas {
-                replica.is_held_down = work.hold_downs.applies_to(*node) || store.host.counts_as_down(*node);
+                let is_up = *node == me || store.host.liveness().state(*node) == LivenessState::Up;
+                replica.is_held_down = !is_up || work.hold_downs.applies_to(*node);
             }
             let delays_transfer = work.changes.delays_transfer(*range);
             let mut start = |step: Step| {
@@ -511,10 +524,15 @@ fn report_of(
     }
     committed.retain(|range| led.contains_key(range));
     let report = |(range, progress): (&RangeId, &RangeProgress)| {
-        let mut report = RangeReport::of(progress, committed.record(*range, progress.committed));
+        let timing = store.host.timing();
+        let earlier = committed.record(*range, progress.committed, timing.synced_response());
+        let mut report = RangeReport::of(progress, earlier, timing);
         report.usage = usage(*range);
         (*range, report)
     };
+    // A member has no path for a moment when its detour changes. That must not make a leader resign.
+    let mut broken_links = store.peers.broken_links().borrow().clone();
+    broken_links.cut_off = &broken_links.cut_off & &store.host.liveness().down();
     StatusReport {
         led: led.iter().map(report).collect(),
         copied,
@@ -524,7 +542,7 @@ fn report_of(
         damaged_ranges,
         has_damaged_data_dir: !store.host.wal().damaged_segments().borrow().is_empty(),
         log_end: store.host.wal().durable_end(),
-        broken_links: store.peers.broken_links().borrow().clone(),
+        broken_links,
         digests,
         ..StatusReport::default()
     }
@@ -549,11 +567,23 @@ fn replicas(
     progress: &RangeProgress,
     state: &CatalogState,
     seen: &ClusterView,
+    timing: Timing,
 ) -> BTreeMap<NodeId, Replica> {
-    let report = RangeReport::of(progress, EarlierCommits::default());
+    let report = RangeReport::of(progress, EarlierCommits::default(), timing);
     let mut replicas = redundancy::replicas(state, seen, range, &report);
     for (node, replica) in &mut replicas {
         replica.is_ineligible |= !are_connected(seen, me, *node);
     }
     replicas
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_first_report_of_a_member_says_that_it_is_starting() {
+        let membership = Membership::new(Identity::new(NodeId(1), None), ReportedAddresses::default());
+        assert!(!membership.inner.status_report.borrow().serves_clients());
+    }
 }

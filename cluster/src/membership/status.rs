@@ -44,7 +44,6 @@ pub(super) fn status(
     // A member that is cut off from the catalog's majority counts as unreachable. Its status reports may still arrive,
     // but it can serve no client.
     let is_unreachable = |node: &NodeId| !alive(node) || *node != me && is_isolated(seen, *node, &catalog_voters);
-    let cut_off = seen.recent(me).map(|report| report.broken_links.cut_off.clone());
     let versions = seen
         .reports
         .iter()
@@ -56,7 +55,7 @@ pub(super) fn status(
         starting: seen.live.iter().copied().filter(is_starting).collect(),
         in_sync: Some(in_sync.collect()),
         no_majority: no_majority(state, &catalog_voters, is_connected),
-        cut_off: cut_off.unwrap_or_default(),
+        down: Default::default(),
         broken_links: broken_links(seen),
         catalog_voters,
         catalog_versions: versions.collect(),
@@ -70,27 +69,21 @@ pub(super) fn status(
     }
 }
 
-/// Notes in `status` that the catalog has no majority, if too many of its voters are `silent` (their leases have
-/// expired). The members' status reports would show this only seconds later.
-pub(super) fn note_silent(status: &mut MemberStatus, state: &CatalogState, silent: &BTreeSet<NodeId>) {
-    if status.no_majority.is_none() {
-        status.no_majority = no_majority(state, &status.catalog_voters, |node| !silent.contains(node));
-    }
-}
-
-/// Hides the members in `ended` from clients, without waiting for a timeout. Their processes have ended. If such a
-/// member stayed in the metadata, consumers in its rack would be told to fetch from it, and Java's share consumer would
-/// not switch to the new leader.
-pub(super) fn hide_ended(status: &mut MemberStatus, ended: &BTreeSet<NodeId>) {
+/// Adds to `status` that the members in `down` are down. Their last reports may still be recent.
+pub(super) fn note_down(status: &mut MemberStatus, state: &CatalogState, down: BTreeSet<NodeId>) {
     for in_sync in status.in_sync.iter_mut().flat_map(BTreeMap::values_mut) {
-        in_sync.retain(|node| !ended.contains(node));
+        in_sync.retain(|node| !down.contains(node));
     }
-    // Hide the stopped members from clients only while a majority is still up. Otherwise, during a shutdown of the
-    // whole store, clients would forget all members except the one that stops last.
-    let is_up = |node: &&NodeId| !status.unreachable.contains(node) && !ended.contains(node);
-    if status.catalog_voters.iter().filter(is_up).count() * 2 > status.catalog_voters.len() {
-        status.unreachable.extend(ended);
+    let is_up = |node: &NodeId| !status.unreachable.contains(node) && !down.contains(node);
+    match no_majority(state, &status.catalog_voters, is_up) {
+        // If such a member stayed in the metadata, consumers in its rack would be told to fetch from it, and Java's
+        // share consumer would not switch to the new leader.
+        None => status.unreachable.extend(&down),
+        // Hide no member yet. Otherwise, during a shutdown of the whole store, clients would forget all members except
+        // the one that stops last.
+        missing => status.no_majority = missing,
     }
+    status.down = down;
 }
 
 /// The running reassignment of a range. There is one if the voters that the leader reports differ from those in the
@@ -221,9 +214,9 @@ mod tests {
     fn a_member_whose_process_has_ended_is_hidden_at_once_if_a_majority_remains() {
         let all = [ONE, TWO, THREE];
         let mut status = status(&three(), ONE, &seen(&all, &all), all.to_vec(), false);
-        hide_ended(&mut status, &[TWO, THREE].into());
+        note_down(&mut status, &three(), [TWO, THREE].into());
         assert_eq!(status.unreachable, [].into());
-        hide_ended(&mut status, &[TWO].into());
+        note_down(&mut status, &three(), [TWO].into());
         assert_eq!(status.unreachable, [TWO].into());
     }
 
@@ -233,7 +226,7 @@ mod tests {
             catalog_voters: vec![ONE],
             ..MemberStatus::default()
         };
-        hide_ended(&mut status, &[TWO, THREE].into());
+        note_down(&mut status, &three(), [TWO, THREE].into());
         assert_eq!(status.unreachable, [TWO, THREE].into());
     }
 

@@ -5,6 +5,8 @@ use super::caller_check::AddIdentity;
 use super::credentials::PeerCredentials;
 use super::links::{BrokenLinks, CallRoute, LinkTable};
 use super::relay::RoutedConnection;
+use crate::liveness::Liveness;
+use crate::timing::Timing;
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, HashMap};
@@ -12,8 +14,10 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::NodeId;
+use storage::tasks;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Endpoint;
 use tonic::{Code, Status};
@@ -22,8 +26,6 @@ use tonic::{Code, Status};
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time without a message after which a connection sends a ping.
 const PING_INTERVAL: Duration = Duration::from_secs(3);
-/// A connection is closed if a ping gets no response within this time.
-const PING_TIMEOUT: Duration = Duration::from_secs(4);
 /// The pauses between the checks of whether a peer's process has ended.
 const END_CHECK_DELAYS: [Duration; 4] = [
     Duration::ZERO,
@@ -138,6 +140,7 @@ pub(super) type Connection = super::simulated_network::PeerConnection;
 #[derive(Clone)]
 pub struct Peers {
     inner: Arc<Inner>,
+    timing: Timing,
 }
 
 struct Inner {
@@ -146,6 +149,7 @@ struct Inner {
     node_status: watch::Receiver<NodeStatus>,
     addresses: watch::Receiver<Arc<BTreeMap<NodeId, String>>>,
     connections: Mutex<HashMap<(NodeId, Class), KeptConnection>>,
+    liveness: Liveness,
     links: Mutex<LinkTable>,
     broken_links: watch::Sender<BrokenLinks>,
 }
@@ -175,7 +179,53 @@ impl Peers {
                 connections: Mutex::default(),
                 links: Mutex::new(LinkTable::new(node)),
                 broken_links: watch::Sender::default(),
+                liveness: Liveness::default(),
             }),
+            timing: Timing::default(),
+        }
+    }
+
+    /// Replaces the default time limits. Call this before the first clone is made.
+    pub fn with_timing(self, timing: Timing) -> Self {
+        Self { timing, ..self }
+    }
+
+    pub fn timing(&self) -> Timing {
+        self.timing
+    }
+
+    pub fn liveness(&self) -> &Liveness {
+        &self.inner.liveness
+    }
+
+    /// Runs `work` in a task for each other member, from the moment that its address is known until it leaves the
+    /// store. Dropping the future ends all tasks.
+    ///
+    /// After each change, `retain` gets the current members, so that the caller can forget the others.
+    pub(crate) async fn for_each_member<F>(
+        &self,
+        task_name: &'static str,
+        work: impl Fn(NodeId) -> F,
+        retain: impl Fn(&BTreeMap<NodeId, String>),
+    ) where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let mut addresses = self.addresses();
+        let mut running: BTreeMap<NodeId, JoinSet<()>> = BTreeMap::new();
+        loop {
+            let members = addresses.borrow_and_update().clone();
+            running.retain(|node, _| members.contains_key(node));
+            retain(&members);
+            for &node in members.keys().filter(|node| **node != self.node()) {
+                running.entry(node).or_insert_with(|| {
+                    let mut task = JoinSet::new();
+                    tasks::spawn_in(&mut task, task_name, work(node));
+                    task
+                });
+            }
+            if addresses.changed().await.is_err() {
+                return;
+            }
         }
     }
 
@@ -238,6 +288,10 @@ impl Peers {
     /// The channel for one call to a peer: direct, or through other members if the direct link is down.
     pub(crate) fn channel(&self, node: NodeId, class: Class) -> Result<PeerChannel, PeerError> {
         let route = self.links().route(node, class).ok_or(PeerError::NoPath(node))?;
+        self.channel_along(route, class)
+    }
+
+    pub(super) fn channel_along(&self, route: CallRoute, class: Class) -> Result<PeerChannel, PeerError> {
         let first = route.path[0];
         Ok(self.with_identity(self.along(route, class)?, Some(first)))
     }
@@ -328,7 +382,7 @@ impl Peers {
             .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true)
             .http2_keep_alive_interval(PING_INTERVAL)
-            .keep_alive_timeout(PING_TIMEOUT)
+            .keep_alive_timeout(self.timing.ping())
             .keep_alive_while_idle(true)
             .initial_stream_window_size(WINDOW_BYTES.0)
             .initial_connection_window_size(WINDOW_BYTES.1)

@@ -1,8 +1,8 @@
 //! The state of this node's links, and the path that its calls to each member take.
 //!
-//! A call goes directly to its target unless that link is down. The call then takes the shortest path that another
-//! member offers. A path names all its members, so no path has a loop (path-vector routing). The layers above thus see
-//! only clean network partitions: members that are connected in any way can call each other.
+//! A call goes directly to its target unless that link is down. The call then takes a path that another member offers,
+//! and that has passed a probe. A path names all its members, so no path has a loop (path-vector routing). The layers
+//! above thus see only clean network partitions: members that are connected in any way can call each other.
 //!
 //! Calls fail as soon as their path is given up, so no caller waits for a TCP timeout.
 
@@ -46,6 +46,7 @@ pub(super) enum LinkState {
 }
 
 /// The network path and the connection that a call to another member uses.
+#[derive(Clone)]
 pub(super) struct CallRoute {
     pub path: Path,
     /// Selects one of the connections to the first member on `path`, such as the one for urgent traffic or the one for
@@ -161,7 +162,7 @@ impl LinkTable {
             link.end_calls();
         }
         link.state = state;
-        self.choose_paths();
+        self.end_outdated_detours();
     }
 
     /// Records whether the traffic class `class` is blocked: no connection of that class to `node` can be opened,
@@ -176,7 +177,7 @@ impl LinkTable {
             // The connection for `class` works again. End the running calls, because long-lived streams that fell back
             // to the connection of `Class::Urgent` would otherwise stay there for ever.
             link.end_calls();
-            self.choose_paths();
+            self.end_outdated_detours();
         }
         was_blocked
     }
@@ -184,42 +185,58 @@ impl LinkTable {
     /// Forgets former members.
     pub fn retain(&mut self, is_member: impl Fn(NodeId) -> bool) {
         self.links.retain(|node, _| is_member(*node));
-        self.choose_paths();
+        self.end_outdated_detours();
     }
 
-    /// Chooses a path through other members for each broken link. A switch to another path ends the calls in progress.
-    /// So the current path is kept as long as its relay offers it, even if a shorter one appears.
-    fn choose_paths(&mut self) {
-        let is_broken = |link: &Link| link.state == LinkState::Down || link.detour.is_some();
-        let broken = self.links.iter().filter(|(_, link)| is_broken(link));
-        let offers: Vec<_> = broken.map(|(node, _)| (*node, self.detours_to(*node))).collect();
-        for (node, offers) in offers {
-            let link = self.links.entry(node).or_default();
-            if let Some(detour) = &link.detour {
-                let is_offered = offers.iter().any(|offer| offer.path == detour.path);
-                if is_offered && !detour.calls.is_cancelled() && !link.has_passed_trial(detour) {
-                    continue;
-                }
-                detour.calls.cancel();
-            }
-            let shortest = offers.into_iter().min_by_key(|offer| offer.path.len());
-            link.detour = shortest.filter(|_| link.state == LinkState::Down);
-        }
+    pub fn is_down(&self, node: NodeId) -> bool {
+        self.links.get(&node).is_some_and(|link| link.state == LinkState::Down)
     }
 
-    fn detours_to(&self, to: NodeId) -> Vec<Detour> {
+    /// The routes to `to` that other members offer, shortest first. An offer may be outdated.
+    pub fn offers(&self, to: NodeId) -> Vec<CallRoute> {
         let through = |(relay, link): (&NodeId, &Link)| {
             let LinkState::Up(paths) = &link.state else { return None };
             let rest = paths
                 .iter()
                 .find(|path| path.last() == Some(&to) && !path.contains(&self.me))?;
-            Some(Detour {
+            Some(CallRoute {
                 path: [&[*relay], rest.as_slice()].concat(),
-                since: Instant::now(),
-                calls: link.calls.child_token(),
+                class: Class::Urgent,
+                ended: link.calls.child_token(),
             })
         };
-        self.links.iter().filter_map(through).collect()
+        let mut offers: Vec<_> = self.links.iter().filter_map(through).collect();
+        offers.sort_by_key(|offer| offer.path.len());
+        offers
+    }
+
+    /// Gives up the direct link to `to`, and sends the calls along `offer`. If they already take a detour, they keep
+    /// that one, because a switch would end them. Returns a token that is cancelled when the detour ends.
+    pub fn bypass(&mut self, to: NodeId, offer: CallRoute) -> CancellationToken {
+        let detour = self.links.entry(to).or_default().detour.get_or_insert(Detour {
+            path: offer.path,
+            since: Instant::now(),
+            calls: offer.ended,
+        });
+        let ended = detour.calls.clone();
+        self.set_state(to, LinkState::Down);
+        ended
+    }
+
+    /// Ends the detours that their relays no longer offer, or whose direct links work again.
+    fn end_outdated_detours(&mut self) {
+        let is_outdated = |(node, link): &(&NodeId, &Link)| {
+            link.detour.as_ref().is_some_and(|detour| {
+                let is_offered = self.offers(**node).iter().any(|offer| offer.path == detour.path);
+                !is_offered || detour.calls.is_cancelled() || link.has_passed_trial(detour)
+            })
+        };
+        let outdated: Vec<_> = self.links.iter().filter(is_outdated).map(|(node, _)| *node).collect();
+        for node in outdated {
+            if let Some(detour) = self.links.entry(node).or_default().detour.take() {
+                detour.calls.cancel();
+            }
+        }
     }
 }
 
@@ -237,7 +254,8 @@ mod tests {
         let mut table = LinkTable::new(ME);
         table.set_state(OTHER, LinkState::Up(vec![vec![RELAY, FAR]]));
         table.set_state(RELAY, LinkState::Up(vec![vec![ME], vec![FAR]]));
-        table.set_state(FAR, LinkState::Down);
+        let shortest = table.offers(FAR).remove(0);
+        table.bypass(FAR, shortest);
         table
     }
 
@@ -252,7 +270,11 @@ mod tests {
         assert_eq!(call.path, [RELAY, FAR]);
         table.set_state(RELAY, LinkState::Down);
         assert!(call.ended.is_cancelled());
-        assert_eq!(route(&mut table).path, [OTHER, RELAY, FAR]);
+        assert!(
+            table.route(FAR, Class::Forward).is_none(),
+            "the other offer has passed no probe"
+        );
+        assert_eq!(table.offers(FAR)[0].path, [OTHER, RELAY, FAR]);
     }
 
     #[test]
@@ -260,7 +282,7 @@ mod tests {
         let mut table = LinkTable::new(ME);
         table.set_state(RELAY, LinkState::Up(vec![vec![ME, FAR]]));
         table.set_state(FAR, LinkState::Down);
-        assert!(table.route(FAR, Class::Urgent).is_none());
+        assert!(table.offers(FAR).is_empty());
         assert_eq!(table.broken().cut_off, [FAR].into());
     }
 

@@ -1,35 +1,36 @@
 //! Probes the links to all other members, and responds to their probes.
+//!
+//! Probes only choose the path to a member. To a direct probe, a paused member looks like a broken link, and a change
+//! of the path fails the calls in progress. So a link is given up only if the member responds on another path, or if
+//! the member is [down](crate::liveness).
 
-use super::links::{LinkState, Path};
+use super::links::{CallRoute, LinkState, Path};
 use super::padding::FULL;
 use super::relay::Relay;
 use super::{CallingNode, Class, PeerChannel, PeerError, PeerServer, Peers};
+use crate::timing::Timing;
 use bytes::Bytes;
-use futures::FutureExt;
-use futures::future::select_ok;
+use futures::future::{join, join_all, select_ok};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use proto::links_client::LinksClient;
 use proto::links_server::{Links, LinksServer};
 use proto::{ProbeRequest, ProbeResponse, node_bytes, node_id};
-use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::pin::pin;
 use std::time::Duration;
 use storage::clock::next_tick;
 use storage::ids::NodeId;
-use storage::tasks;
-use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::{Request, Response, Status};
 
 /// Interval between the probes of a link.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The interval between the probes of a link while it is failing. Also used for a short time after the link has
-/// recovered, or after another member has become the relay for its calls.
+/// The interval between the probes of a failing link, and between those of the paths around it.
 const SHORT_INTERVAL: Duration = Duration::from_millis(250);
-/// After a link has broken or recovered, or its relay has changed, probes are sent at `SHORT_INTERVAL` for this long.
-const SETTLING_TIME: Duration = Duration::from_secs(3);
-/// A link counts as down once its probes have failed for this long. With the default lease duration, a Raft follower
-/// gives up on a silent leader after about the same time.
-const DOWN_AFTER: Duration = Duration::from_secs(2);
+/// Another path replaces the open connection only if it responds this much earlier. A member that resumes after a pause
+/// responds on all paths at about the same time.
+const REQUIRED_ADVANTAGE: Duration = Duration::from_millis(750);
 /// The interval between two probes of the same connection, for connections whose class is not `Class::Urgent`.
 const CONNECTION_INTERVAL: Duration = Duration::from_secs(2);
 /// If a probe takes longer than this, the link may be dropping large packets, and the probe may be stuck behind one.
@@ -45,89 +46,112 @@ impl Peers {
     /// Probes the links to all members, until the future is dropped. Unless this runs, all calls go directly to their
     /// targets.
     pub(crate) async fn probe_links(&self) {
-        let mut addresses = self.addresses();
-        // The tasks that probe the link to each member. Removing a member's entry aborts its tasks.
-        let mut probes: BTreeMap<NodeId, JoinSet<()>> = BTreeMap::new();
-        loop {
-            let members = addresses.borrow_and_update().clone();
-            probes.retain(|node, _| members.contains_key(node));
-            self.retain(|node| members.contains_key(&node));
-            for node in members.keys().copied() {
-                probes.entry(node).or_insert_with(|| self.start_probes(node));
-            }
-            if addresses.changed().await.is_err() {
-                return;
-            }
-        }
-    }
-
-    fn start_probes(&self, node: NodeId) -> JoinSet<()> {
-        let mut tasks = JoinSet::new();
-        tasks::spawn_in(&mut tasks, "link-probe", self.clone().watch_link(node));
-        for class in [Class::Replication, Class::Bulk, Class::Forward] {
-            tasks::spawn_in(
-                &mut tasks,
-                "connection-probe",
-                self.clone().watch_connection(node, class),
-            );
-        }
-        tasks
+        let watch = |node| {
+            let connections = [Class::Replication, Class::Bulk, Class::Forward];
+            let connections = connections.map(|class| self.clone().watch_connection(node, class));
+            join(self.clone().watch_link(node), join_all(connections)).map(drop)
+        };
+        self.for_each_member("link-probe", watch, |members| {
+            self.retain(|node| members.contains_key(&node))
+        })
+        .await;
     }
 
     /// Keeps the state of a link up to date. The probes use the urgent connection, because bulk data could delay them
     /// on any other connection.
     async fn watch_link(self, node: NodeId) {
-        let mut broken = self.broken_links();
-        let mut settled_at = Instant::now();
-        let mut failing_since = None;
-        let mut was_down = false;
         for number in 0_u64.. {
-            let began = Instant::now();
-            // After a failed probe, or shortly after the routes between members have changed, send large probes. Small
-            // probes would not detect a link that drops only large packets.
-            let padding = if failing_since.is_some() || began < settled_at {
-                &FULL[..]
-            } else {
-                self.links().padding(node).of_probe(number)
+            let padding = self.links().padding(node).of_probe(number);
+            let state = tokio::select! {
+                biased;
+                state = self.probe_until_response(node, padding) => state,
+                (never, ()) = join(self.bypass(node), self.give_up(node)) => match never {},
             };
-            let response = timeout(DOWN_AFTER, self.probe_link(node, padding, was_down)).await;
-            match response.unwrap_or_else(|_| Err(PeerError::Unreachable("no response in time".into()))) {
-                Ok(state) => {
-                    failing_since = None;
-                    if std::mem::take(&mut was_down) {
-                        tracing::info!(peer = %node, "a link is up again");
-                    }
-                    self.change_links(|links| links.set_state(node, state));
-                }
-                Err(error) if failing_since.get_or_insert(began).elapsed() >= DOWN_AFTER => {
-                    if !std::mem::replace(&mut was_down, true) {
-                        tracing::warn!(peer = %node, %error, "a link is down");
-                    }
-                    self.change_links(|links| links.set_state(node, LinkState::Down));
-                }
-                Err(_) => {}
+            if self.links().is_down(node) {
+                tracing::info!(peer = %node, "a link is up again");
             }
-            let is_settled = failing_since.is_none() && Instant::now() >= settled_at;
+            self.change_links(|links| links.set_state(node, state));
+            sleep_until(next_tick(INTERVAL)).await;
+        }
+    }
+
+    async fn probe_until_response(&self, node: NodeId, mut padding: &'static [u8]) -> LinkState {
+        let began = Instant::now();
+        loop {
+            let next = next_tick(SHORT_INTERVAL);
+            let mut probes = vec![self.probe(node, Class::Urgent, padding).boxed()];
+            // The open connection may be dead while new ones work, or the other way round.
+            if began.elapsed() >= Timing::BYPASS_AFTER {
+                probes.push(self.reconnect(node).boxed());
+            }
+            if let Ok(Ok((state, _))) = timeout(Timing::BYPASS_AFTER, select_ok(probes)).await {
+                return state;
+            }
+            // Small probes would not detect a link that drops only large packets.
+            padding = &FULL;
+            sleep_until(next).await;
+        }
+    }
+
+    /// Probes a new connection. If that works, gives up the open connections and their calls.
+    async fn reconnect(&self, node: NodeId) -> Result<LinkState, PeerError> {
+        let state = send_probe(self.connection(&self.address(node)?, Some(node))?, &FULL).await?;
+        if !self.links().is_down(node) {
+            sleep(REQUIRED_ADVANTAGE).await;
+        }
+        self.disconnect(node);
+        self.change_links(|links| links.set_state(node, LinkState::Down));
+        Ok(state)
+    }
+
+    /// Runs while a link does not respond. Moves its calls to a detour whenever there is one that works.
+    async fn bypass(&self, node: NodeId) -> Infallible {
+        sleep(Timing::BYPASS_AFTER - REQUIRED_ADVANTAGE).await;
+        loop {
+            let detour = self.find_detour(node).await;
+            if !self.links().is_down(node) {
+                sleep(REQUIRED_ADVANTAGE).await;
+            }
+            tracing::warn!(peer = %node, relay = %detour.path[0], "a link is down: another member relays its calls");
+            let ended = self.change_links(|links| links.bypass(node, detour));
+            ended.cancelled().await;
+        }
+    }
+
+    /// Probes the offered detours to `node` in turns, until one of them responds.
+    async fn find_detour(&self, node: NodeId) -> CallRoute {
+        let mut probes = FuturesUnordered::new();
+        let mut next = Instant::now();
+        let mut turn = 0;
+        loop {
             tokio::select! {
-                () = sleep_until(next_tick(if is_settled { INTERVAL } else { SHORT_INTERVAL })) => {}
-                Ok(()) = broken.changed() => settled_at = Instant::now() + SETTLING_TIME,
+                Some(working) = probes.next() => if let Some(detour) = working { return detour },
+                () = sleep_until(next) => {
+                    let offers = self.links().offers(node);
+                    let offer = offers.get(turn % offers.len().max(1));
+                    probes.extend(offer.map(|offer| self.probe_detour(offer.clone())));
+                    turn += 1;
+                    next = next_tick(SHORT_INTERVAL);
+                }
             }
         }
     }
 
-    /// Probes a link once. If the link is down, probes both the open connection and a new one, and takes the first
-    /// success. The open connection may be dead while new ones work, or the other way round.
-    async fn probe_link(&self, node: NodeId, padding: &'static [u8], is_down: bool) -> Result<LinkState, PeerError> {
-        let open = self.probe(node, Class::Urgent, padding);
-        if !is_down {
-            return open.await;
-        }
-        let new = async {
-            let state = send_probe(self.connection(&self.address(node)?, Some(node))?, padding).await?;
-            self.disconnect(node);
-            Ok(state)
+    async fn probe_detour(&self, detour: CallRoute) -> Option<CallRoute> {
+        let channel = self.channel_along(detour.clone(), Class::Urgent).ok()?;
+        let response = timeout(Timing::BYPASS_AFTER, send_probe(channel, &[])).await;
+        matches!(response, Ok(Ok(_))).then_some(detour)
+    }
+
+    /// Runs while a link does not respond. Fails its calls once the member is down, so that none waits for a TCP
+    /// timeout. A link that passes lease renewals but no large packets is given up a little later.
+    async fn give_up(&self, node: NodeId) {
+        let is_down = async {
+            sleep(Timing::BYPASS_AFTER).await;
+            self.liveness().until_down(node).await;
         };
-        Ok(select_ok([open.boxed(), new.boxed()]).await?.0)
+        let _ = timeout(self.timing().response(), is_down).await;
+        self.change_links(|links| links.set_state(node, LinkState::Down));
     }
 
     /// Regularly probes the connection of `class` to `node`, which keeps it open. If that connection can't be opened

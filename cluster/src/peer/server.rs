@@ -6,6 +6,7 @@ use super::credentials::PeerCredentials;
 use super::dial::{CONNECT_TIMEOUT, MAX_FRAME_BYTES, Transport, WINDOW_BYTES};
 use super::leadership::LeadershipFeed;
 use super::membership;
+use crate::timing::Timing;
 use arc_swap::ArcSwap;
 use futures::{FutureExt, Stream, StreamExt};
 use proto::membership_server::MembershipServer;
@@ -40,8 +41,9 @@ const MAX_CALLS: u32 = 1 << 20;
 /// which fails all other calls too. The default is meant for untrusted clients and is too low here, because overloaded
 /// members cancel many calls.
 const MAX_CANCELLED_CALLS: usize = 10_000;
-/// The interval of keep-alive pings, and the time after which a ping without a response closes the connection.
-const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(5));
+/// The interval of keep-alive pings, and the time after which a ping without a response closes the connection. The
+/// caller judges the connection, so the server only frees those that are dead whatever the caller's lease.
+const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(5), Timing::MAX_LEASE);
 
 /// Pause after an error of the listener, such as too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

@@ -3,7 +3,7 @@
 use super::Types;
 use super::checkpoint::purge_start;
 use super::host::RangeHost;
-use super::succession::ElectionOrder;
+use super::range::Range;
 use super::synthetic::resign;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, Fatal, RaftError};
@@ -152,8 +152,8 @@ impl RangeHost {
     /// Transfers the leadership of a range to another voter, and waits for the election. Commands submitted meanwhile
     /// are refused (Rejected).
     ///
-    /// Returns [`ChangeError::Unknown`] if this node is elected again, if the election takes too long, or if the
-    /// process of `to` ends. In the last two cases, this node resigns and stands for election itself.
+    /// Returns [`ChangeError::Unknown`] if this node is elected again, if the election takes too long, or if `to`
+    /// refuses or goes down. In all but the first case, this node resigns, and a new election follows.
     pub async fn transfer_leader(&self, range: RangeId, to: NodeId) -> Result<(), ChangeError> {
         let me = self.inner.node;
         let local = self
@@ -171,12 +171,17 @@ impl RangeHost {
         if progress.last.unwrap_or(0).saturating_sub(member.matched.unwrap_or(0)) > MAX_TRANSFER_LAG {
             return Err(ChangeError::Behind(to));
         }
+        // A target with a slow link or a hung disk shows itself here, while the range still accepts commands.
+        if !receives_entry(&local, to, progress.last).await {
+            return Err(ChangeError::Behind(to));
+        }
         let _transfer = local.begin_transfer().await;
         // The term rose while this node waited for its pending commands, so an unrelated election has taken place. Give
         // up. Otherwise that election would be mistaken for the result of this transfer.
         if leadership.borrow().term > progress.term {
             return Err(ChangeError::Busy);
         }
+        let refused = local.state().transfer_failed.notified();
         local.raft().trigger().transfer_leader(to).await?;
         // The transfer ends as soon as any leader is elected, even this node again. Waiting longer for `to` would only
         // keep commands blocked.
@@ -188,11 +193,11 @@ impl RangeHost {
                 Ok(_) => Ok(()),
                 Err(_) => Err(ChangeError::Fatal("the node is stopping".into())),
             },
-            () = self.inner.down.until_down(to) => {}
-            () = tokio::time::sleep(self.inner.log.config.lease) => {}
+            () = refused => {}
+            () = self.liveness().until_down(to) => {}
+            () = tokio::time::sleep(self.timing().election_timeout().end) => {}
         }
-        resign(local.raft(), progress.term, "leader transfer failed").await?;
-        self.campaign(&local, ElectionOrder::ALONE).await?;
+        resign(local.raft(), progress.term).await?;
         Err(ChangeError::Unknown("no new leader was elected in time"))
     }
 
@@ -230,6 +235,21 @@ impl RangeHost {
             members: members.collect(),
             joint,
         })
+    }
+}
+
+/// Waits until the follower `node` has synced the log up to `index`, or this node no longer leads. Returns `false` if
+/// the follower goes down or takes too long.
+async fn receives_entry(range: &Range, node: NodeId, index: Option<u64>) -> bool {
+    let wait = range.raft().wait(Some(range.timing().synced_response()));
+    let has_entry = |now: &openraft::RaftMetrics<Types>| {
+        let matched = now.replication.as_ref().and_then(|followers| followers.get(&node));
+        matched.is_none_or(|matched| matched.map(|last| last.index) >= index)
+    };
+    tokio::select! {
+        biased;
+        () = range.liveness().until_down(node) => false,
+        received = wait.metrics(has_entry, "the successor has the log") => received.is_ok(),
     }
 }
 

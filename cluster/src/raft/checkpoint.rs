@@ -42,6 +42,10 @@ pub(super) struct ReplicaState {
     /// Set while the installation of a snapshot waits for records from another member. Stopping the range ends that
     /// wait at once.
     pub awaits_chunk: watch::Sender<bool>,
+    /// The latest term whose leader is known to have stopped leading, although its node is alive.
+    pub vacated_term: watch::Sender<Option<u64>>,
+    /// Notified when the target of this leader's transfer has refused the transfer, or can't be called.
+    pub transfer_failed: Notify,
     /// Set once Raft has started.
     pub started: AtomicBool,
     /// Two hashes of the replica's state, which members compare to detect divergence. One is computed every
@@ -80,6 +84,8 @@ impl ReplicaState {
             split_index: AtomicU64::default(),
             is_installing: AtomicBool::default(),
             awaits_chunk: watch::Sender::default(),
+            vacated_term: watch::Sender::default(),
+            transfer_failed: Notify::new(),
             started: AtomicBool::default(),
             digests: parking_lot::Mutex::default(),
             stop,

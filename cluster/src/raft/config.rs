@@ -1,19 +1,17 @@
 //! The Raft settings that all ranges of a node share.
 
 use super::host::HostError;
+use crate::timing::Timing;
 use openraft::{Config, SnapshotPolicy};
 use std::time::Duration;
 use storage::wal::WalConfig;
-
-const MAX_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(400);
 
 /// Settings of all ranges of a node.
 #[derive(Clone, Debug)]
 pub struct HostConfig {
     pub wal: WalConfig,
     /// How long a member may be silent before the others continue without it: the duration of its
-    /// [leases](crate::lease), and of Raft's leader lease. It must be long compared to a round trip, and to the pauses
-    /// of a process on a busy machine. Default 1.2 s.
+    /// [leases](crate::lease). All [time limits](crate::timing) on other members follow from it.
     pub lease: Duration,
     /// A range takes a checkpoint once it has applied this many bytes of commands since the last one. Default 256 MiB.
     pub checkpoint_bytes: u64,
@@ -41,7 +39,7 @@ impl Default for HostConfig {
     fn default() -> Self {
         Self {
             wal: WalConfig::default(),
-            lease: Duration::from_millis(1200),
+            lease: Timing::DEFAULT_LEASE,
             checkpoint_bytes: 256 << 20,
             checkpoint_interval: Duration::from_secs(30),
             log_span: 1 << 30,
@@ -53,24 +51,21 @@ impl Default for HostConfig {
 }
 
 impl HostConfig {
-    /// The interval of a leader's heartbeats. It stays short even if the lease is long, because heartbeats also
-    /// announce commits to followers.
-    pub(super) fn heartbeat(&self) -> Duration {
-        MAX_HEARTBEAT_INTERVAL.min(self.lease / 3)
+    pub fn timing(&self) -> Timing {
+        Timing::new(self.lease)
     }
 
     /// Builds and validates openraft's configuration from these settings.
     pub(super) fn raft(&self) -> Result<Config, HostError> {
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        // Normally an election starts when the leader's node stops renewing its leases. openraft's own elections are a
-        // fallback for a leader that is stuck while its node still renews them. They begin after 1.5 to 2 lease
-        // durations.
-        let election_timeout_max = millis(self.lease);
+        // The `succession` module starts the elections. openraft's timer is the last resort, for a leader that is stuck
+        // while its node still renews its leases.
+        let election_timeout = self.timing().election_timeout();
         let raft = Config {
             cluster_name: "tessaridb".into(),
-            heartbeat_interval: millis(self.heartbeat()),
-            election_timeout_min: millis(self.lease / 2),
-            election_timeout_max,
+            heartbeat_interval: millis(self.timing().heartbeat_interval()),
+            election_timeout_min: millis(election_timeout.start),
+            election_timeout_max: millis(election_timeout.end),
             install_snapshot_timeout: 10_000,
             snapshot_policy: SnapshotPolicy::Never,
             // The `checkpoint` module decides when to purge the log and how much, so openraft must not purge by itself.
@@ -88,9 +83,6 @@ impl HostConfig {
             enable_leader_restore: Some(false),
             // If a follower has lost entries that it had acknowledged, the leader sends them again.
             allow_log_reversion: Some(true),
-            // A leader that has lost its quorum sends no heartbeats for this long. This frees the followers that it
-            // still reaches to vote for another leader. `RangeHost::member_responds` ends the pause early.
-            quorum_loss_probe_interval: Some(election_timeout_max.saturating_mul(3)),
             ..Config::default()
         };
         raft.validate().map_err(|error| HostError::Config(error.to_string()))

@@ -1,13 +1,14 @@
 //! The ranges of a node: opens the log, starts ranges, stops them.
 
 use super::checkpoint::{self, NodeLog, ReplicaState};
-use super::down::DownMembers;
 use super::headroom::Headroom;
 use super::net::{FetchThrottle, Fetcher, HeartbeatStreams, Network};
 use super::state_machine::{StateMachine, decode_marker};
 use super::store::{LogStore, durable};
-use super::{HostConfig, Raft, heartbeats, leadership, range::Range};
+use super::{HostConfig, Raft, heartbeats, leadership, range::Range, succession};
+use crate::liveness::Liveness;
 use crate::peer::{LeadershipFeed, Peers};
+use crate::timing::Timing;
 use futures::FutureExt;
 use openraft::Config;
 use openraft::errors::{InitializeError, RaftError};
@@ -94,7 +95,7 @@ pub(super) struct Inner {
     starting: TaskTracker,
     fatal: watch::Sender<Option<Arc<str>>>,
     running: Mutex<BTreeMap<RangeId, Running>>,
-    pub down: Arc<DownMembers>,
+    liveness: Liveness,
     pub write_timers: Mutex<Vec<Arc<WriteTimer>>>,
     _watcher: JoinSet<()>,
 }
@@ -159,10 +160,11 @@ impl RangeHost {
             inner: Arc::new(Inner {
                 node,
                 raft,
+                liveness: peers.as_ref().map(Peers::liveness).cloned().unwrap_or_default(),
                 peers,
                 feed: LeadershipFeed::default(),
                 fetch_throttle: Arc::new(FetchThrottle::new(config.fetch_rate)),
-                first_tick: next_tick(config.heartbeat()),
+                first_tick: next_tick(config.timing().heartbeat_interval()),
                 heartbeat_streams: HeartbeatStreams::new(stop.clone()),
                 stop,
                 starting: TaskTracker::new(),
@@ -174,7 +176,6 @@ impl RangeHost {
                 }),
                 fatal,
                 running: Mutex::default(),
-                down: Arc::default(),
                 write_timers: Mutex::default(),
                 _watcher: watcher,
             }),
@@ -215,9 +216,14 @@ impl RangeHost {
         self.inner.running.lock().get(&id).map(|running| running.range.clone())
     }
 
-    /// See [`HostConfig::lease`].
-    pub fn lease(&self) -> std::time::Duration {
-        self.inner.log.config.lease
+    /// The time limits on other members.
+    pub fn timing(&self) -> Timing {
+        self.inner.log.config.timing()
+    }
+
+    /// Which other members are alive.
+    pub fn liveness(&self) -> &Liveness {
+        &self.inner.liveness
     }
 
     pub(crate) fn running_ranges(&self) -> Vec<Range> {
@@ -306,14 +312,7 @@ impl RangeHost {
         let estimator = machine.space_estimator();
         let throttle = inner.fetch_throttle.clone();
         let wal = inner.log.wal.clone();
-        let fetcher = Fetcher::new(
-            id,
-            inner.peers.clone(),
-            inner.down.clone(),
-            throttle,
-            wal,
-            state.clone(),
-        );
+        let fetcher = Fetcher::new(id, inner.peers.clone(), throttle, wal, state.clone());
         let checkpoint_meta = checkpoint.unwrap_or_default();
         let space = inner.log.wal.reserve_space();
         let machine = StateMachine::new(machine, checkpoint_meta, group.clone(), state.clone(), fetcher, space);
@@ -321,7 +320,7 @@ impl RangeHost {
             range: id,
             peers: inner.peers.clone(),
             heartbeats: inner.heartbeat_streams.clone(),
-            floor: state.floor.subscribe(),
+            state: state.clone(),
         };
         let store = LogStore::new(group.clone());
         let failed = |error: &dyn Display| HostError::Raft(id, error.to_string());
@@ -330,14 +329,22 @@ impl RangeHost {
         state.started.store(true, Ordering::Release);
         let alone = bootstrap(&raft, how).await.map_err(|error| failed(&error))?;
 
-        let range = Range::new(id, raft.clone(), inner.log.clone(), state.clone(), estimator);
+        let range = Range::new(
+            id,
+            raft.clone(),
+            inner.log.clone(),
+            state.clone(),
+            estimator,
+            inner.liveness.clone(),
+        );
         let mut tasks = JoinSet::new();
         tasks::spawn_in(
             &mut tasks,
             "leadership",
             leadership::follow(range.clone(), inner.feed.clone(), state.clone()),
         );
-        let interval = inner.log.config.heartbeat();
+        tasks::spawn_in(&mut tasks, "elections", succession::run(range.clone()).map(drop));
+        let interval = inner.log.config.timing().heartbeat_interval();
         tasks::spawn_in(
             &mut tasks,
             "heartbeats",
@@ -475,13 +482,6 @@ async fn bootstrap(raft: &Raft, how: Start) -> Result<bool, Box<dyn std::error::
     let alone = raft
         .with_raft_state(move |state| state.membership_state.effective().voter_ids().eq([me]))
         .await?;
-    // When openraft starts, it assumes that the last known leader still has a lease, and refuses to vote for others
-    // until the lease ends. That protects lease-based Raft reads, which we don't use. End the lease here, or it would
-    // delay the first election after a restart of all members.
-    let vote = raft.with_raft_state(|state| *state.vote_ref()).await?;
-    if vote.committed && vote.leader_id.voted_for != me {
-        super::synthetic::end_lease(raft, vote).await?;
-    }
     if alone && !is_candidate {
         let pre_vote = false;
         raft.trigger().elect(pre_vote).await?;

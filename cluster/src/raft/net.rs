@@ -23,8 +23,10 @@ pub(super) use fetch::Fetcher;
 pub(super) use heartbeat_streams::HeartbeatStreams;
 pub(super) use throttle::FetchThrottle;
 
+use super::checkpoint::ReplicaState;
 use super::{MAX_COMMAND, Types};
 use crate::peer::{Class, PeerChannel, PeerError, Peers};
+use crate::timing::Timing;
 use bytes::Bytes;
 use openraft::alias::{SnapshotOf, VoteOf};
 use openraft::base::{BoxFuture, BoxStream};
@@ -38,8 +40,9 @@ use openraft::{EmptyNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use proto::raft_client::RaftClient;
 use std::error::Error;
 use std::future::{Future, ready};
+use std::sync::Arc;
+use std::time::Duration;
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
-use tokio::sync::watch;
 
 /// The size limit of a snapshot, in bytes. A snapshot has no records, but it must fit as many groups, committed offsets
 /// and declarations as their limits allow.
@@ -54,8 +57,7 @@ pub(super) struct Network {
     pub range: RangeId,
     pub peers: Option<Peers>,
     pub heartbeats: HeartbeatStreams,
-    /// An index in the Raft log. A member that lacks any entry up to this index gets a snapshot instead of log entries.
-    pub floor: watch::Receiver<u64>,
+    pub state: Arc<ReplicaState>,
 }
 
 /// The connection of a range to one member.
@@ -100,6 +102,19 @@ impl RangeClient {
         peers.ok_or_else(|| unreachable(PeerError::NoAddress(self.target)))
     }
 
+    fn timing(&self) -> Timing {
+        self.network.peers.as_ref().map(Peers::timing).unwrap_or_default()
+    }
+
+    async fn send_transfer(&self, request: proto::TransferRequest, limit: Duration) -> Result<(), RPCError<Types>> {
+        let mut client = self.grpc(Class::Urgent)?;
+        let response = within(limit, client.transfer_leader(request)).await?.into_inner();
+        if !response.refused.is_empty() {
+            return Err(unreachable(PeerError::Refused(response.refused)));
+        }
+        Ok(())
+    }
+
     fn grpc_as_candidate(&self) -> Result<RaftClient<PeerChannel>, RPCError<Types>> {
         if let Some(address) = self.peers()?.unconfirmed_address() {
             let why = format!("no member has reached this node at {address} yet, so it starts no election");
@@ -122,11 +137,11 @@ impl RaftNetworkV2<Types> for RangeClient {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let request = convert::append_to(self.network.range, rpc).map_err(invalid_message)?;
         let sent = self.network.heartbeats.send(self.peers()?, self.target, request);
-        let response = within(option, sent).await?;
+        let response = within(self.timing().response(), sent).await?;
         convert::appended_from(response).map_err(invalid_message)
     }
 
@@ -153,7 +168,13 @@ impl RaftNetworkV2<Types> for RangeClient {
         } else {
             Box::pin(commit_delay::delay_commits(input))
         };
-        let responses = session::open(client, self.network.range, self.network.floor.clone(), input);
+        let responses = session::open(
+            client,
+            self.network.range,
+            self.timing(),
+            self.network.state.floor.subscribe(),
+            input,
+        );
         Box::pin(ready(Ok(responses)))
     }
 
@@ -164,7 +185,7 @@ impl RaftNetworkV2<Types> for RangeClient {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let mut client = self.grpc_as_candidate()?;
         let call = client.vote(convert::vote_request_to(self.network.range, &rpc));
-        convert::vote_response_from(within(option, call).await?.into_inner()).map_err(invalid_message)
+        convert::vote_response_from(within(option.hard_ttl(), call).await?.into_inner()).map_err(invalid_message)
     }
 
     async fn pre_vote(
@@ -174,7 +195,7 @@ impl RaftNetworkV2<Types> for RangeClient {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let mut client = self.grpc_as_candidate()?;
         let call = client.pre_vote(convert::vote_request_to(self.network.range, &rpc));
-        convert::vote_response_from(within(option, call).await?.into_inner()).map_err(invalid_message)
+        convert::vote_response_from(within(option.hard_ttl(), call).await?.into_inner()).map_err(invalid_message)
     }
 
     async fn full_snapshot(
@@ -199,27 +220,24 @@ impl RaftNetworkV2<Types> for RangeClient {
         req: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        let mut client = self.grpc(Class::Urgent)?;
         let request = proto::TransferRequest {
             range: self.network.range.0,
             from: Some(convert::vote_to(req.from_leader())),
             to: proto::node_bytes(*req.to_node_id()),
             last: convert::log_id_to(req.last_log_id().copied()),
         };
-        let response = within(option, client.transfer_leader(request)).await?.into_inner();
-        if !response.refused.is_empty() {
-            return Err(unreachable(PeerError::Refused(response.refused)));
+        let sent = self.send_transfer(request, option.hard_ttl()).await;
+        if sent.is_err() && *req.to_node_id() == self.target {
+            self.network.state.transfer_failed.notify_waiters();
         }
-        Ok(Ok(()))
+        sent.map(Ok)
     }
 }
 
-/// Awaits `call`, with the timeout that openraft has set in `option`.
 async fn within<T>(
-    option: RPCOption,
+    ttl: Duration,
     call: impl Future<Output = Result<T, impl Into<PeerError>>>,
 ) -> Result<T, RPCError<Types>> {
-    let ttl = option.hard_ttl();
     match tokio::time::timeout(ttl, call).await {
         Ok(response) => response.map_err(unreachable),
         Err(_) => Err(unreachable(PeerError::Unreachable(format!("no response in {ttl:?}")))),

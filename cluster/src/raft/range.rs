@@ -5,6 +5,8 @@ use super::state_machine::StateDigest;
 use super::synthetic::skip_to_term;
 use super::{Raft, Types};
 use crate::lease::Origin;
+use crate::liveness::Liveness;
+use crate::timing::Timing;
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
@@ -29,8 +31,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 /// The maximum size of a command, in bytes. It is several times the largest request that the client ports accept.
 pub const MAX_COMMAND: usize = 512 << 20;
 
-/// A range is stalled if it applies nothing for this long while commands wait. It then refuses commands.
-const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a leader transfer waits for the results of the commands that were submitted before it.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 
@@ -114,6 +114,7 @@ struct Inner {
     raft: Raft,
     log: Arc<NodeLog>,
     estimator: SpaceEstimator,
+    liveness: Liveness,
     state: Arc<ReplicaState>,
     leadership: watch::Sender<Leadership>,
     /// Limits the bytes of commands in flight. Each command's `ReplySender` holds its permits.
@@ -145,6 +146,7 @@ impl Range {
         log: Arc<NodeLog>,
         state: Arc<ReplicaState>,
         estimator: SpaceEstimator,
+        liveness: Liveness,
     ) -> Self {
         let capacity = log.config.in_flight_bytes.clamp(1, u32::MAX as usize);
         Self {
@@ -153,6 +155,7 @@ impl Range {
                 raft,
                 log,
                 estimator,
+                liveness,
                 state,
                 leadership: watch::Sender::default(),
                 free_capacity: Arc::new(Semaphore::new(capacity)),
@@ -173,6 +176,15 @@ impl Range {
 
     pub(super) fn state(&self) -> &ReplicaState {
         &self.inner.state
+    }
+
+    pub(super) fn liveness(&self) -> &Liveness {
+        &self.inner.liveness
+    }
+
+    /// The time limits on other members.
+    pub fn timing(&self) -> Timing {
+        self.inner.log.config.timing()
     }
 
     pub(super) fn publish(&self, now: Leadership) {
@@ -431,7 +443,12 @@ impl Range {
     pub(crate) async fn read_index(&self) -> Result<LogIndex, ProposeError> {
         let inner = &self.inner;
         inner.check_leads()?;
-        match inner.raft.ensure_linearizable(ReadPolicy::ReadIndex).await {
+        let confirmed = tokio::select! {
+            biased;
+            confirmed = inner.raft.ensure_linearizable(ReadPolicy::ReadIndex) => confirmed,
+            () = inner.liveness.until(|| inner.lacks_quorum()) => return Err(inner.not_leader(None)),
+        };
+        match confirmed {
             Ok(read) => Ok(LogIndex(read.index())),
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => Err(inner.not_leader(to.leader_id)),
             Err(RaftError::APIError(_)) => Err(inner.not_leader(None)),
@@ -450,17 +467,28 @@ impl Inner {
         }
     }
 
-    /// Returns this node's leadership of the range. Fails if another node leads, no leader is known, or the replica had
-    /// a fatal error.
+    /// Returns this node's leadership of the range. Fails if another node leads, no leader is known, too many voters
+    /// are down, or the replica had a fatal error.
     fn check_leads(&self) -> Result<Leadership, ProposeError> {
         if let Some(why) = &*self.state.fatal.borrow() {
             return Err(ProposeError::Fatal(why.to_string()));
         }
         let now = *self.leadership.borrow();
-        if now.leader != Some(*self.raft.node_id()) {
+        if now.leader != Some(*self.raft.node_id()) || self.lacks_quorum() {
             return Err(self.not_leader(now.leader));
         }
         Ok(now)
+    }
+
+    fn lacks_quorum(&self) -> bool {
+        let unresponsive = self.liveness.unresponsive();
+        let missing = || {
+            self.raft
+                .voter_ids()
+                .filter(|voter| unresponsive.contains(voter))
+                .count()
+        };
+        !unresponsive.is_empty() && missing() * 2 >= self.raft.voter_ids().count()
     }
 
     fn is_sole_voter(&self) -> bool {
@@ -479,7 +507,7 @@ impl Inner {
         // Wait for capacity only while the range is not stalled. A stalled range, which applies no entries, refuses new
         // commands at once, because waiting commands would hold memory that other ranges need.
         while self.stalled_at.load(Relaxed) != before {
-            match timeout(STALL_TIMEOUT, &mut permit).await {
+            match timeout(self.log.config.timing().synced_response(), &mut permit).await {
                 Ok(Ok(permit)) => return Ok(permit),
                 Ok(Err(_)) => return Err(ProposeError::Fatal("the range is stopping".into())),
                 Err(_) => {

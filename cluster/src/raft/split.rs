@@ -7,7 +7,6 @@
 use super::host::RangeHost;
 use super::state_machine::encode_marker;
 use super::store::durable;
-use super::succession::ElectionOrder;
 use super::synthetic::elect_above;
 use super::{SnapshotMeta, StoredMembership, to_raft};
 use catalog_state::SKIPPED_TERMS;
@@ -49,13 +48,12 @@ pub(super) async fn inherit_term(group: &GroupLog, checkpoint: &SnapshotMeta) ->
 }
 
 impl RangeHost {
-    /// Starts an election in a range without a leader at once, instead of waiting for the election timeout. Returns
-    /// when the range has a leader, or at the latest after one lease duration. From then on, openraft's own election
-    /// timer takes over.
+    /// Stands for election in a range without a leader at once, instead of waiting for this node's turn.
     pub async fn elect(&self, range: RangeId) {
         if let Some(range) = self.range(range) {
+            let pre_vote = true;
             // The error is ignored: it means that the range is stopping, and needs no leader.
-            let _ = self.campaign(&range, ElectionOrder::ALONE).await;
+            let _ = range.raft().trigger().elect(pre_vote).await;
         }
     }
 

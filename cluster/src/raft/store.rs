@@ -185,6 +185,17 @@ impl RaftLogStorage<Types> for LogStore {
             node: vote.leader_id.voted_for,
             committed: vote.committed,
         };
+        // Raft's safety needs only the term and the candidate on the disk. Not waiting for the note that the candidate
+        // has won saves two of an election's five syncs. If that write fails, the log stops the node.
+        if self.group.state().vote
+            == Some(wal::Vote {
+                committed: false,
+                ..vote
+            })
+        {
+            self.group.save_vote(vote, Box::new(drop));
+            return Ok(());
+        }
         durable(|done| {
             self.group.save_vote(vote, done);
             Ok(())

@@ -25,7 +25,8 @@ const NO_MEMBER: NodeId = NodeId(0);
 /// To do so, it forges a message in which that leader transfers its leadership to itself.
 ///
 /// This relies on how openraft handles a transfer on a node that is not its target: the node only ends the lease, and
-/// only if its vote is still `vote`. Raft's safety does not depend on leases.
+/// only if its vote is still `vote`. The lease stays ended for the rest of the term. Raft's safety does not depend on
+/// leases.
 ///
 /// Tests: `a_leader_whose_process_ended_is_not_waited_for`, `one_follower_cannot_depose_a_live_leader`.
 pub(super) async fn end_lease(raft: &Raft, vote: Vote) -> Result<(), Fatal<Types>> {
@@ -34,15 +35,13 @@ pub(super) async fn end_lease(raft: &Raft, vote: Vote) -> Result<(), Fatal<Types
     raft.handle_transfer_leader(transfer).await.map(drop)
 }
 
-/// Resigns as leader of `term`, and logs `reason`. Does nothing if this node no longer leads in that term.
+/// Resigns as leader of `term`. Does nothing if this node no longer leads in that term.
 ///
-/// This is the way out of two states in which a leader accepts no commands: after a failed leader transfer, and after
-/// it has lost its quorum. openraft has no call to leave them, so they would last until a timeout or until the leader
-/// is deposed.
+/// After a failed leader transfer, a leader accepts no commands. openraft has no call to leave that state, so it would
+/// last for an election timeout.
 ///
-/// Tests: `writes_continue_after_a_failed_leader_transfer`,
-/// `a_leader_without_a_quorum_stands_again_when_a_voter_returns`.
-pub(super) async fn resign(raft: &Raft, term: u64, reason: &str) -> Result<(), Fatal<Types>> {
+/// Test: `writes_continue_after_a_failed_leader_transfer`.
+pub(super) async fn resign(raft: &Raft, term: u64) -> Result<(), Fatal<Types>> {
     let me = *raft.node_id();
     let leads = move |state: &RaftState<Types>| {
         let leader = state.vote_ref().leader_id;
@@ -51,7 +50,10 @@ pub(super) async fn resign(raft: &Raft, term: u64, reason: &str) -> Result<(), F
     if !raft.with_raft_state(leads).await? {
         return Ok(());
     }
-    tracing::warn!(term, "{reason}: this node resigns and a new election starts");
+    tracing::warn!(
+        term,
+        "leader transfer failed: this node resigns and a new election starts"
+    );
     skip_to_term(raft, term + 1).await
 }
 

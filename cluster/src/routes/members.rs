@@ -14,9 +14,8 @@ pub struct MemberStatus {
     pub unreachable: BTreeSet<NodeId>,
     /// The other members that have the current catalog, but have not opened their client ports.
     pub starting: BTreeSet<NodeId>,
-    /// Members that this node can't call now, neither directly nor through another member. A member appears here some
-    /// seconds before it counts as `unreachable`.
-    pub cut_off: BTreeSet<NodeId>,
+    /// The members that are [down](crate::liveness). The ranges that they led count as having no leader.
+    pub down: BTreeSet<NodeId>,
     /// The links between live members on which direct calls fail. A third member relays the calls instead.
     pub broken_links: BTreeSet<BrokenLink>,
     /// For each range, the voters that are close to the end of its log, as its leader reports them. `None` if this node

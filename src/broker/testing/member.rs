@@ -151,6 +151,7 @@ impl TestMember {
     pub async fn stop(&mut self) {
         drop(self.serving.take());
         self.broker.stop();
+        self.broker.forward().stop();
         self.host.shutdown().await;
     }
 }

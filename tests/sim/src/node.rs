@@ -205,6 +205,7 @@ impl Beginning {
             transport: Transport::Simulated(Arc::new(self.line.clone())),
             seeds: (0..seeds).map(address_of).collect(),
             own_addresses: Vec::new(),
+            timing: Default::default(),
             announcement: ReportedAddresses {
                 kafka: self.kafka.clone(),
                 ..ReportedAddresses::default()

@@ -1,7 +1,6 @@
 //! Fetches the record data that a snapshot leaves out. Any member that has the data can serve it.
 
 use super::super::checkpoint::ReplicaState;
-use super::super::down::DownMembers;
 use super::super::{LogId, SnapshotMeta, Vote, vote};
 use super::{FetchThrottle, MAX_MESSAGE, convert};
 use crate::peer::{Class, PeerError, Peers};
@@ -19,8 +18,6 @@ use storage::wal::{self, Wal};
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 
-/// How long a member may take to return one chunk of a snapshot's records.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The first and the longest pause after all members have failed to deliver a chunk of a snapshot's records.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 
@@ -30,7 +27,6 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::fro
 pub(in crate::raft) struct Fetcher {
     range: RangeId,
     peers: Option<Peers>,
-    down: Arc<DownMembers>,
     throttle: Arc<FetchThrottle>,
     wal: Arc<Wal>,
     state: Arc<ReplicaState>,
@@ -54,7 +50,6 @@ impl Fetcher {
     pub fn new(
         range: RangeId,
         peers: Option<Peers>,
-        down: Arc<DownMembers>,
         throttle: Arc<FetchThrottle>,
         wal: Arc<Wal>,
         state: Arc<ReplicaState>,
@@ -62,7 +57,6 @@ impl Fetcher {
         Self {
             range,
             peers,
-            down,
             throttle,
             wal,
             state,
@@ -118,13 +112,12 @@ impl Fetcher {
         let has_alternative = self.failures + 1 < self.members.len();
         let response = tokio::select! {
             biased;
-            () = self.down.until_down(node), if has_alternative => {
+            () = peers.liveness().until_down(node), if has_alternative => {
                 return Err(PeerError::Unreachable("it is down".into()));
             }
-            response = timeout(RESPONSE_TIMEOUT, client.fetch(request)) => response,
+            response = timeout(peers.timing().bulk_response(), client.fetch(request)) => response,
         };
-        let response =
-            response.map_err(|_| PeerError::Unreachable(format!("no response in {RESPONSE_TIMEOUT:?}")))??;
+        let response = response.map_err(|_| PeerError::Unreachable("no response in time".into()))??;
         Ok(response.into_inner().data)
     }
 

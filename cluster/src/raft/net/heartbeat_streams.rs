@@ -21,8 +21,6 @@ use tokio_util::sync::CancellationToken;
 
 /// The most heartbeats that may wait to be sent to a member, and the most that the member handles at once.
 pub(super) const MAX_HEARTBEATS: usize = 4096;
-/// A stream ends after this time without a response: it is unused, or its connection is dead.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause after a stream has ended, before the next one opens.
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
 
@@ -98,12 +96,14 @@ impl HeartbeatStreams {
             NumberedHeartbeat { number, request }
         });
 
+        // A stream without responses is unused, or its connection is dead.
+        let limit = peers.timing().response();
         let silent = |_| unreachable("no response");
         let mut client = RaftClient::new(peers.channel(to, Class::Urgent)?);
-        let opened = timeout(IDLE_TIMEOUT, client.heartbeat_stream(heartbeats)).await;
+        let opened = timeout(limit, client.heartbeat_stream(heartbeats)).await;
         let mut responses = opened.map_err(silent)??.into_inner();
         self.queues.lock().insert(to, Some(queue));
-        while let Some(response) = timeout(IDLE_TIMEOUT, responses.message()).await.map_err(silent)?? {
+        while let Some(response) = timeout(limit, responses.message()).await.map_err(silent)?? {
             if let Some(waiter) = in_flight.lock().remove(&response.number) {
                 // Sending fails if the heartbeat's caller has stopped waiting. The response is then not needed.
                 let _ = waiter.send(response.response.ok_or(PeerError::Unreachable(response.error)));

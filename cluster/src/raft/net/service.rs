@@ -195,8 +195,8 @@ impl RaftRpc for Service {
 
     async fn pre_vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteResponse>, Status> {
         let request = request.into_inner();
-        let raft = replica(&self.host, request.range)?;
-        let response = raft.pre_vote(convert::vote_request_from(request)?).await;
+        let range = running(&self.host, request.range)?;
+        let response = range.pre_vote(convert::vote_request_from(request)?).await;
         Ok(Response::new(convert::vote_response_to(&response.map_err(stopped)?)))
     }
 

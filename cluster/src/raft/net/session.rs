@@ -4,6 +4,7 @@
 use super::super::Types;
 use super::{convert, invalid_message, unreachable};
 use crate::peer::{PeerChannel, PeerError};
+use crate::timing::Timing;
 use futures::stream::{self, Stream, StreamExt, TryStreamExt};
 use openraft::base::BoxStream;
 use openraft::errors::{NetworkError, RPCError};
@@ -24,14 +25,10 @@ use tonic::Streaming;
 const WINDOW_BYTES: usize = 8 << 20;
 /// The most requests that one session has in flight.
 const MAX_IN_FLIGHT: usize = 64;
-/// Time limit for opening a replication session to a follower.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
-/// A session ends if requests are in flight and the follower sends no response for this time. The time is long compared
-/// to the sync of a slow disk, and to the transfer of a large entry on a slow link.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Session<S> {
     range: RangeId,
+    timing: Timing,
     /// The index up to which the leader must purge its log, even if a follower still needs the entries. The session
     /// ends if its follower lacks any of them, and the follower then gets a snapshot.
     floor: watch::Receiver<u64>,
@@ -58,6 +55,7 @@ struct Session<S> {
 pub(super) fn open<'s, S>(
     mut client: RaftClient<PeerChannel>,
     range: RangeId,
+    timing: Timing,
     floor: watch::Receiver<u64>,
     mut input: S,
 ) -> BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>
@@ -73,10 +71,11 @@ where
         let in_flight = VecDeque::from([size(&first)]);
         let (out, requests) = mpsc::channel(1);
         let requests = stream::once(ready(first)).chain(ReceiverStream::new(requests));
-        let opened = timeout(OPEN_TIMEOUT, client.append_stream(requests)).await;
-        let opened = opened.map_err(|_| silent(OPEN_TIMEOUT))?.map_err(unreachable)?;
+        let opened = timeout(timing.response(), client.append_stream(requests)).await;
+        let opened = opened.map_err(|_| silent(timing.response()))?.map_err(unreachable)?;
         let session = Session {
             range,
+            timing,
             floor,
             match_index,
             input: Some(input),
@@ -104,6 +103,7 @@ where
     async fn next(&mut self) -> Result<Option<AppendResult<Types>>, RPCError<Types>> {
         let Self {
             range,
+            timing,
             floor,
             match_index,
             input,
@@ -160,8 +160,8 @@ where
                     // backoff, during which the follower would fall further behind.
                     return Err(NetworkError::new(&PeerError::Unreachable(why.into())).into());
                 }
-                () = sleep_until(*last_response + RESPONSE_TIMEOUT), if !in_flight.is_empty() => {
-                    return Err(silent(RESPONSE_TIMEOUT));
+                () = sleep_until(*last_response + timing.bulk_response()), if !in_flight.is_empty() => {
+                    return Err(silent(timing.bulk_response()));
                 }
             }
         }
@@ -215,7 +215,13 @@ mod tests {
             request()
         });
         let (raise_floor, floor) = watch::channel(0);
-        let mut responses = open(client, RangeId(1), floor, input.take(2).chain(stream::pending()));
+        let mut responses = open(
+            client,
+            RangeId(1),
+            peers.timing(),
+            floor,
+            input.take(2).chain(stream::pending()),
+        );
         assert!(matches!(responses.next().await, Some(Ok(_))));
         assert_eq!(taken.load(Ordering::Relaxed), 1);
         raise_floor.send_replace(u64::MAX);

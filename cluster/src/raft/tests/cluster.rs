@@ -127,6 +127,7 @@ pub(crate) struct RaftCluster {
 pub(crate) fn config() -> HostConfig {
     HostConfig {
         checkpoint_interval: Duration::from_secs(1),
+        lease: crate::timing::Timing::SHORT_LEASE,
         ..small()
     }
 }
@@ -219,7 +220,8 @@ impl RaftCluster {
             transport.clone(),
             node_status.subscribe(),
             member.addresses.subscribe(),
-        );
+        )
+        .with_timing(self.config.timing());
         let files = member.files.for_process();
         let host = RangeHost::open_with_peers(files, Path::new("/wal"), id, self.config.clone(), Some(peers.clone()))
             .await

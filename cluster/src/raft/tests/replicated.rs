@@ -202,7 +202,10 @@ async fn the_records_of_a_snapshot_are_not_requested_from_a_member_that_is_down(
     until("member 2 has all commands", || has_all(2)).await;
     cluster.around(3, Way::Cut);
     cluster.start(3, Start::Restart).await;
-    cluster.host(3).member_is_down(NodeId(1)).await;
+    cluster
+        .host(3)
+        .liveness()
+        .observe(NodeId(1), crate::liveness::Evidence::ProcessEnded);
     cluster.around(3, Way::Open);
     let requested = |id| cluster.history(id).saved.lock().requested_chunks;
     until("member 3 fetches", || requested(2) > 0).await;
