@@ -88,11 +88,6 @@ impl Leases {
         self.timing.lease()
     }
 
-    /// The longest time from abandoning a forwarded change until its receiver is certain to refuse the change.
-    pub fn longest_fence(&self) -> Duration {
-        self.timing.ticket_validity()
-    }
-
     /// A channel that signals when this node has acquired a lease. A caller for which [`Self::ticket`] returned `None`
     /// should then try again.
     pub(crate) fn acquired(&self) -> watch::Receiver<()> {

@@ -95,6 +95,12 @@ impl Timing {
         self.ticket_validity() + 3 * Self::SLOWEST_WRITE
     }
 
+    /// The limit on a whole request of a client, which may wait for a leader and then for a commit. It is no shorter
+    /// than the usual request timeout of Kafka's clients.
+    pub fn request(self) -> Duration {
+        Duration::from_secs(30).max(self.failover() + self.synced_response())
+    }
+
     /// The range from which Raft draws its election timeout. A follower whose leader is alive but sends no heartbeats
     /// waits for the end of this range, and then for the drawn time.
     pub(crate) fn election_timeout(self) -> Range<Duration> {
@@ -118,6 +124,7 @@ mod tests {
                 timing.synced_response(),
                 timing.election_timeout().end,
                 timing.failover(),
+                timing.request(),
             ];
             assert!(limits.is_sorted(), "{limits:?}");
             assert!(timing.lease() * 3 / 5 + timing.renewal_interval() < timing.lease());

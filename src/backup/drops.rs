@@ -16,7 +16,6 @@ use crate::generated::{
     CloseRequest, CloseResponse, ClosedTopic, Manifest, PartitionAddress, QueueStart, SavedReader,
     TopicCommittedOffsets, Uploaded,
 };
-use crate::peers::SILENCE_TIMEOUT;
 use crate::restore_point::RestorePoint;
 use crate::{Backup, declarations};
 use bytes::Bytes;
@@ -186,7 +185,7 @@ impl Backup {
             return Ok(());
         }
         within(
-            SILENCE_TIMEOUT,
+            self.broker.timing().synced_response(),
             "the deletion of a dropped topic",
             self.broker.backup.release(topics),
         )
@@ -198,7 +197,8 @@ impl Backup {
     pub(crate) async fn close_topics(&self, request: CloseRequest) -> Result<CloseResponse> {
         let topics = request.topics.into_iter().map(TopicId).collect();
         let led_range = self.confirm_leadership(RangeId(request.range)).await?;
-        within(SILENCE_TIMEOUT, "a range", led_range.close_topics(&topics)).await?;
+        let limit = self.broker.timing().synced_response();
+        within(limit, "a range", led_range.close_topics(&topics)).await?;
         let found = led_range
             .final_offsets(&topics)
             .ok_or_else(|| BackupError::unavailable("a dropped topic was deleted"))?;

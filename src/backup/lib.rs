@@ -61,8 +61,6 @@ use std::time::Duration;
 use storage::ids::SYSTEM_RANGE;
 use tokio::time::{sleep, timeout};
 
-/// How long [`Backup::save`] waits for a complete restore point.
-const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause before a step that failed is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
@@ -132,7 +130,7 @@ impl Backup {
         let request = SaveRequest {
             overwrites: if_diverged == IfDiverged::Overwrite,
         };
-        self.save_within(SAVE_TIMEOUT, request).await
+        self.save_within(self.broker.timing().request(), request).await
     }
 
     async fn save_within(&self, limit: Duration, request: SaveRequest) -> Result<i64> {

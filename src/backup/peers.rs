@@ -24,8 +24,6 @@ use tokio::time::timeout;
 
 /// A member that is working on a request sends a keep-alive at this interval.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
-/// A request of the backup fails if the member or range that handles it sends nothing for this long.
-pub(crate) const SILENCE_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a request waits for its range to elect a leader. It is short, because the whole backup round waits
 /// meanwhile.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
@@ -54,7 +52,7 @@ impl Backup {
 
     pub(crate) async fn confirm_leadership(&self, range: RangeId) -> Result<LedRange> {
         within(
-            SILENCE_TIMEOUT,
+            self.broker.timing().synced_response(),
             &format!("range {range}"),
             self.broker.backup.led_range(range),
         )
@@ -78,10 +76,11 @@ impl Backup {
     async fn call_remote(&self, node: NodeId, request: Kind) -> Result<Bytes> {
         let member = self.name_of(node);
         let request = Request::Backup(BackupRequest { kind: Some(request) }.encode_to_vec().into());
+        let silence = self.broker.timing().response();
         let sent = self.broker.forward().request_stream(node, request, REQUEST_TIMEOUT);
-        let mut parts = within(SILENCE_TIMEOUT, &member, sent).await?;
+        let mut parts = within(silence, &member, sent).await?;
         let mut response = Bytes::new();
-        while let Some(Part::Backup(part)) = within(SILENCE_TIMEOUT, &member, parts.next()).await? {
+        while let Some(Part::Backup(part)) = within(silence, &member, parts.next()).await? {
             response = part;
         }
         if response.is_empty() {

@@ -26,7 +26,6 @@ use cluster::catalog::{BackupCommand, Restore, RestoreReport, RestoreSpec, Saved
 use futures::FutureExt;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::time::sleep;
 use uuid::Uuid;
 
@@ -36,8 +35,6 @@ const TERM_MARGIN: u64 = 1000;
 /// How many producer ids a restore skips after the last one saved in the backup. The original store may have issued
 /// more ids after its last manifest, and they must not be issued again.
 const PRODUCER_ID_MARGIN: i64 = 1 << 24;
-/// If a restore's catalog command has no result after this time, it is proposed again.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What to restore.
 #[derive(Clone, Debug, Default)]
@@ -158,7 +155,9 @@ impl Backup {
 
     async fn propose_step(&self, command: BackupCommand) -> Result<()> {
         let proposed = self.broker.catalog().propose(command.into());
-        within(COMMAND_TIMEOUT, "the catalog", proposed).await.map(drop)
+        within(self.broker.timing().failover(), "the catalog", proposed)
+            .await
+            .map(drop)
     }
 
     /// Repeats a step of a restore while it fails with a transient error. It has no time limit: the caller drops this

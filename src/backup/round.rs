@@ -24,7 +24,6 @@ use crate::generated::{
     Lags, Manifest, PartitionAddress, PartitionLag, PartitionUpdate, ReaderQuery, UploadMode, UploadRequest,
     UploadTask, Uploaded,
 };
-use crate::peers::SILENCE_TIMEOUT;
 use crate::restore_point::{RestorePoint, SavedPartition};
 use crate::{Backup, blocking, declarations};
 use bytes::Bytes;
@@ -194,7 +193,8 @@ pub(crate) fn topics_to_save(catalog: &CatalogState) -> Topics {
 /// leads the catalog.
 pub(crate) async fn current_catalog(backup: &Backup) -> Result<Arc<CatalogState>> {
     let catalog = backup.broker.catalog();
-    within(SILENCE_TIMEOUT, "the catalog", catalog.confirm_leadership()).await?;
+    let limit = catalog.timing().synced_response();
+    within(limit, "the catalog", catalog.confirm_leadership()).await?;
     Ok(catalog.view())
 }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 /// The backup is late after this many rounds without a complete restore point.
 const LATE_ROUNDS: u64 = 12;
+/// The limit on work that may be skipped: the status in a health report, and the note of a restore point.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// A new backup leader has this many milliseconds for its first backup round before the status may report the backup as
 /// late. An idle store writes no manifests, so its backup looks outdated until that round ends. A failed round ends
@@ -29,16 +30,18 @@ impl Backup {
     /// # Errors
     /// The catalog's leader does not respond within two seconds.
     pub async fn status(&self) -> Result<Status> {
-        self.query_status(StatusQuery { has_topics: false }).await
+        self.query_status(StatusQuery { has_topics: false }, STATUS_TIMEOUT)
+            .await
     }
 
-    /// Like [`Self::status`], but the result also includes the names of topics.
+    /// Like [`Self::status`], but waits for a paused leader, and the result also includes the names of topics.
     pub async fn status_with_topics(&self) -> Result<Status> {
-        self.query_status(StatusQuery { has_topics: true }).await
+        let limit = self.broker.timing().response();
+        self.query_status(StatusQuery { has_topics: true }, limit).await
     }
 
-    async fn query_status(&self, query: StatusQuery) -> Result<Status> {
-        within(STATUS_TIMEOUT, "the catalog's leader", self.call_backup_leader(query)).await
+    async fn query_status(&self, query: StatusQuery, limit: Duration) -> Result<Status> {
+        within(limit, "the catalog's leader", self.call_backup_leader(query)).await
     }
 
     /// The status on this member. It is empty unless the member leads the catalog, or has just lost that leadership.

@@ -28,10 +28,6 @@ use tokio::time::{Instant, sleep_until, timeout};
 /// before it returns.
 pub type LiveMembers = Arc<dyn Fn() -> BTreeSet<NodeId> + Send + Sync>;
 
-/// How long a declaration waits for the other members to apply it, and for its partitions to get leaders. This leaves
-/// time for an election, which takes about a second.
-const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
-
 /// What all members should know before a declaration returns: the catalog up to a log index, and the partition leaders
 /// of some topics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -69,6 +65,7 @@ pub struct Declarations {
     routes: Routes,
     forward: Forward,
     live: LiveMembers,
+    range_wait: Duration,
 }
 
 impl Declarations {
@@ -79,6 +76,7 @@ impl Declarations {
             routes: parts.routes.clone(),
             forward: parts.forward.clone(),
             live: parts.live_members.clone(),
+            range_wait: parts.config.range_wait,
         }
     }
 
@@ -138,9 +136,11 @@ impl Declarations {
         }
     }
 
-    /// Waits until every live member knows the declaration. Waits at most `MEMBER_TIMEOUT`.
+    /// Waits until every live member knows the declaration. Gives up on a member whose lease expires, or that takes
+    /// too long.
     pub async fn wait_for_members(&self, declared: DeclarationTarget) {
         let others = (self.live)();
+        let limit = self.forward.timing().synced_response() + self.range_wait;
         let leases_expired = Instant::now() + READ_LEASE;
         let DeclarationTarget { index, topics } = &declared;
         let requests = others.into_iter().filter(|node| *node != self.node).map(|node| {
@@ -149,7 +149,7 @@ impl Declarations {
                 topics: topics.iter().map(|topic| topic.0).collect(),
             });
             async move {
-                match self.forward.request(node, request, MEMBER_TIMEOUT).await {
+                match self.forward.request(node, request, limit).await {
                     Ok(Part::Known(true)) => return,
                     Ok(_) => tracing::info!(%node, ?index, "a member has not applied a declaration yet"),
                     Err(error) => tracing::info!(%node, ?index, %error, "a member may lack a declaration"),
@@ -166,11 +166,14 @@ impl Declarations {
     }
 
     /// Waits until this node has applied the declaration, and knows a leader for each partition of the declared topics.
-    /// Returns `false` if that takes longer than [`MEMBER_TIMEOUT`].
+    /// Returns `false` if that takes too long.
     pub(super) async fn wait_until_applied(&self, declared: DeclarationTarget) -> bool {
         let DeclarationTarget { index, topics } = declared;
+        let limit = self.forward.timing().synced_response();
+        if timeout(limit, self.catalog.wait_applied(index)).await.is_err() {
+            return false;
+        }
         let known = async {
-            self.catalog.wait_applied(index).await;
             let mut leaders = self.routes.changed();
             let mut versions = self.catalog.changed();
             loop {
@@ -185,7 +188,7 @@ impl Declarations {
                 }
             }
         };
-        timeout(MEMBER_TIMEOUT, known).await.unwrap_or(false)
+        timeout(self.range_wait, known).await.unwrap_or(false)
     }
 
     /// Whether each partition of the topics has a known leader. If this node is the leader, it must also be ready to

@@ -46,8 +46,6 @@ pub(crate) const MAX_LAG: Duration = Duration::from_millis(50);
 /// After a follower's replica has fallen behind, reads go to the leader for at least this long. Without this pause,
 /// every read would first wait in vain for a follower with a slow disk.
 const LAG_PAUSE: Duration = Duration::from_millis(250);
-/// How long a follower waits for the leader to respond to a query for its commit indexes.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What a follower knows about its replica of a range. The state is dropped with the replica.
 #[derive(Default)]
@@ -133,17 +131,14 @@ impl FollowerReads {
             return self.commits(&query).await;
         }
         let sent = Instant::now();
+        let limit = self.forward.timing().response();
         let expiry = self.forward.leases().expiry(leader);
-        match self
-            .forward
-            .request(leader, Request::Commits(query), RESPONSE_TIMEOUT)
-            .await
-        {
+        match self.forward.request(leader, Request::Commits(query), limit).await {
             Ok(Part::Commits(response)) => return response.commits,
             Ok(_) => tracing::warn!(%leader, "another member's response can't be read"),
             Err(error) => tracing::debug!(%leader, %error, "a request for commits failed"),
         }
-        if expiry.is_cancelled() || sent.elapsed() >= RESPONSE_TIMEOUT {
+        if expiry.is_cancelled() || sent.elapsed() >= limit {
             self.remote.note_silent(leader);
         }
         Vec::new()

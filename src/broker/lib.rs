@@ -55,6 +55,7 @@ use cluster::catalog::Catalog;
 use cluster::forward::Forward;
 use cluster::raft::ProposeError;
 use cluster::routes::Routes;
+use cluster::timing::Timing;
 use machine::MachineParts;
 use maintenance::compaction::Compactor;
 use maintenance::repair::Repairer;
@@ -291,6 +292,9 @@ pub enum DeleteError {
 #[derive(Clone, Debug)]
 pub struct BrokerConfig {
     /// How long a request waits for a range that is starting or electing a leader. Default 3 s.
+    ///
+    /// This limits one attempt, which the client or the caller then repeats. It is shorter than a failover, because the
+    /// wait also delays the connection's requests for healthy ranges.
     pub range_wait: Duration,
     /// Interval between retention runs. Default 30 s.
     pub retention_interval: Duration,
@@ -513,6 +517,11 @@ impl Broker {
     /// The leader of each range, on this node and on others.
     pub fn routes(&self) -> &Routes {
         &self.parts.routes
+    }
+
+    /// The time limits on other members.
+    pub fn timing(&self) -> Timing {
+        self.parts.forward.timing()
     }
 
     /// Forwards requests to other members.

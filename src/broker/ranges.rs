@@ -23,9 +23,6 @@ use storage::planted::{self, Bug};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// How long a deletion waits for its commit, on top of the wait for a leader.
-const DELETE_TIMEOUT: Duration = Duration::from_secs(5);
-
 pub(super) struct LocalRange {
     pub(super) range: Range,
     leadership: watch::Receiver<Leadership>,
@@ -222,9 +219,10 @@ impl Ranges {
         self.remote_range_leader(self.current(PartitionId { topic: topic.id, index }).unwrap_or(known))
     }
 
-    /// After this node gives up on a forwarded command, the leader may still accept the command for at most this long.
-    pub fn longest_fence(&self) -> Duration {
-        self.forward.leases().longest_fence()
+    /// The time limit of one attempt to find a range's leader and commit a command. Without a quorum, a command neither
+    /// succeeds nor fails.
+    pub(super) fn commit_limit(&self) -> Duration {
+        self.wait + self.forward.timing().synced_response()
     }
 
     fn remote_range_leader(&self, range: RangeId) -> Option<NodeId> {
@@ -299,7 +297,7 @@ impl Ranges {
     /// Proposes a deletion, which is safe to repeat. It times out, so that a range that can't commit does not delay
     /// deletions in other ranges.
     async fn delete(&self, id: RangeId, command: RangeCommand) -> Result<Applied, ProposeError> {
-        let response = timeout(self.wait + DELETE_TIMEOUT, self.propose_at(id, command)).await;
+        let response = timeout(self.commit_limit(), self.propose_at(id, command)).await;
         response.unwrap_or(Err(ProposeError::Unknown("no majority of the range responded in time")))
     }
 

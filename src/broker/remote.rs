@@ -43,11 +43,6 @@ use std::time::Duration;
 use storage::ids::{NodeId, PartitionId, RangeId};
 use tokio::time::Instant;
 
-/// The timeout of a request that does not wait for new records. It is long, because the other member may have to search
-/// a log on its disk for a timestamp.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout of a remote fetch is the time that it may wait for records, plus this margin.
-const FETCH_GRACE: Duration = Duration::from_secs(5);
 /// After a member has failed to respond ([`RemoteReader::note_silent`]), reads from it fail immediately for this long.
 const SILENT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -158,6 +153,12 @@ impl RemoteReader {
         self.silent.lock().insert(node, Instant::now());
     }
 
+    /// The time limit of a request that does not wait for new records. It is long, because the other member may have to
+    /// search a log on its disk for a timestamp.
+    fn response_limit(&self) -> Duration {
+        self.forward.timing().bulk_response()
+    }
+
     fn is_silent(&self, node: NodeId) -> bool {
         let mut silent = self.silent.lock();
         silent.retain(|_, at| at.elapsed() < SILENT_PAUSE);
@@ -181,7 +182,7 @@ impl RemoteReader {
             return Err(ForwardError::NotSent(format!("node {node} is silent")));
         }
         let count = requested.parts.len();
-        let within = requested.wait.saturating_add(FETCH_GRACE);
+        let within = requested.wait.saturating_add(self.forward.timing().synced_response());
         let fetch = RecordFetch {
             session: session.map(RemoteSession::encode),
             ..requested.into()
@@ -203,7 +204,7 @@ impl RemoteReader {
         request: Request,
         count: usize,
     ) -> Vec<Result<T, AccessError>> {
-        match self.forward.request(node, request, RESPONSE_TIMEOUT).await {
+        match self.forward.request(node, request, self.response_limit()).await {
             Ok(Part::Partitions(responses)) if responses.partitions.len() == count => {
                 return responses.partitions.into_iter().map(messages::decode).collect();
             }
@@ -282,7 +283,7 @@ impl RemoteReader {
     pub(super) async fn expired_ends(&self, node: NodeId, partitions: &[PartitionId]) -> Option<Vec<Offset>> {
         let (topics, indexes) = to_columns(partitions);
         let request = Request::Compaction(CompactionQuery { topics, indexes });
-        match self.forward.request(node, request, RESPONSE_TIMEOUT).await {
+        match self.forward.request(node, request, self.response_limit()).await {
             Ok(Part::Compacted(ends)) if ends.offsets.len() == partitions.len() => {
                 Some(ends.offsets.into_iter().map(Offset).collect())
             }
@@ -298,7 +299,7 @@ impl RemoteReader {
         let range = RangeId(query.range);
         match self
             .forward
-            .request(node, Request::CommittedOffsets(query), RESPONSE_TIMEOUT)
+            .request(node, Request::CommittedOffsets(query), self.response_limit())
             .await
         {
             Ok(Part::CommittedOffsets(list)) => return Ok(list.rows),

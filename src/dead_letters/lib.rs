@@ -29,9 +29,6 @@ const READ_BYTES: usize = 1 << 20;
 /// The maximum number of partitions whose dead letters are written concurrently.
 const PARALLEL_PARTITIONS: usize = 16;
 
-/// How long one attempt to write a partition's dead letters may take.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
-
 /// How long the writer pauses before it retries, if it has made no progress in any partition.
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -83,7 +80,7 @@ impl DeadLetterWriter {
     /// Tries once to write a queue partition's pending dead letters, and to archive the original records. Logs any
     /// error. Returns the number of archived records.
     async fn attempt(&self, target: QueuePartition, log: &RateLimitedLog) -> i64 {
-        let result = timeout(ATTEMPT_TIMEOUT, self.archive(target)).await;
+        let result = timeout(self.broker.timing().failover(), self.archive(target)).await;
         result
             .unwrap_or_else(|_| Err(QueueError::Unknown.into()))
             .unwrap_or_else(|error| {

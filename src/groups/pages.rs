@@ -10,7 +10,6 @@ use super::consumer_protocol;
 use super::coordinator::Coordinator;
 use super::list::{ListedGroup, PAGE_GROUPS};
 use super::placement::reader_name;
-use super::remote::RESPONSE_TIMEOUT;
 use super::remote::{decode_scope, encode_scope};
 use super::results::GroupError;
 use broker::CommittedOffset;
@@ -66,7 +65,7 @@ impl GroupPages<'_> {
     async fn remote_page(&self, node: NodeId) -> Result<GroupPage, GroupError> {
         let forward = self.groups.broker.forward();
         let request = Request::Groups(self.query.clone());
-        let response = forward.request(node, request, RESPONSE_TIMEOUT).await;
+        let response = forward.request(node, request, forward.timing().bulk_response()).await;
         if let Ok(Part::Groups(page)) = response {
             return Ok(page);
         }

@@ -11,12 +11,8 @@ use super::results::{GroupDescription, GroupError, GroupState};
 use cluster::catalog::Scope;
 use cluster::forward::{ForwardEndpoint, HandlerError};
 use proto::{GroupQuery, GroupResponse, peer_request::Request, peer_response::Part};
-use std::time::Duration;
 use storage::ids::DatabaseId;
 use storage::ids::NamespaceId;
-
-/// How long to wait for the response of a coordinator on another node.
-pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Coordinator {
     /// [`Coordinator::describe`] for a group on any coordinator.
@@ -28,7 +24,8 @@ impl Coordinator {
             group: address.group.to_string(),
             group_scope: Some(encode_scope(address.group_scope)),
         });
-        let response = self.broker.forward().request(node, query, RESPONSE_TIMEOUT).await;
+        let limit = self.broker.timing().synced_response();
+        let response = self.broker.forward().request(node, query, limit).await;
         if let Ok(Part::Group(response)) = response {
             return Ok(response.description.map(decode));
         }

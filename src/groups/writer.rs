@@ -20,9 +20,6 @@ use storage::planted::{self, Bug};
 use storage::tasks;
 use tokio::sync::watch;
 
-/// How long a response waits for the group's changes to be stored. The limit is needed because a write neither succeeds
-/// nor fails while there is no quorum.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause before a failed write is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -95,7 +92,11 @@ impl GroupWrite {
 
 /// A handle for waiting until the group's state, as it was when the handle was made, is durable.
 #[derive(Clone, Default)]
-pub(super) struct Durable(Option<watch::Receiver<bool>>);
+pub(super) struct Durable {
+    written: Option<watch::Receiver<bool>>,
+    /// Ends the wait, because a write neither succeeds nor fails while there is no quorum.
+    limit: Duration,
+}
 
 impl Durable {
     /// Waits until the group's changes are durable.
@@ -103,8 +104,8 @@ impl Durable {
     /// # Errors
     /// The write has failed or takes too long, or this node no longer coordinates the group.
     pub(super) async fn wait(self) -> Result<(), GroupError> {
-        let Some(mut written) = self.0 else { return Ok(()) };
-        match tokio::time::timeout(WRITE_TIMEOUT, written.wait_for(|is_durable| *is_durable)).await {
+        let Some(mut written) = self.written else { return Ok(()) };
+        match tokio::time::timeout(self.limit, written.wait_for(|is_durable| *is_durable)).await {
             Ok(Ok(_)) => Ok(()),
             _ => Err(GroupError::CoordinatorNotAvailable),
         }
@@ -187,7 +188,11 @@ impl GroupWriter {
 
     /// Returns a handle that waits for all writes that were pushed so far.
     pub(super) fn durable(&self) -> Durable {
-        Durable(self.queue.lock().last().map(watch::Sender::subscribe))
+        Durable {
+            written: self.queue.lock().last().map(watch::Sender::subscribe),
+            // The last write may be queued behind the one in flight.
+            limit: 2 * self.target.broker.timing().synced_response(),
+        }
     }
 
     pub(super) fn is_idle(&self) -> bool {

@@ -30,7 +30,7 @@ use itertools::Itertools;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, StrBytes};
 use proto::{KafkaRequest, peer_request::Request, peer_response::Part};
-use requests::{GroupRequest, RESPONSE_TIMEOUT};
+use requests::GroupRequest;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::{NodeId, SYSTEM_RANGE, UserId};
@@ -176,10 +176,10 @@ fn refused(call: &KafkaCall) -> KafkaCall {
     }
 }
 
-/// Forwards a request, and decodes the response. Waits at most `RESPONSE_TIMEOUT`, so do not use it for requests that
+/// Forwards a request, and decodes the response. The usual time limit applies, so do not use it for requests that
 /// wait for a rebalance.
 async fn forward_and_decode<T: Decodable>(call: &KafkaCall, node: NodeId, body: &Bytes) -> Result<T, ForwardError> {
-    let mut response = forward_request(call, node, body, RESPONSE_TIMEOUT).await?;
+    let mut response = forward_request(call, node, body, None).await?;
     let header = 8 + usize::from(call.api.response_header(call.version) > 0);
     let unreadable = |why: String| ForwardError::Unknown(format!("the response can't be read: {why}"));
     if response.len() < header {
@@ -194,7 +194,7 @@ async fn forward_request(
     call: &KafkaCall,
     node: NodeId,
     body: &Bytes,
-    within: Duration,
+    within: Option<Duration>,
 ) -> Result<Bytes, ForwardError> {
     let user = match &call.subject {
         Subject::User(user) => Some(proto::Principal {
@@ -214,6 +214,7 @@ async fn forward_request(
         user,
         body: body.clone(),
     });
+    let within = within.unwrap_or_else(|| call.broker().timing().request());
     let stream = call.broker().forward().request(node, request, within).await;
     match stream
         .inspect_err(|error| tracing::debug!(%node, %error, api = ?call.api.key, "the coordinator did not respond"))?

@@ -12,7 +12,6 @@ use cluster::catalog::{CatalogCommand, CatalogError, CatalogFailure, TopicSpec};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::TopicName;
 use std::collections::{BTreeSet, HashMap};
-use std::time::Duration;
 use storage::clock::own_ms;
 use tokio::time::timeout;
 use uuid::Uuid;
@@ -20,8 +19,6 @@ use uuid::Uuid;
 /// Maximum number of missing topics that one Metadata request creates automatically. The others are created when the
 /// client asks for them again.
 const MAX_TOPICS_PER_REQUEST: usize = 100;
-/// How long a Metadata request waits for the catalog to create missing topics.
-const CREATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What to do if a topic exists already.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -119,7 +116,7 @@ pub(super) async fn create_missing(call: &KafkaCall, mut names: BTreeSet<&TopicN
     let entries: Vec<_> = full_names
         .map(|path| call.begin_audit(format_args!("create {path}")))
         .collect();
-    let declared = timeout(CREATE_TIMEOUT, declared).await;
+    let declared = timeout(call.broker().timing().failover(), declared).await;
     if let Ok(result) = &declared {
         entries
             .into_iter()

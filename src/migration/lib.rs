@@ -33,11 +33,8 @@ use kafka::KafkaConfig;
 use migration_api::{MigrationError, MigrationRequest, decode, encode};
 use std::fmt::Display;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::time::timeout;
 
-/// The time limit of a request. A retry of the request skips the work that is already done.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many partitions, topics or groups one request works on at a time.
 const PARALLEL_STEPS: usize = 64;
 
@@ -62,8 +59,10 @@ impl MigrationService {
     pub fn handle(&self, caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Vec<u8>>> {
         let service = self.clone();
         Box::pin(async move {
-            let response = timeout(REQUEST_TIMEOUT, service.dispatch(&caller, body)).await;
-            response.map_err(|_| unavailable(format!("the store has not responded within {REQUEST_TIMEOUT:?}")))?
+            // A retry of the request skips the work that is already done.
+            let limit = service.broker.timing().request();
+            let response = timeout(limit, service.dispatch(&caller, body)).await;
+            response.map_err(|_| unavailable(format!("the store has not responded within {limit:?}")))?
         })
     }
 

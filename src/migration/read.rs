@@ -18,9 +18,6 @@ use tokio::time::{Instant, sleep};
 const MAX_QUERIES: usize = 1000;
 /// The approximate limit on the total size of the batches in one response, in bytes.
 const READ_BYTES: usize = 1 << 20;
-/// How long a query waits for partitions to have leaders. A store creates its data ranges only when it gets its first
-/// topic, so they may not have elected leaders yet.
-const LEADER_WAIT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 fn bounds(offsets: &Range<i64>) -> Bounds {
@@ -85,7 +82,8 @@ impl MigrationService {
     }
 
     async fn query_offsets(&self, queries: &[PartitionQuery]) -> Result<Vec<Range<i64>>> {
-        let deadline = Instant::now() + LEADER_WAIT;
+        // A store creates its data ranges only when it gets its first topic, so they may have no leaders yet.
+        let deadline = Instant::now() + self.broker.timing().failover();
         loop {
             let responses = self.broker.queries.query_offsets(queries.to_vec()).boxed().await;
             let offsets: Result<Vec<_>> = queries

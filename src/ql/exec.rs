@@ -483,8 +483,8 @@ impl ScriptRun<'_> {
         let proposed = retry_without_leader(broker, || async {
             let done = match &dropped {
                 // Drop the topic through `broker.deleter`, which also deletes its records.
-                Some(topic) => with_commit_timeout(broker.deleter.drop_topic(topic.clone(), by)).await?,
-                None => with_commit_timeout(broker.declarations.declare(command.clone()))
+                Some(topic) => with_commit_timeout(broker, broker.deleter.drop_topic(topic.clone(), by)).await?,
+                None => with_commit_timeout(broker, broker.declarations.declare(command.clone()))
                     .await?
                     .map(drop),
             };

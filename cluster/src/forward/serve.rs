@@ -188,7 +188,7 @@ async fn propose(
             let mut leadership = range.leadership();
             let me = forward.inner.parts.node;
             let settled = leadership.wait_for(|now| now.serves_here || now.leader.is_some_and(|leader| leader != me));
-            let _ = timeout(forward.inner.leases.duration(), settled).await;
+            let _ = timeout(forward.timing().synced_response(), settled).await;
         }
         while let Ok(Some(ProposeRequest {
             message: Some(RequestMessage::Command(proto::Command { head, parts })),

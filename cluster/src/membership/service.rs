@@ -13,15 +13,12 @@ use proto::adoption_server::{Adoption, AdoptionServer};
 use proto::gossip_client::GossipClient;
 use proto::gossip_server::{Gossip, GossipServer};
 use proto::{AdoptRequest, AdoptResponse, HostPort, WatchStatusRequest, node_bytes, node_id};
-use std::time::Duration;
 use storage::clock;
 use storage::ids::{BrokerId, NodeId, RangeId};
 use storage::machine::RangeUsage;
 use tonic::{Request, Response, Status};
 use uuid::Uuid;
 
-/// How long to wait for a node's response to the request that it join this store.
-const ADOPT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum number of ranges in one status report. It is far more than a store has.
 const MAX_RANGES: usize = 4096;
 
@@ -104,8 +101,9 @@ impl Peers {
             store: Bytes::copy_from_slice(store.as_bytes()),
             replaces: greeting.data_dir.former_ids().map(|ids| ids.encode()),
         });
-        let response = tokio::time::timeout(ADOPT_TIMEOUT, call).await;
-        response.map_err(|_| PeerError::Unreachable(format!("{address} did not respond in {ADOPT_TIMEOUT:?}")))??;
+        let limit = self.timing().response();
+        let response = tokio::time::timeout(limit, call).await;
+        response.map_err(|_| PeerError::Unreachable(format!("{address} did not respond in {limit:?}")))??;
         Ok(())
     }
 

@@ -22,7 +22,8 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
-/// The time limit for opening a TCP connection. A TLS handshake has a separate limit of the same length.
+/// The time limit for opening a TCP connection. It does not follow the lease, because the kernel accepts connections
+/// for a paused process. It also limits the TLS handshake of an incoming connection, which may come from a stranger.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time without a message after which a connection sends a ping.
 const PING_INTERVAL: Duration = Duration::from_secs(3);
@@ -375,7 +376,8 @@ impl Peers {
             .strip_prefix('[')
             .map_or(host, |h| h.strip_suffix(']').unwrap_or(h));
         let credentials = self.inner.transport.credentials();
-        let tls = credentials.map(|credentials| credentials.client.clone().domain_name(host).timeout(CONNECT_TIMEOUT));
+        let handshake = self.timing.response();
+        let tls = credentials.map(|credentials| credentials.client.clone().domain_name(host).timeout(handshake));
         let scheme = if tls.is_some() { "https" } else { "http" };
         let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
             .map_err(|error| bad(error.to_string()))?

@@ -6,12 +6,8 @@ use crate::restore_point::RestorePoint;
 use crate::{Backup, RestoreRequest};
 use cluster::catalog::Topic;
 use std::sync::Arc;
-use std::time::Duration;
 use storage::ids::TopicId;
 use tokio::time::timeout;
-
-/// How long a restore waits for the backup to finish saving the dropped topic.
-const SAVE_WAIT: Duration = Duration::from_secs(20);
 
 impl Backup {
     /// Reads the bucket's history for a restore. If the request names a dropped topic that is still kept on disk, first
@@ -23,7 +19,8 @@ impl Backup {
     pub(crate) async fn history_for(&self, request: &RestoreRequest) -> Result<History> {
         let bucket = self.bucket()?;
         // Bring this member's catalog up to date, because the requested topic may have just been dropped.
-        within(SAVE_WAIT, "the catalog", self.broker.catalog().read_barrier()).await?;
+        let limit = self.broker.timing().failover();
+        within(limit, "the catalog", self.broker.catalog().read_barrier()).await?;
         let unsaved = match &request.topic {
             Some(names) if request.at_ms.is_none() => self.wait_until_saved(&names.from.join(".")).await,
             _ => None,
@@ -58,7 +55,10 @@ impl Backup {
             .clone();
         let id = topic.id;
         let released = catalog.wait_for(|now| now.is_deleted(id).then_some(()));
-        timeout(SAVE_WAIT, released).await.is_err().then_some(topic)
+        timeout(self.broker.timing().bulk_response(), released)
+            .await
+            .is_err()
+            .then_some(topic)
     }
 
     /// Loads the requested restore point. If the request names a dropped topic, the catalog of the returned restore

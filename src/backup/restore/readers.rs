@@ -1,6 +1,5 @@
 //! Gives readers, consumer groups and queues their committed offsets and settings in the topics of a restore.
 
-use super::COMMAND_TIMEOUT;
 use super::differences::group_name;
 use crate::Backup;
 use crate::error::{Result, within};
@@ -47,7 +46,7 @@ pub(super) async fn restore(backup: &Backup, restore: &Restore, point: &RestoreP
             .broker
             .backup
             .restore_offsets(scope, name.clone(), account, committed_offsets);
-        running.push(within(COMMAND_TIMEOUT, name, stored));
+        running.push(within(backup.broker.timing().failover(), name, stored));
     }
     running.try_collect::<()>().await?;
     for saved in point.declarations.queues() {

@@ -8,7 +8,7 @@
 //! ```
 
 use super::download::{Download, DownloadedRun};
-use super::{COMMAND_TIMEOUT, order, space};
+use super::{order, space};
 use crate::error::{BackupError, Result, within};
 use crate::manifest::Run;
 use crate::restore_point::{RestorePoint, SavedPartition};
@@ -262,14 +262,15 @@ impl Copier<'_> {
         // Mark the partition's end offset as unknown during the submission, because a command may be applied even if
         // submitting it fails.
         target.end = None;
-        let response = within(COMMAND_TIMEOUT, &name, submitted).await?;
+        let limit = self.backup.broker.timing().bulk_response();
+        let response = within(limit, &name, submitted).await?;
         target.end = end;
         self.pending_bytes += bytes;
         self.pending.push_back(PendingCommand {
             target: index,
             bytes,
             end,
-            response: async move { within(COMMAND_TIMEOUT, &name, response).await }.boxed(),
+            response: async move { within(limit, &name, response).await }.boxed(),
         });
         Ok(())
     }

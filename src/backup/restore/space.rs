@@ -20,9 +20,6 @@ const SPACE_WAIT: Duration = Duration::from_secs(3);
 /// How long a restore waits for a member to report its free disk space. A member that takes longer is not checked,
 /// because a restore must also work while members are down.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
-/// The storage quota check asks each partition's leader for the partition's size. It retries failed queries for this
-/// long. A leader may be missing briefly, for example during an election that an earlier restore has triggered.
-const LEADER_WAIT: Duration = Duration::from_secs(10);
 /// Maximum number of partitions in one query for their sizes.
 const MAX_QUERIES: usize = 1000;
 /// How many writes a migration from Kafka is assumed to have in flight at once. Before one write is accepted, the disks
@@ -176,11 +173,11 @@ fn size_queries(catalog: &CatalogState, scope: Scope) -> Vec<PartitionQuery> {
     queries
 }
 
-/// The total size of `partitions` in bytes, as their leaders report it. If a partition has no leader for
-/// [`LEADER_WAIT`], falls back to the broker's cached size of `scope`, if that is larger. The cached size is only a
+/// The total size of `partitions` in bytes, as their leaders report it. If a partition has no leader even after
+/// a failover, falls back to the broker's cached size of `scope`, if that is larger. The cached size is only a
 /// fallback, because it may predate a topic drop or another restore.
 async fn stored_bytes(backup: &Backup, scope: Scope, mut partitions: Vec<PartitionQuery>) -> u64 {
-    let deadline = Instant::now() + LEADER_WAIT;
+    let deadline = Instant::now() + backup.broker.timing().failover();
     let mut bytes = 0;
     loop {
         let mut failed = Vec::new();

@@ -5,7 +5,6 @@ use super::current_catalog;
 use crate::Backup;
 use crate::error::{BackupError, Result};
 use crate::generated::{Manifest, PartitionLag, QueueStart, ReaderList, ReaderQuery, SavedReader};
-use crate::peers::SILENCE_TIMEOUT;
 use crate::restore_point::RestorePoint;
 use broker::ConsumerOffsets;
 use broker::queues::{Inspection, QueueError, QueuePartition};
@@ -263,7 +262,9 @@ async fn read_queues(
     let mut windows = Vec::new();
     if !failed.contains(&range) {
         let inspected = backup.broker.queues.inspect(&targets, Inspection::default());
-        windows = timeout(SILENCE_TIMEOUT, inspected).await.unwrap_or_default();
+        windows = timeout(backup.broker.timing().synced_response(), inspected)
+            .await
+            .unwrap_or_default();
     }
     let mut windows = windows.into_iter();
     let starts = targets.into_iter().filter_map(|target| match windows.next() {

@@ -29,9 +29,6 @@ use tokio::time::Instant;
 /// Pause before a repair that failed is tried again.
 const BACKOFF: Duration = Duration::from_secs(15);
 
-/// The time limit for one request to another member for the batches that a repair needs.
-const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
-
 /// Repairs the replicas on this member.
 pub(crate) struct Repairer {
     pub catalog: Catalog,
@@ -168,11 +165,12 @@ impl Repairer {
     /// is used only if no member has a copy with them. The last resort is a member that can't start: it is asked to
     /// salvage the batches from its damaged data directory.
     async fn fetch(&self, replica: &LocalRange, query: ChunkQuery) -> io::Result<Bytes> {
+        let limit = self.forward.timing().bulk_response();
         let mut refusals = Vec::new();
         let mut absent = Vec::new();
         let mut without_times = None;
         for node in self.sources(replica) {
-            match self.forward.request(node, Request::Chunk(query), CHUNK_TIMEOUT).await {
+            match self.forward.request(node, Request::Chunk(query), limit).await {
                 Ok(Part::Chunk(chunk)) if chunk.is_empty() => {
                     refusals.push(format!("node {node} can't read it either"))
                 }
@@ -190,7 +188,7 @@ impl Repairer {
         }
         let store = self.catalog.view().incarnation().unwrap_or_default();
         for node in absent {
-            match self.forward.salvage(store, node, query, CHUNK_TIMEOUT).await {
+            match self.forward.salvage(store, node, query, limit).await {
                 Ok(chunk) => return Ok(chunk),
                 Err(error) => tracing::debug!(%node, %error, "can't read from a damaged data directory"),
             }

@@ -20,10 +20,6 @@ use storage::clock::Clock;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-/// How long a request waits for its command to be committed. Without a quorum, the command neither succeeds nor fails,
-/// so the request would wait forever.
-pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
-
 /// The minimum time between two scans of all windows for expired locks and delays.
 const SWEEP_PAUSE: Duration = Duration::from_millis(250);
 
@@ -69,7 +65,7 @@ impl QueueLeader {
     }
 
     async fn execute(&self, request: QueueRequest) -> Vec<QueuePartitionResponse> {
-        let deadline = Instant::now() + COMMIT_TIMEOUT;
+        let deadline = Instant::now() + self.local.ranges.commit_limit();
         let targets = request.targets;
         match request.operation {
             Some(Operation::Acquire(request)) => {

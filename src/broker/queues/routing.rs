@@ -2,7 +2,6 @@
 
 use super::generated::queue_request::Operation;
 use super::generated::{QueuePartitionResponse, QueueRequest, QueueResponses};
-use super::leader::COMMIT_TIMEOUT;
 use super::messages::LeaderRequest;
 use super::{MAX_WAIT, QueueError, QueuePartition, QueueResult, Queues};
 use cluster::forward::ForwardError;
@@ -93,16 +92,13 @@ impl Queues {
         request: &QueueRequest,
     ) -> QueueResult<Vec<QueuePartitionResponse>> {
         let bytes = request.encode_to_vec().into();
+        let limit = self.leader.local.ranges.commit_limit();
         let (encoded, within, no_response_error) = match request.operation {
             Some(Operation::Acquire(_) | Operation::Change(_)) => {
-                (Request::QueueChange(bytes), COMMIT_TIMEOUT, QueueError::Unknown)
+                (Request::QueueChange(bytes), limit, QueueError::Unknown)
             }
-            Some(Operation::Wait(_)) => (
-                Request::QueueQuery(bytes),
-                MAX_WAIT + COMMIT_TIMEOUT,
-                QueueError::NotLeader,
-            ),
-            _ => (Request::QueueQuery(bytes), COMMIT_TIMEOUT, QueueError::NotLeader),
+            Some(Operation::Wait(_)) => (Request::QueueQuery(bytes), MAX_WAIT + limit, QueueError::NotLeader),
+            _ => (Request::QueueQuery(bytes), limit, QueueError::NotLeader),
         };
         match self.forward.request(node, encoded, within).await {
             Ok(Part::Queues(bytes)) => match QueueResponses::decode(bytes) {

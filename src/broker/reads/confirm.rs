@@ -27,7 +27,7 @@ impl LocalReader {
         }
         let barriers = by_range.into_iter().map(|(range, mut partitions)| async move {
             let replica = self.ranges.get(range)?;
-            let passed = timeout(self.ranges.wait, replica.range.read_barrier()).await;
+            let passed = timeout(replica.range.timing().synced_response(), replica.range.read_barrier()).await;
             // Leave out the partitions that a split has moved to another range during the read barrier. The barrier
             // says nothing about that range's leader.
             partitions.retain(|id| self.ranges.current(*id) == Some(range));

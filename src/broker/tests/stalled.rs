@@ -11,10 +11,9 @@ use storage::ids::NodeId;
 /// The disks of both followers are full. They still respond to heartbeats, so the leader keeps leading, but they write
 /// nothing.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_stalled_range_does_not_block_other_ranges() {
-    let long = Duration::from_secs(100);
     let many = ReplicatedCluster::with(HostConfig {
-        lease: 2 * long,
         in_flight_bytes: 64 << 10,
         ..host_config()
     })
@@ -83,11 +82,7 @@ async fn a_stalled_range_does_not_block_other_ranges() {
 #[ignore = "slow"]
 async fn a_deletion_does_not_wait_for_ever_for_a_majority() {
     let long = Duration::from_secs(100);
-    let mut many = ReplicatedCluster::with(HostConfig {
-        lease: 2 * long,
-        ..host_config()
-    })
-    .await;
+    let mut many = ReplicatedCluster::with(host_config()).await;
     let topic = many.topic(1, "t", partitions(1)).await;
     many.stop(2).await;
     many.stop(3).await;

@@ -8,8 +8,6 @@ use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, Encodable};
 use std::time::Duration;
 
-/// Timeout for the response of another member.
-pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for requests that wait for other group members. It is so long that it never expires in practice. A wait is
 /// cut short only if the client leaves or the coordinator fails.
 const REBALANCE_TIMEOUT: Duration = Duration::from_millis(u32::MAX as u64);
@@ -23,7 +21,8 @@ pub(crate) trait GroupRequest: Decodable + Encodable + Send + Sized {
     type Response: Decodable + Encodable + Send;
     /// The permission that the request needs on its groups.
     const ACTION: Action = Action::Read;
-    const TIMEOUT: Duration = RESPONSE_TIMEOUT;
+    /// Replaces the usual time limit for the response of another member.
+    const TIMEOUT: Option<Duration> = None;
 
     fn groups(&self, version: i16) -> Vec<&GroupId>;
 
@@ -54,7 +53,7 @@ fn select<T: Clone>(of: &[T], wanted: &[usize]) -> Vec<T> {
 
 impl GroupRequest for JoinGroupRequest {
     type Response = JoinGroupResponse;
-    const TIMEOUT: Duration = REBALANCE_TIMEOUT;
+    const TIMEOUT: Option<Duration> = Some(REBALANCE_TIMEOUT);
 
     fn groups(&self, _version: i16) -> Vec<&GroupId> {
         vec![&self.group_id]
@@ -63,7 +62,7 @@ impl GroupRequest for JoinGroupRequest {
 
 impl GroupRequest for SyncGroupRequest {
     type Response = SyncGroupResponse;
-    const TIMEOUT: Duration = REBALANCE_TIMEOUT;
+    const TIMEOUT: Option<Duration> = Some(REBALANCE_TIMEOUT);
 
     fn groups(&self, _version: i16) -> Vec<&GroupId> {
         vec![&self.group_id]

@@ -112,7 +112,7 @@ fn fence_time(call: &KafkaCall, batches: &[ReceivedBatch]) -> Duration {
     if targets.all(|target| ranges.led_term(&target.topic, target.partition.index).is_some()) {
         Duration::ZERO
     } else {
-        ranges.longest_fence()
+        call.broker().timing().ticket_validity()
     }
 }
 

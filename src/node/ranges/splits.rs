@@ -24,8 +24,6 @@ use storage::ids::RangeId;
 use storage::meta::MetaError;
 use tokio::time::{sleep, timeout};
 
-/// The time limit of one attempt to split a range. An attempt that takes longer is started again.
-const SPLIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause before retrying a failed attempt to split a range or to raise its Raft term.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -74,7 +72,7 @@ async fn try_split(host: &RangeHost, broker: &Broker, parent: &RangeRow, split: 
             never = elect => never,
         }
     };
-    match timeout(SPLIT_TIMEOUT, steps).await {
+    match timeout(host.timing().request(), steps).await {
         Ok(Ok(())) => tracing::info!(%range, %child, partitions = split.partitions.len(), "split a range"),
         Ok(Err(error)) => tracing::info!(%range, %child, %error, "a split is not complete yet, will retry"),
         Err(_) => tracing::warn!(%range, %child, "a split is taking a long time, will retry"),

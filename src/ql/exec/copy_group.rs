@@ -204,7 +204,11 @@ async fn commit_offsets(
         ));
     }
     let reader = reader_name(target.id);
-    Ok(with_commit_timeout(broker.committed_offsets.change(target.scope.key(), &reader, changes)).await??)
+    Ok(with_commit_timeout(
+        broker,
+        broker.committed_offsets.change(target.scope.key(), &reader, changes),
+    )
+    .await??)
 }
 
 /// Gives a share group queues that begin at the source's offsets. Existing queues are kept unless `replace` is set.
@@ -236,6 +240,6 @@ async fn define_queues(
             account: permissions.access.account(),
         })));
     }
-    with_commit_timeout(broker.declarations.declare(CatalogCommand::Batch(commands))).await??;
+    with_commit_timeout(broker, broker.declarations.declare(CatalogCommand::Batch(commands))).await??;
     Ok(())
 }

@@ -12,21 +12,17 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// How long a statement is retried. An election takes a second, or several if members are short of CPU.
-const RETRY_TIME: Duration = Duration::from_secs(10);
 /// The delay before a statement is retried. It ends early if this node learns of a new leader.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-
-/// Timeout for the commit of a command that was handed to a leader. Kafka clients use the same timeout.
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Waits for the result of a command that was handed to a leader. The command can't be withdrawn.
 ///
 /// # Errors
-/// `OutcomeUnknown` if there is no result after 30 s. Without a majority, a result might never come.
-pub async fn with_commit_timeout<T>(result: impl Future<Output = T>) -> Result<T, ErrorKind> {
-    let why = || ErrorKind::OutcomeUnknown(format!("no majority of the members responded in {COMMIT_TIMEOUT:?}"));
-    timeout(COMMIT_TIMEOUT, result).await.map_err(|_| why())
+/// `OutcomeUnknown` if there is no result in time. Without a majority, a result might never come.
+pub async fn with_commit_timeout<T>(broker: &Broker, result: impl Future<Output = T>) -> Result<T, ErrorKind> {
+    let limit = broker.timing().request();
+    let why = || ErrorKind::OutcomeUnknown(format!("no majority of the members responded in {limit:?}"));
+    timeout(limit, result).await.map_err(|_| why())
 }
 
 /// Runs `operation`, and repeats it for a limited time while it fails for lack of a leader.
@@ -53,7 +49,7 @@ impl LeaderRetry {
     pub(super) fn new(broker: &Broker) -> Self {
         Self {
             routes: broker.routes().changed(),
-            until: Instant::now() + RETRY_TIME,
+            until: Instant::now() + broker.timing().failover(),
         }
     }
 

@@ -209,7 +209,12 @@ impl MessageReader {
         changes.extend(
             (!changes.is_empty()).then_some(ReaderChange::ChargeTo(work.permissions.access.account().for_readers())),
         );
-        match with_commit_timeout(self.broker.committed_offsets.change(scope, consumer, changes)).await? {
+        match with_commit_timeout(
+            &self.broker,
+            self.broker.committed_offsets.change(scope, consumer, changes),
+        )
+        .await?
+        {
             Ok(()) => Ok(Some(work.finish(scan, notes))),
             Err(OffsetStoreError::Conflict) => Ok(None),
             Err(error) => Err(error.into()),

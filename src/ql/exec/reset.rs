@@ -98,7 +98,11 @@ async fn reset_once(
     if !reset.preview {
         changes.push(ReaderChange::ChargeTo(permissions.access.account()));
         let reader = reader_name(&group.group);
-        with_commit_timeout(broker.committed_offsets.change(group_scope.key(), &reader, changes)).await??;
+        with_commit_timeout(
+            broker,
+            broker.committed_offsets.change(group_scope.key(), &reader, changes),
+        )
+        .await??;
     }
     Ok(Value::Array(rows))
 }

@@ -10,10 +10,6 @@ use std::time::Duration;
 use storage::ids::{NodeId, PartitionId};
 use tokio::time::timeout;
 
-/// A leader that does not begin to respond within this time counts as lost. The time that it spends reading from disk
-/// does not count.
-const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
-
 /// Another member that leads some of the fetch's partitions.
 #[derive(Default)]
 pub(super) struct RemoteLeader {
@@ -98,6 +94,8 @@ impl RemoteLeader {
         mut request: RemoteFetchRequest,
         session: Option<RemoteSession>,
     ) -> Self {
+        // This limits the wait for the start of the response. The time that the leader reads from disk does not count.
+        let limit = call.broker().timing().response();
         // If there is no memory for the leader's response, ask once more with a small byte limit. That second response
         // is always accepted.
         loop {
@@ -105,7 +103,7 @@ impl RemoteLeader {
                 .broker()
                 .remote
                 .fetch_in_session(self.node, request.clone(), session.as_ref());
-            match timeout(FIRST_RESPONSE_TIMEOUT, stream).await {
+            match timeout(limit, stream).await {
                 Ok(Ok(stream)) => self.stream = Some(stream),
                 lost => {
                     if let Ok(Err(lost)) = lost {
@@ -116,7 +114,7 @@ impl RemoteLeader {
                 }
             }
             let may_exceed_memory = request.max_bytes <= SCARCE_MEMORY_LIMIT;
-            if self.first_pass(&call.fetch_memory(), may_exceed_memory).await {
+            if self.first_pass(&call.fetch_memory(), may_exceed_memory, limit).await {
                 return self;
             }
             request.max_bytes = SCARCE_MEMORY_LIMIT;
@@ -125,8 +123,8 @@ impl RemoteLeader {
 
     /// Receives the leader's first results, or the end of the stream. Returns false if there is no memory for the
     /// results and `may_exceed_memory` is not set.
-    async fn first_pass(&mut self, memory: &BytePool, may_exceed_memory: bool) -> bool {
-        let first = timeout(FIRST_RESPONSE_TIMEOUT, next(&mut self.stream)).await;
+    async fn first_pass(&mut self, memory: &BytePool, may_exceed_memory: bool, limit: Duration) -> bool {
+        let first = timeout(limit, next(&mut self.stream)).await;
         let mut message = first.unwrap_or(Err(LeaderLost));
         if let Ok(Some(RemoteFetchPart::Begins(bytes))) = message {
             let taken = memory.try_take(bytes);
