@@ -88,6 +88,12 @@ impl Leases {
         self.timing.lease()
     }
 
+    /// Whether this node or another member is pausing within its lease, or has only just resumed. Requests that clients
+    /// sent in time may then still be on their way. One member's pause counts for a lease at most.
+    pub fn shows_pause(&self) -> bool {
+        self.by_grantor.read().values().any(|lease| lease.shows_pause())
+    }
+
     /// A channel that signals when this node has acquired a lease. A caller for which [`Self::ticket`] returned `None`
     /// should then try again.
     pub(crate) fn acquired(&self) -> watch::Receiver<()> {

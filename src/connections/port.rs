@@ -387,7 +387,11 @@ impl<P: Protocol> Listener<P> {
 async fn reap(registry: Arc<ConnectionRegistry>) {
     let mut round = storage::clock::ticks(CHECK_INTERVAL);
     loop {
-        round.tick().await;
+        if round.tick().await.elapsed() > CHECK_INTERVAL / 2 {
+            // This process has paused, so all clients look slow. Give them time to make progress.
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            round = storage::clock::ticks(CHECK_INTERVAL);
+        }
         registry.reap();
     }
 }

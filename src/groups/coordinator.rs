@@ -46,6 +46,8 @@ use tokio_util::sync::CancellationToken;
 /// An empty group that is due to be removed from memory may still have unsaved changes. Its removal is then postponed
 /// by this many milliseconds.
 const UNSAVED_GRACE: Millis = 100;
+/// The interval at which a postponed deadline of a group is checked again.
+const POSTPONEMENT: Millis = 100;
 /// Approximate memory of an empty group, in bytes. The group id is not included.
 const GROUP_BYTES: usize = 2048;
 /// Maximum number of threads that resolve subscriptions to topics. Each tenant's jobs run one at a time, so that one
@@ -338,7 +340,11 @@ impl Coordinator {
         let capacity = groups.charges.remaining_capacity(payer, self.config.max_bytes as u64);
         live.group.set_free_bytes(capacity.saturating_sub(bytes) as usize);
         let result = step(live, now);
-        live.group.tick(|| self.topics(), now);
+        // A paused member of the store holds up the heartbeats of healthy consumers, so deadlines wait for its return.
+        let is_postponed = self.postpones(live.group.wake(), now);
+        if !is_postponed {
+            live.group.tick(|| self.topics(), now);
+        }
         if (bytes + 1..=capacity).contains(&live.charge(key).1) {
             live.account = payer;
         }
@@ -374,12 +380,22 @@ impl Coordinator {
             0 => live.forget_at.min(now + millis(self.config.forget_empty)),
             _ => NEVER,
         };
-        let wake = live.group.wake().min(live.forget_at);
+        let wake = if is_postponed {
+            now + POSTPONEMENT
+        } else {
+            live.group.wake().min(live.forget_at)
+        };
         if wake < live.scheduled {
             live.scheduled = wake;
             self.timers.add(wake, key.clone());
         }
         Some((result, durable))
+    }
+
+    /// Whether `deadline` has passed, but must wait for a paused member. It waits for one lease at most.
+    fn postpones(&self, deadline: Millis, now: Millis) -> bool {
+        let latest = deadline.saturating_add(millis(self.broker.timing().lease()));
+        (deadline..latest).contains(&now) && self.broker.forward().leases().shows_pause()
     }
 
     /// Finds the topics that match a group's subscriptions, on a blocking thread.

@@ -181,7 +181,7 @@ pub fn resp(config: &Config, shared: &PortLimits) -> RespConfig {
 
 pub fn http(config: &Config, shared: &PortLimits) -> PortLimits {
     PortLimits {
-        drain: Duration::from_secs(10),
+        drain: shared.drain.max(Duration::from_secs(10)),
         ..port(shared, config.limits.max_http_connections)
     }
 }
@@ -200,7 +200,10 @@ fn port(shared: &PortLimits, connections: usize) -> PortLimits {
 /// when the node was cut off from the other members.
 pub fn ports(config: &Config) -> PortLimits {
     let limits = &config.limits;
+    let defaults = PortLimits::default();
     PortLimits {
+        // A producer with acks=0 may disconnect while its last batches wait for a paused leader.
+        drain: defaults.drain.max(timing(config).lease()),
         unauthenticated: limits.max_unauthenticated,
         authentication: Duration::from_secs(limits.authentication_seconds),
         idle: Duration::from_secs(limits.idle_seconds),
@@ -208,6 +211,6 @@ pub fn ports(config: &Config) -> PortLimits {
         send_buffer: Some(limits.send_buffer_bytes as usize).filter(|bytes| *bytes > 0),
         budget: MemoryBudget::new(limits.max_inflight_bytes as usize),
         proxies: config.listen.proxy_protocol_from.clone(),
-        ..PortLimits::default()
+        ..defaults
     }
 }

@@ -25,6 +25,8 @@ pub(super) struct AcquiredLease {
 #[derive(Default)]
 struct AcquiredLeaseState {
     last: Option<Renewal>,
+    /// When the grantor last responded after a pause.
+    resumed: Option<Instant>,
     /// True from a confirmed renewal until `check_expiry` notices that the lease has expired.
     is_valid: bool,
     expiry: CancellationToken,
@@ -128,9 +130,26 @@ impl AcquiredLease {
     pub fn renewed(&self, sequence: u64, sent: Instant, reply: RenewResponse) {
         let mut state = self.state.lock();
         let received = Instant::now();
+        if self.is_delayed(&state) {
+            state.resumed = Some(received);
+        }
         state.last = Some(Renewal { sent, received, reply });
         state.is_valid = true;
         self.confirmed.send_modify(|last| *last = sequence.max(*last));
+    }
+
+    /// Whether a renewal is missing. This lasts slightly beyond the lease, so that its expiry takes effect first.
+    fn is_delayed(&self, state: &AcquiredLeaseState) -> bool {
+        state.last.is_some_and(|last| {
+            (2 * self.timing.renewal_interval()..self.timing.ticket_validity()).contains(&last.received.elapsed())
+        })
+    }
+
+    /// Whether the grantor or this node is pausing, or has resumed within the last renewal interval.
+    pub fn shows_pause(&self) -> bool {
+        let state = self.state.lock();
+        let interval = self.timing.renewal_interval();
+        self.is_delayed(&state) || state.resumed.is_some_and(|at| at.elapsed() < interval)
     }
 
     /// When this node sent the last renewal that the grantor has confirmed.

@@ -173,3 +173,16 @@ async fn a_call_from_before_the_first_renewal_ends_with_the_lease() {
     leases.check_expiries();
     assert!(expiry.is_cancelled());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_counts_until_shortly_after_its_end_or_until_the_lease_expires() {
+    let pair = Pair::new();
+    advance(LEASE * 3 / 5).await;
+    assert!(pair.sender.shows_pause());
+    pair.renew();
+    assert!(pair.sender.shows_pause());
+    advance(TIMING.renewal_interval()).await;
+    assert!(!pair.sender.shows_pause());
+    advance(LEASE).await;
+    assert!(!pair.sender.shows_pause());
+}
