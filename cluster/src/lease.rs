@@ -28,6 +28,7 @@ mod tenure;
 mod tests;
 
 pub(crate) use acquired::Ticket;
+pub use acquired::renew_tickets_until;
 pub(crate) use granted::TicketState;
 pub use origin::Origin;
 pub use tenure::{Tenure, Tenures};

@@ -13,6 +13,16 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+tokio::task_local! {
+    static RENEWED_UNTIL: Instant;
+}
+
+/// Runs `work`, and lets its tickets be renewed only until `deadline`. A change that `work` forwards by then is
+/// proposed within [`Timing::ticket_validity`] after `deadline`, or never. The caller can keep waiting for the outcome.
+pub fn renew_tickets_until<F: Future>(deadline: Instant, work: F) -> impl Future<Output = F::Output> {
+    RENEWED_UNTIL.scope(deadline, work)
+}
+
 pub(super) struct AcquiredLease {
     timing: Timing,
     created: Instant,
@@ -33,9 +43,23 @@ struct AcquiredLeaseState {
     /// The sequence number of the last renewal that was sent.
     sequence: u64,
     next_ticket: u64,
-    /// The forwarded changes that have no outcome yet: the ticket number of each, and who requested it. The limits on
-    /// requests in flight bound the size of this map.
-    open: BTreeMap<u64, Origin>,
+    /// The forwarded changes that have no outcome yet, by ticket number. The limits on requests in flight bound the
+    /// size of this map.
+    open: BTreeMap<u64, OpenTicket>,
+}
+
+struct OpenTicket {
+    origin: Origin,
+    renewed_until: Option<Instant>,
+}
+
+impl OpenTicket {
+    /// Whether the renewal after `last` lists this ticket. The grantor counts the validity from its last response. So
+    /// the time of that response decides, and a pause of the grantor revokes nothing.
+    fn is_renewed_after(&self, last: Option<Renewal>) -> bool {
+        let times = self.renewed_until.zip(last);
+        times.is_none_or(|(deadline, last)| last.received <= deadline) && !self.origin.is_late()
+    }
 }
 
 /// A renewal that the grantor has confirmed.
@@ -87,7 +111,8 @@ impl AcquiredLease {
             number: state.next_ticket,
         };
         state.next_ticket += 1;
-        state.open.insert(id.number, origin);
+        let renewed_until = RENEWED_UNTIL.try_with(|deadline| *deadline).ok();
+        state.open.insert(id.number, OpenTicket { origin, renewed_until });
         drop(state);
         Some(Ticket { id, lease: self })
     }
@@ -96,7 +121,7 @@ impl AcquiredLease {
         let mut state = self.state.lock();
         state.sequence += 1;
         let mut open_tickets = Vec::new();
-        for (&number, _) in state.open.iter().filter(|(_, origin)| !origin.is_late()) {
+        for (&number, _) in state.open.iter().filter(|(_, open)| open.is_renewed_after(state.last)) {
             match open_tickets.last_mut() {
                 Some(end) if *end == number => *end += 1,
                 _ => open_tickets.extend([number, number + 1]),
@@ -222,7 +247,7 @@ impl Ticket {
 impl Drop for Ticket {
     fn drop(&mut self) {
         let mut state = self.lease.state.lock();
-        let Some(origin) = state.open.remove(&self.id.number) else {
+        let Some(OpenTicket { origin, .. }) = state.open.remove(&self.id.number) else {
             return;
         };
         let fence = state.last.map(|last| Fence {

@@ -186,3 +186,20 @@ async fn a_pause_counts_until_shortly_after_its_end_or_until_the_lease_expires()
     advance(LEASE).await;
     assert!(!pair.sender.shows_pause());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_ticket_with_a_deadline_is_fenced_whenever_the_renewals_stop() {
+    for renewals in 0..12 {
+        let pair = Pair::new();
+        let deadline = Instant::now() + LEASE;
+        let issue = async { pair.ticket(&pair.connect()).unwrap() };
+        let ticket = renew_tickets_until(deadline, issue).await;
+        for _ in 0..renewals {
+            advance(TIMING.renewal_interval()).await;
+            pair.renew();
+            assert!(Instant::now() > deadline || pair.state(ticket.id()) == TicketState::Open);
+        }
+        sleep_until(deadline + TIMING.ticket_validity()).await;
+        assert_ne!(pair.state(ticket.id()), TicketState::Open, "{renewals}");
+    }
+}

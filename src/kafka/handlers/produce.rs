@@ -21,6 +21,7 @@ use admit::admit;
 use auth::Action;
 use bytes::Bytes;
 use cluster::catalog::{CatalogState, Topic};
+use cluster::lease::renew_tickets_until;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use kafka_protocol::ResponseError;
@@ -35,6 +36,8 @@ use validate::validate;
 
 /// Minimum wait for the result, whatever `timeout_ms` says, because each write needs a disk sync.
 const MIN_WAIT: Duration = Duration::from_secs(1);
+/// From this `timeout_ms` on, the fence may take more than half of the time. It is the default of several Go clients.
+const FENCED_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A partition of the produce request. `entry` locates its result in the response: the index of the topic, and then
 /// that of the partition.
@@ -68,26 +71,28 @@ pub(crate) async fn submit(
     request: ProduceRequest,
 ) -> Result<BoxFuture<'static, KafkaResponse>, RequestError> {
     let acks = request.acks;
-    let timeout_ms = request.timeout_ms;
+    let timeout = Duration::from_millis(request.timeout_ms.max(0) as u64).max(MIN_WAIT);
     let state = call.view();
     let mut response = ProduceResponse::default().with_throttle_time_ms(throttle::millis(call.throttle));
     let received = resolve(&call, &state, request, &mut response);
-    let wait = result_wait(timeout_ms, fence_time(&call, &received));
+    let wait = proposal_wait(timeout, fence_time(&call, &received));
     barrier::after(&call).await?;
     let validated = validate(&call, received).await;
     let (batches, submitted) = admit(&call, &state, acks, validated, &mut response).await;
-    let deadline = Instant::now() + wait;
+    let begun = Instant::now();
+    let deadline = begun + wait;
     // Submit the batches, which returns a future for their results. `pending` is `None` if there are no batches, or if
     // they could not be submitted before the deadline.
     let pending = if batches.is_empty() {
         None
     } else {
-        timeout_at(deadline, call.broker().appender.append(batches)).await.ok()
+        let appended = renew_tickets_until(deadline, call.broker().appender.append(batches));
+        timeout_at(deadline, appended).await.ok()
     };
     let completion = async move {
         if !submitted.is_empty() {
             let results = match pending {
-                Some(pending) => timeout_at(deadline, pending).await.ok(),
+                Some(pending) => timeout_at(begun + timeout, pending).await.ok(),
                 None => None,
             };
             fill(&call, &mut response, submitted, results);
@@ -116,15 +121,18 @@ fn fence_time(call: &KafkaCall, batches: &[ReceivedBatch]) -> Duration {
     }
 }
 
-/// How long to wait for the result of a produce: `timeout_ms` minus `fence`, but at least half of `timeout_ms` and at
-/// least `MIN_WAIT`.
+/// How long a batch may take to be proposed by its leader. A batch that was proposed has all of `timeout` to commit.
 ///
-/// After `timeout_ms` without a response, Java's producer retries at another member. By then, the leader must no longer
-/// accept the batch that this member forwarded. Revoking that batch takes up to `fence`, so this member gives up that
-/// much earlier.
-fn result_wait(timeout_ms: i32, fence: Duration) -> Duration {
-    let timeout = Duration::from_millis(timeout_ms.max(0) as u64);
-    (timeout - fence.min(timeout / 2)).max(MIN_WAIT)
+/// After `timeout` without a response, a producer retries at another member. By then, the leader must no longer accept
+/// the batch that this member forwarded. Revoking that batch takes up to `fence`, so it begins that much earlier. If
+/// the timeout is too short for that, the batch gets half of it, and is revoked in time only if the leader responds.
+fn proposal_wait(timeout: Duration, fence: Duration) -> Duration {
+    let fenced = timeout.saturating_sub(fence);
+    if timeout >= FENCED_TIMEOUT && fenced >= MIN_WAIT {
+        fenced
+    } else {
+        fenced.max(timeout / 2).max(MIN_WAIT)
+    }
 }
 
 /// Finishes a produce request with acks=0, which gets no response. If any partition has failed, closes the connection
@@ -206,10 +214,12 @@ mod tests {
     /// Regression test: a batch that was stuck between two members was stored behind its producer's next one.
     #[test]
     fn a_forwarded_batch_is_fenced_before_its_producer_gives_up() {
-        let wait = |timeout_ms| result_wait(timeout_ms, Duration::from_millis(1500)).as_millis();
-        assert_eq!(
-            [30_000, 3000, 2400, 500, -1].map(wait),
-            [28_500, 1500, 1200, 1000, 1000]
-        );
+        let waits = |fence_ms| {
+            let wait = |ms| proposal_wait(Duration::from_millis(ms), Duration::from_millis(fence_ms)).as_millis();
+            [30_000, 10_000, 5000, 3000, 1000].map(wait)
+        };
+        assert_eq!(waits(1500), [28_500, 8500, 3500, 1500, 1000]);
+        assert_eq!(waits(6000), [24_000, 4000, 2500, 1500, 1000]);
+        assert_eq!(waits(21_000), [9000, 5000, 2500, 1500, 1000]);
     }
 }
