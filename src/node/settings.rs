@@ -28,7 +28,12 @@ pub fn store(config: &Config, dir: &Path) -> StoreSettings {
 }
 
 pub(super) fn timing(config: &Config) -> Timing {
-    Timing::new(Duration::from_millis(config.limits.lease_ms))
+    Timing::new(match config.limits.lease_ms {
+        Some(ms) => Duration::from_millis(ms),
+        None if config.listen.proxy_protocol_from.is_empty() => Timing::DEFAULT_LEASE,
+        // The supplied haproxy.cfg gives up on a member after 1.5 s, and the recipes of 0.1.0 name no lease.
+        None => Timing::SHORT_LEASE,
+    })
 }
 
 fn host(config: &Config, dir: &Path) -> HostConfig {

@@ -3,7 +3,7 @@
 
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
-use cluster::raft::HostConfig;
+use cluster::timing::Timing;
 use connections::{MemoryBudget, PortLimits};
 use kafka::KafkaConfig;
 
@@ -92,9 +92,9 @@ pub struct Limits {
 
     /// Failover timeout in milliseconds. If a member is silent for this long, the others continue without it, and it
     /// closes its client connections. Choose at least ten round trips between members. The timeouts of health checks
-    /// and clients must be at least 1.25 times this value.
+    /// and clients must be at least 1.25 times this value. Default: 5000, or 1200 with --proxy-protocol-from.
     #[arg(long, value_name = "MS", env = "TESSARIDB_LEASE_MS",
-          default_value_t = HostConfig::default().lease.as_millis() as u64,
-          value_parser = clap::value_parser!(u64).range(300..=20_000))]
-    pub lease_ms: u64,
+          value_parser = clap::value_parser!(u64)
+              .range(Timing::MIN_LEASE.as_millis() as u64..=Timing::MAX_LEASE.as_millis() as u64))]
+    pub lease_ms: Option<u64>,
 }
