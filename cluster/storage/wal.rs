@@ -63,6 +63,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use writer::Writer;
 
@@ -369,6 +370,11 @@ impl Wal {
     /// Whether the disk hangs, or takes very long for each write.
     pub fn is_slow(&self) -> bool {
         self.shared.timer.is_slow()
+    }
+
+    /// See [`WriteTimer::latency`].
+    pub fn write_latency(&self) -> Duration {
+        self.shared.timer.latency()
     }
 
     /// The extents: the records of large batches, which stay in the files of the write-ahead log.

@@ -66,7 +66,8 @@ async fn execute(host: RangeHost, range: RangeId, step: Step, failed_transfers: 
         _ => "replicas",
     };
     // After a timeout, the control loop decides again, although Raft may still complete the change.
-    match timeout(host.timing().failover(), change).await {
+    // The limit outlasts the waits of a transfer, because a leader must resign if its transfer fails.
+    match timeout(host.timing().synced_response() + host.timing().failover(), change).await {
         Ok(Ok(())) => tracing::info!(%range, ?step, "changed the {subject} of a range"),
         // This node has lost the leadership, or another change is in progress. Neither needs a warning: the range's
         // leader tries again in a later round of its control loop.

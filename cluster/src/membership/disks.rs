@@ -1,15 +1,68 @@
 //! Draws conclusions from the members' reports about their disks and replicas, such as who should take over from a
 //! leader with an unhealthy disk.
+//!
+//! Disks often become slow together, and avoiding one of them then gains nothing. But they cross the threshold of
+//! [`DiskState::Slow`] at different moments. So slow disks are compared by their write latencies.
 
-use super::gossip::ClusterView;
-use super::redundancy::Replica;
+use super::gossip::{ClusterView, StatusReport};
+use super::redundancy::{Replica, voters};
 use crate::catalog::CatalogState;
 use crate::raft::DiskState;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
 
-/// The voter that should take over the leadership of a range from `me`. `None` if the disk of `me` is healthy, or if no
-/// voter is ready.
+/// A disk is healthier than a slow one only if it is this many times faster.
+const CLEARLY_FASTER: u32 = 4;
+/// A disk with this write latency counts as hung. A single write reaches it after 4 s.
+const HUNG_LATENCY: Duration = Duration::from_secs(3);
+
+/// A member's write latency. A slow disk whose latency is not reported may be hung.
+fn latency(report: &StatusReport) -> Duration {
+    report.write_latency.unwrap_or(match report.disk {
+        DiskState::Slow => HUNG_LATENCY,
+        DiskState::Healthy | DiskState::Full => Duration::ZERO,
+    })
+}
+
+/// Whether a member's disk is neither full nor hung.
+fn is_writable(report: &StatusReport) -> bool {
+    report.disk != DiskState::Full && latency(report) < HUNG_LATENCY
+}
+
+/// Whether `node` has an unhealthy disk, and `other` is a running member with a clearly healthier one.
+fn is_healthier(seen: &ClusterView, other: NodeId, node: NodeId) -> bool {
+    let other = seen.recent(other).filter(|other| !other.stopping && is_writable(other));
+    other.zip(seen.recent(node)).is_some_and(|(other, own)| match own.disk {
+        DiskState::Healthy => false,
+        DiskState::Slow => latency(other) < latency(own) / CLEARLY_FASTER,
+        DiskState::Full => true,
+    })
+}
+
+/// Whether `holds` is true for a majority of `nodes`.
+pub(super) fn is_majority(nodes: impl Iterator<Item = NodeId>, holds: impl Fn(NodeId) -> bool) -> bool {
+    nodes.map(|node| if holds(node) { 1 } else { -1 }).sum::<i32>() > 0
+}
+
+/// Whether a majority of `group` has clearly healthier disks than `node`, and so works better without it.
+pub(super) fn has_healthier_majority(seen: &ClusterView, node: NodeId, group: impl Iterator<Item = NodeId>) -> bool {
+    seen.disk(node) != DiskState::Healthy && is_majority(group, |other| is_healthier(seen, other, node))
+}
+
+/// Whether `node` must get no new work, because its disk is full, hung, or clearly slower than most disks of `group`.
+pub(super) fn is_unfit(seen: &ClusterView, node: NodeId, group: impl Iterator<Item = NodeId>) -> bool {
+    seen.recent(node).is_some_and(|own| !is_writable(own)) || has_healthier_majority(seen, node, group)
+}
+
+/// Whether the election of `node` would have to wait for a slow disk.
+pub(super) fn slows_election(seen: &ClusterView, node: NodeId, voters: impl Iterator<Item = NodeId>) -> bool {
+    let is_fast = |voter: NodeId| seen.recent(voter).is_some_and(|report| report.disk != DiskState::Slow);
+    !is_fast(node) || !is_majority(voters, is_fast)
+}
+
+/// The voter that should take over the leadership of a range from `me`. `None` unless a majority of the voters has
+/// healthier disks than `me`, and one of those voters is ready.
 pub(super) fn successor(
     state: &CatalogState,
     seen: &ClusterView,
@@ -17,13 +70,13 @@ pub(super) fn successor(
     range: RangeId,
     replicas: &BTreeMap<NodeId, Replica>,
 ) -> Option<NodeId> {
-    if seen.disk(me) == DiskState::Healthy {
+    if !has_healthier_majority(seen, me, voters(replicas)) {
         return None;
     }
     let preferred = state.range(range).and_then(|row| row.leader);
-    let ready = replicas.iter().filter(|(_, replica)| replica.voter && replica.ready());
+    let ready = voters(replicas).filter(|node| replicas[node].ready() && is_healthier(seen, *node, me));
     let may_lead = |node: &NodeId| state.member(*node).is_some_and(|member| member.coordinates());
-    let candidates = ready.map(|(node, _)| *node).filter(may_lead);
+    let candidates = ready.filter(may_lead);
     let (held_down, others): (Vec<NodeId>, _) = candidates.partition(|node| replicas[node].is_held_down);
     let candidates = if others.is_empty() { held_down } else { others };
     // A member with an unhealthy disk gives up all its leaderships at once. Pick the successor by range id, so that the
@@ -80,14 +133,9 @@ pub(super) fn shortage_without_leader(seen: &ClusterView, range: RangeId, voters
         .min()
 }
 
-/// Whether clients should avoid the member `me`. True if its disk is full or slow, and most members have healthy disks.
+/// Whether clients should avoid the member `me`. True if most members have clearly healthier disks.
 pub(super) fn avoids_clients(state: &CatalogState, seen: &ClusterView, me: NodeId) -> bool {
-    let members: Vec<NodeId> = state.members().filter_map(|member| member.node).collect();
-    let is_healthy = |node: NodeId| {
-        seen.recent(node)
-            .is_some_and(|report| report.disk == DiskState::Healthy)
-    };
-    seen.disk(me) != DiskState::Healthy && members.iter().filter(|node| is_healthy(**node)).count() * 2 > members.len()
+    has_healthier_majority(seen, me, state.members().filter_map(|member| member.node))
 }
 
 /// The replicas whose state has diverged. Each replica reports a hash of its range's state at some log index. It has
@@ -113,7 +161,7 @@ pub(super) fn diverged(seen: &ClusterView) -> BTreeSet<(NodeId, RangeId)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::gossip::{Gossip, RangeReport, ReplicaReport, StatusReport};
+    use super::super::gossip::{Gossip, RangeReport, ReplicaReport};
     use super::*;
     use crate::raft::StateDigest;
 
@@ -140,6 +188,29 @@ mod tests {
             .zip(reports)
             .for_each(|(node, report)| gossip.put(NodeId(node), report));
         gossip.seen()
+    }
+
+    #[test]
+    fn a_disk_is_avoided_only_if_a_majority_is_clearly_healthier() {
+        use DiskState::{Full, Healthy, Slow};
+        for (disks, is_avoided, gets_no_work) in [
+            ([(Slow, 350), (Healthy, 5), (Healthy, 5)], true, true),
+            ([(Slow, 350), (Healthy, 240), (Healthy, 350)], false, false),
+            ([(Slow, 800), (Healthy, 5), (Full, 5)], false, false),
+            ([(Slow, 9000), (Slow, 2000), (Slow, 2000)], true, true),
+            ([(Slow, 9000), (Slow, 8000), (Healthy, 5)], false, true),
+            ([(Full, 5), (Slow, 350), (Slow, 350)], true, true),
+            ([(Full, 5), (Full, 5), (Healthy, 5)], false, true),
+        ] {
+            let seen = seen(disks.map(|(disk, millis)| StatusReport {
+                disk,
+                write_latency: Some(Duration::from_millis(millis)),
+                ..StatusReport::default()
+            }));
+            let all = || (1..=3).map(NodeId);
+            assert_eq!(has_healthier_majority(&seen, NodeId(1), all()), is_avoided, "{disks:?}");
+            assert_eq!(is_unfit(&seen, NodeId(1), all()), gets_no_work, "{disks:?}");
+        }
     }
 
     #[test]

@@ -117,8 +117,10 @@ pub struct StatusReport {
     pub join_errors: BTreeMap<BrokerId, String>,
     /// The member's activity and resource usage; `None` while the member starts.
     pub load: Option<MemberLoad>,
-    /// The state of the member's disk. A member must not get leaderships unless its disk is healthy.
+    /// The state of the member's disk.
     pub disk: DiskState,
+    /// How long the slowest recent writes to the member's disks took. Release 0.1.0 does not report it.
+    pub write_latency: Option<Duration>,
     /// How up to date the member's replica of the catalog is: its version, and the version of the last change of
     /// permissions.
     pub catalog: CatalogProgress,

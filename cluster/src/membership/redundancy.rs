@@ -1,9 +1,9 @@
 //! Decides whether a replica of a range may be given up. Rejoins, drains, reassignments and replacements all call
 //! [`may_give_up`].
 
+use super::disks;
 use super::gossip::{ClusterView, RangeReport, ReplicaReport};
 use crate::catalog::CatalogState;
-use crate::raft::DiskState;
 use std::collections::BTreeMap;
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use storage::planted::{self, Bug};
@@ -19,11 +19,11 @@ pub struct Replica {
     /// Whether the replica has responded to the leader recently.
     pub heard: bool,
     /// Whether the member must not get a leadership or a vote: it is stopping, its link to the leader is broken in
-    /// either direction, or its disk is full or slow.
+    /// either direction, or its disk is full, hung, or clearly slower than those of most voters.
     pub is_ineligible: bool,
-    /// Whether leaderships are kept away from the member, because it has recently lost one unexpectedly or is
-    /// restarting. It is then chosen only as a last resort, when the current leader must step down and no other voter
-    /// is ready.
+    /// Whether leaderships are kept away from the member, because it has recently lost one unexpectedly, is
+    /// restarting or lags, or because its election would be slow. It is then chosen only as a last resort, when the
+    /// current leader must step down and no other voter is ready.
     pub is_held_down: bool,
     /// Whether the node was dropped from the store or lost its disk, and does not respond. It will never vote again.
     pub gone: bool,
@@ -38,6 +38,14 @@ impl Replica {
     pub fn ready(&self) -> bool {
         self.heard && self.is_caught_up && !self.is_ineligible
     }
+}
+
+/// The members whose replicas vote.
+pub(super) fn voters(replicas: &BTreeMap<NodeId, Replica>) -> impl Iterator<Item = NodeId> {
+    replicas
+        .iter()
+        .filter(|(_, replica)| replica.voter)
+        .map(|(node, _)| *node)
 }
 
 /// The way in which a member is about to give up its replica of a range.
@@ -139,13 +147,14 @@ pub fn replicas(
     range: RangeId,
     report: &RangeReport,
 ) -> BTreeMap<NodeId, Replica> {
+    let has_unfit_disk = |node| disks::is_unfit(seen, node, report.voters());
     let replica = |(&node, report): (&NodeId, &ReplicaReport)| {
         let own = seen.recent(node);
         let replica = Replica {
             voter: report.voter,
             is_caught_up: report.is_caught_up() && !report.lacks_committed,
             heard: report.heard,
-            is_ineligible: seen.stopping(node) || seen.disk(node) != DiskState::Healthy,
+            is_ineligible: seen.stopping(node) || has_unfit_disk(node),
             is_held_down: false,
             gone: !report.heard && state.is_banned(node),
             has_damaged_records: own.is_some_and(|own| own.damaged_ranges.contains(&range)),

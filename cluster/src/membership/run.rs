@@ -189,9 +189,10 @@ impl Membership {
     /// The node must not rejoin yet. The message says what it must wait for.
     pub fn may_rejoin(&self, state: &CatalogState) -> Result<(), String> {
         let seen = self.inner.gossip.seen();
+        let members = state.data_members();
         let loss = Loss::DataDir {
             is_serving: true,
-            can_replicate: !state.reassignments().is_paused && seen.disk(self.me()) == DiskState::Healthy,
+            can_replicate: !state.reassignments().is_paused && !disks::is_unfit(&seen, self.me(), members),
         };
         redundancy::check_node(state, &seen, self.me(), loss)
     }
@@ -435,9 +436,11 @@ impl Membership {
         }
         for (range, progress) in &led {
             let mut replicas = replicas(me, *range, progress, &state, &seen, store.host.timing());
+            let voters = Vec::from_iter(redundancy::voters(&replicas));
             for (node, replica) in &mut replicas {
                 let is_up = *node == me || store.host.liveness().state(*node) == LivenessState::Up;
-                replica.is_held_down = !is_up || work.hold_downs.applies_to(*node);
+                let is_slow = disks::slows_election(&seen, *node, voters.iter().copied());
+                replica.is_held_down = !is_up || is_slow || work.hold_downs.applies_to(*node);
             }
             let delays_transfer = work.changes.delays_transfer(*range);
             let mut start = |step: Step| {
@@ -538,6 +541,7 @@ fn report_of(
         copied,
         fetch_rate: store.host.fetch_rate(),
         disk: store.host.disk_state(),
+        write_latency: Some(store.host.write_latency()),
         catalog: store.catalog.view().progress(),
         damaged_ranges,
         has_damaged_data_dir: !store.host.wal().damaged_segments().borrow().is_empty(),

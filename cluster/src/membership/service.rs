@@ -13,6 +13,7 @@ use proto::adoption_server::{Adoption, AdoptionServer};
 use proto::gossip_client::GossipClient;
 use proto::gossip_server::{Gossip, GossipServer};
 use proto::{AdoptRequest, AdoptResponse, HostPort, WatchStatusRequest, node_bytes, node_id};
+use std::time::Duration;
 use storage::clock;
 use storage::ids::{BrokerId, NodeId, RangeId};
 use storage::machine::RangeUsage;
@@ -163,6 +164,7 @@ fn encode(status: &StatusReport) -> proto::StatusReport {
         join_errors: join_errors.collect(),
         load: status.load.clone(),
         disk: status.disk.into(),
+        write_latency_ms: status.write_latency.map(|latency| latency.as_millis() as u64),
         catalog_version: status.catalog.version,
         permissions_version: status.catalog.permissions_version,
         digests: status.digests.iter().map(digest).collect(),
@@ -230,6 +232,7 @@ fn decode(status: proto::StatusReport) -> Result<StatusReport, Status> {
             .collect(),
         load: status.load,
         disk,
+        write_latency: status.write_latency_ms.map(Duration::from_millis),
         catalog: CatalogProgress {
             version: status.catalog_version,
             permissions_version: status.permissions_version,
@@ -307,6 +310,7 @@ mod tests {
                 cut_off: [NodeId(4)].into(),
             },
             disk: DiskState::Slow,
+            write_latency: Some(Duration::from_millis(350)),
             catalog: CatalogProgress {
                 version: 9,
                 permissions_version: 7,

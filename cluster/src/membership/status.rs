@@ -33,9 +33,13 @@ pub(super) fn status(
     };
     let ranges = state.ranges().map(|row| row.id).chain([SYSTEM_RANGE]);
     let in_sync = ranges.filter_map(|range| {
-        let mut in_sync = seen.range(range)?.in_sync();
+        let report = seen.range(range)?;
+        let mut in_sync = report.in_sync();
+        let is_left_behind = |node: NodeId| {
+            seen.disk(node) == DiskState::Full || disks::has_healthier_majority(seen, node, report.voters())
+        };
         let leads = |node: NodeId| seen.recent(node).is_some_and(|report| report.led.contains_key(&range));
-        in_sync.retain(|node| seen.disk(*node) == DiskState::Healthy || leads(*node));
+        in_sync.retain(|node| !is_left_behind(*node) || leads(*node));
         Some((range, in_sync))
     });
     // While this node is starting, ignore reports that other members can't reach it. They may date from before its

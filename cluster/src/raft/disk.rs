@@ -1,6 +1,6 @@
 //! What a member does when its disk is full or slow.
 //!
-//! - A leader transfers its leadership to a member with a healthy disk (see `membership`).
+//! - A leader transfers its leadership if a majority of the voters has healthier disks (see `membership`).
 //! - A leader refuses records while its own disk is full, or while no majority of the voters has free space.
 //! - A follower with a full disk accepts no records and no snapshots. It keeps its headroom for commands that free
 //!   space.
@@ -11,6 +11,7 @@ use super::checkpoint::NodeLog;
 use super::host::RangeHost;
 use super::range::Range;
 use std::sync::Arc;
+use std::time::Duration;
 use storage::fs::WriteTimer;
 use storage::ids::{RangeId, SYSTEM_RANGE};
 use storage::machine::{Payload, SpaceNeed, SpaceUse};
@@ -40,6 +41,13 @@ impl RangeHost {
     pub fn is_disk_slow(&self) -> bool {
         let timers = &self.inner.write_timers;
         self.inner.log.wal.is_slow() || timers.lock().iter().any(|timer| timer.is_slow())
+    }
+
+    /// The [write latency](WriteTimer::latency) of this node's slowest disk.
+    pub(crate) fn write_latency(&self) -> Duration {
+        let of_wal = self.inner.log.wal.write_latency();
+        let timers = self.inner.write_timers.lock();
+        timers.iter().map(|timer| timer.latency()).fold(of_wal, Duration::max)
     }
 
     /// Whether this node, as a follower, has the disk space to accept these commands from the range's leader.

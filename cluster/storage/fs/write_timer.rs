@@ -13,6 +13,13 @@ const SLOW_RUN: Duration = Duration::from_secs(4);
 /// A disk that was found slow counts as slow for this long, so that leaderships don't move back and forth.
 const SLOW_PERIOD: Duration = Duration::from_secs(15);
 
+/// Healthy disks have outliers, too. A single long write counts towards the write latency only beyond this time.
+const OUTLIER: Duration = Duration::from_secs(1);
+/// The write latency halves in this time once the writes are fast again.
+const HALF_LIFE: Duration = Duration::from_secs(5);
+/// The upper limit of the write latency, so that a long hang is soon forgotten.
+const MAX_LATENCY: Duration = Duration::from_secs(30);
+
 /// Measures the writes of one writer. The writes must not overlap.
 #[derive(Debug, Default)]
 pub struct WriteTimer(Mutex<Timing>);
@@ -25,6 +32,10 @@ struct Timing {
     run: Duration,
     /// When consecutive slow writes last added up to [`SLOW_RUN`], which marks the disk as slow.
     slow_at: Option<Instant>,
+    /// The duration of the last write, without the time for its bytes.
+    previous: Duration,
+    /// When the last write ended, and the write latency at that time.
+    latency: Option<(Instant, Duration)>,
 }
 
 impl WriteTimer {
@@ -42,14 +53,24 @@ impl WriteTimer {
     pub fn is_slow(&self) -> bool {
         self.0.lock().is_slow(Instant::now())
     }
+
+    /// How long the slowest recent writes took, including the write in progress. Never waits for the disk.
+    ///
+    /// The value rises before the disk counts as slow, and falls gradually. Two equally slow disks therefore have
+    /// similar values, even if they are sampled a second apart.
+    pub fn latency(&self) -> Duration {
+        self.0.lock().latency(Instant::now())
+    }
 }
 
 impl Timing {
     fn end(&mut self, now: Instant, bytes: u64) {
         let Some(begun) = self.begun.take() else { return };
         let took = now.saturating_duration_since(begun);
-        let allowed = SLOW_WRITE + Duration::from_secs_f64(bytes as f64 / MIN_BYTES_PER_SECOND);
-        self.run = if took > allowed {
+        let delay = took.saturating_sub(Duration::from_secs_f64(bytes as f64 / MIN_BYTES_PER_SECOND));
+        self.latency = Some((now, self.latency_with(now, delay)));
+        self.previous = delay;
+        self.run = if delay > SLOW_WRITE {
             self.run + took
         } else {
             Duration::ZERO
@@ -57,6 +78,19 @@ impl Timing {
         if self.run >= SLOW_RUN {
             self.slow_at = Some(now);
         }
+    }
+
+    fn latency(&self, now: Instant) -> Duration {
+        self.latency_with(now, now.saturating_duration_since(self.begun.unwrap_or(now)))
+    }
+
+    /// The write latency if the latest write has taken `delay`.
+    fn latency_with(&self, now: Instant, delay: Duration) -> Duration {
+        let earlier = self.latency.map_or(Duration::ZERO, |(at, latency)| {
+            latency.mul_f64((-now.saturating_duration_since(at).div_duration_f64(HALF_LIFE)).exp2())
+        });
+        let latest = delay.min(self.previous).max(delay.saturating_sub(OUTLIER));
+        earlier.max(latest).min(MAX_LATENCY)
     }
 
     fn is_slow(&self, now: Instant) -> bool {
@@ -92,6 +126,15 @@ mod tests {
         assert!(is_slow(&[(500, 100); 8]));
         assert!(!is_slow(&[(3000, 100), (1, 100), (3000, 100)]));
         assert!(!is_slow(&[(500, 16 << 20); 8]), "it is busy");
+    }
+
+    #[test]
+    fn the_latency_ignores_an_outlier_falls_gradually_and_rises_during_a_hang() {
+        let (mut timing, now) = after(&[(500, 0), (1400, 0), (500, 0)]);
+        assert_eq!(timing.latency(now).as_millis(), 500);
+        assert_eq!(timing.latency(now + HALF_LIFE).as_millis(), 250);
+        timing.begun = Some(now);
+        assert_eq!(timing.latency(now + SLOW_RUN).as_secs(), 3);
     }
 
     #[test]

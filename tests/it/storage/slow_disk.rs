@@ -1,29 +1,32 @@
-//! A member whose disk is slow, or hangs.
+//! Members whose disks are slow, or hang.
 
 use crate::support::acknowledged::Acknowledged;
 use crate::support::load::{Load, Stream};
-use harness::cluster::{Cluster, node_id};
+use crate::support::requests::{batch, elect_preferred_leaders, leader_epochs, produce};
+use harness::cluster::{Cluster, metadata, node_id};
 use harness::paths;
 use harness::wait::until;
+use harness::wire::Wire;
 use std::fs;
 use std::process::Command;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
+const ALL: [usize; 3] = [0, 1, 2];
 const STREAM: Stream = Stream {
     topic: "shop.orders.kept",
     partitions: 6,
     interval: Duration::from_millis(20),
 };
 
-/// Three members. The syncs of the last one can be delayed.
-struct SlowMember {
+/// Three members. The syncs of each can be delayed.
+struct SlowDisks {
     cluster: Cluster,
     dir: TempDir,
 }
 
-impl SlowMember {
-    fn form() -> Self {
+impl SlowDisks {
+    fn form(arguments: &[&str]) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let library = dir.path().join("slow_sync.so");
         let delay = dir.path().join("delay");
@@ -34,18 +37,82 @@ impl SlowMember {
             .arg(source)
             .status();
         assert!(built.expect("a C compiler").success());
-        let script = format!(
-            r#"LD_PRELOAD={} TESSARIDB_TEST_SYNC={} exec "$0" "$@""#,
-            library.display(),
-            delay.display()
-        );
-        let cluster = Cluster::form_by(&[None, None, Some(&script)], &[]);
+        let scripts = ALL.map(|member| {
+            format!(
+                r#"LD_PRELOAD={} TESSARIDB_TEST_SYNC={}{member} exec "$0" "$@""#,
+                library.display(),
+                delay.display()
+            )
+        });
+        let cluster = Cluster::form_by(&scripts.each_ref().map(|script| Some(script.as_str())), arguments);
         cluster.define_topic("kept", STREAM.partitions);
         Self { cluster, dir }
     }
 
-    fn delay_syncs(&self, delay: Duration) {
-        fs::write(self.dir.path().join("delay"), delay.as_millis().to_string()).expect("a file");
+    fn delay_syncs(&self, members: &[usize], delay: Duration) {
+        for member in members {
+            let file = self.dir.path().join(format!("delay{member}"));
+            fs::write(file, delay.as_millis().to_string()).expect("a file");
+        }
+    }
+
+    /// Waits until each member leads its share, so that no further election is due.
+    fn until_balanced(&self) {
+        until("each member leads", || {
+            elect_preferred_leaders(&self.cluster.nodes[0]);
+            let leaders = self.cluster.leading_members("kept");
+            ALL.iter().all(|member| leaders.contains(member))
+        });
+        self.cluster.until_in_sync();
+        until("all partitions accept writes", || self.write().is_empty());
+    }
+
+    fn connect(&self) -> Wire {
+        Wire::connect(self.cluster.nodes[0].kafka)
+    }
+
+    fn epochs(&self) -> Vec<i32> {
+        leader_epochs(&self.cluster.nodes[0], STREAM.topic)
+    }
+
+    /// Writes to each partition through the first member, and returns the error codes.
+    fn write(&self) -> Vec<i16> {
+        let batches = Vec::from_iter((0..STREAM.partitions as i32).map(|partition| (partition, batch(1))));
+        let responses = produce(&mut self.connect(), STREAM.topic, &batches);
+        responses
+            .iter()
+            .map(|response| response.error_code)
+            .filter(|code| *code != 0)
+            .collect()
+    }
+
+    fn is_slow(&self, member: usize) -> bool {
+        self.cluster.nodes[member].metric("tessaridb_disk_slow") == 1
+    }
+
+    /// Writes until `is_done` holds, and for three more seconds. No write may fail, no election may take place, and the
+    /// `running` members must stay ready and in sync.
+    fn stays_calm(&self, running: &[usize], is_done: impl Fn() -> bool) {
+        let epochs = self.epochs();
+        let mut done_at = None;
+        until("the disks change their state", || {
+            assert_eq!(self.write(), [0_i16; 0]);
+            assert_eq!(self.epochs(), epochs);
+            for partition in metadata(&mut self.connect(), STREAM.topic).partitions {
+                assert_eq!(partition.isr_nodes.len(), running.len());
+            }
+            for member in running {
+                assert_eq!(self.cluster.nodes[*member].get("/ready").expect("a response").0, 200);
+            }
+            done_at = done_at.or_else(|| is_done().then(Instant::now));
+            done_at.is_some_and(|at| at.elapsed() > Duration::from_secs(3))
+        });
+    }
+
+    fn slow_down_all(&self) {
+        self.until_balanced();
+        self.delay_syncs(&ALL, Duration::from_millis(350));
+        self.stays_calm(&ALL, || ALL.iter().all(|member| self.is_slow(*member)));
     }
 
     fn until_it_leads(&self, leads: bool) {
@@ -62,14 +129,14 @@ const HUNG: Duration = Duration::from_secs(3600);
 #[test]
 #[ignore = "slow"]
 fn a_member_with_a_slow_or_hung_disk_hands_over_and_comes_back() {
-    let store = SlowMember::form();
+    let store = SlowDisks::form(&[]);
     let acknowledged = Acknowledged::default();
     let nodes = &store.cluster.nodes;
     let load = Load::start(&acknowledged, &nodes[0].bootstrap(), STREAM);
     for delay in [Duration::from_millis(700), HUNG] {
         store.until_it_leads(true);
         let start = Instant::now();
-        store.delay_syncs(delay);
+        store.delay_syncs(&[2], delay);
         store.until_it_leads(false);
         println!("syncs of {delay:?}: handed over after {:.1?}", start.elapsed());
         for partition in 0..STREAM.partitions {
@@ -89,7 +156,7 @@ fn a_member_with_a_slow_or_hung_disk_hands_over_and_comes_back() {
         store
             .cluster
             .wait_for("health names it", &[0], "INFO FOR HEALTH", is_named);
-        store.delay_syncs(Duration::ZERO);
+        store.delay_syncs(&[2], Duration::ZERO);
         store.cluster.until_healthy(&[0, 1, 2]);
     }
     load.finish();
@@ -99,10 +166,10 @@ fn a_member_with_a_slow_or_hung_disk_hands_over_and_comes_back() {
 #[test]
 #[ignore = "slow"]
 fn a_member_whose_catalog_lags_grants_no_revoked_permissions() {
-    let store = SlowMember::form();
+    let store = SlowDisks::form(&[]);
     let nodes = &store.cluster.nodes;
     store.until_it_leads(true);
-    store.delay_syncs(HUNG);
+    store.delay_syncs(&[2], HUNG);
     store.cluster.anywhere(&[0], "DEFINE NAMESPACE IF NOT EXISTS other");
     store.until_it_leads(false);
     let closes = "DEFINE USER IF NOT EXISTS root ROLE owner PASSWORD 'secret'";
@@ -118,6 +185,70 @@ fn a_member_whose_catalog_lags_grants_no_revoked_permissions() {
     until("it refuses", || {
         response().0 == 401 || response().1.contains("catalog lags behind")
     });
-    store.delay_syncs(Duration::ZERO);
+    store.delay_syncs(&[2], Duration::ZERO);
     until("it has caught up", || response().0 == 401);
+}
+
+#[test]
+#[ignore = "slow"]
+fn slow_syncs_on_all_members_depose_no_leader() {
+    let store = SlowDisks::form(&[]);
+    store.slow_down_all();
+    store.delay_syncs(&ALL, Duration::ZERO);
+    store.stays_calm(&ALL, || !ALL.iter().any(|member| store.is_slow(*member)));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_slow_leader_stays_if_the_majority_needs_it() {
+    let mut store = SlowDisks::form(&[]);
+    store.until_balanced();
+    assert!(store.cluster.nodes[1].terminate().success());
+    until("two members continue", || {
+        let partitions = metadata(&mut store.connect(), STREAM.topic).partitions;
+        partitions.iter().all(|partition| partition.isr_nodes.len() == 2) && store.write().is_empty()
+    });
+    store.delay_syncs(&[2], Duration::from_millis(800));
+    store.stays_calm(&[0, 2], || store.is_slow(2));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_hung_leader_hands_over_to_slow_members() {
+    let store = SlowDisks::form(&[]);
+    store.slow_down_all();
+    let acknowledged = Acknowledged::default();
+    let load = Load::start(&acknowledged, &store.cluster.nodes[0].bootstrap(), STREAM);
+    store.delay_syncs(&[2], HUNG);
+    store.until_it_leads(false);
+    until("all partitions accept writes", || store.write().is_empty());
+    store.delay_syncs(&ALL, Duration::ZERO);
+    load.finish();
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_stopping_leader_hands_over_to_slow_members() {
+    let mut store = SlowDisks::form(&[]);
+    store.slow_down_all();
+    let node = &mut store.cluster.nodes[2];
+    assert!(node.terminate().success());
+    assert!(node.log().contains("leadership transferred"), "{}", node.log());
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_election_finishes_although_each_sync_outlasts_the_lease() {
+    let mut store = SlowDisks::form(&["--lease-ms", "600"]);
+    store.until_balanced();
+    let before = store.epochs();
+    store.delay_syncs(&ALL, Duration::from_secs(2));
+    store.cluster.nodes[2].kill();
+    let killed_at = Instant::now();
+    store.until_it_leads(false);
+    let elections = Vec::from_iter(store.epochs().iter().zip(before).map(|(now, before)| now - before));
+    println!("elections by partition: {elections:?}, in {:.1?}", killed_at.elapsed());
+    // A busy host can cause a split vote.
+    assert!(elections.iter().all(|count| *count <= 3), "{elections:?}");
+    until("all partitions accept writes", || store.write().is_empty());
 }

@@ -75,6 +75,12 @@ pub fn until_led(wire: &mut Wire, name: &str) {
     }
 }
 
+/// The leader epoch of each partition. It rises with each election.
+pub fn leader_epochs(node: &Process, topic: &str) -> Vec<i32> {
+    let partitions = harness::cluster::metadata(&mut Wire::connect(node.kafka), topic).partitions;
+    partitions.iter().map(|partition| partition.leader_epoch).collect()
+}
+
 /// Gives each partition to its preferred leader, even if that member is held down.
 pub fn elect_preferred_leaders(node: &Process) {
     let request = ElectLeadersRequest::default().with_topic_partitions(None);

@@ -1,9 +1,9 @@
 //! A model of the members and the ranges, in which placements are tried out.
 
+use super::super::disks;
 use super::super::gossip::ClusterView;
 use super::spread::{Share, Spread};
 use crate::catalog::{Candidate, CatalogState, Member, RangeRow};
-use crate::raft::DiskState;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use storage::ids::NodeId;
@@ -80,9 +80,10 @@ impl Placed<'_> {
 /// The free disk space of a member, minus its headroom and the bytes that running reassignments will still copy to it.
 /// `None` if the member can take no replicas.
 fn remaining_capacity(state: &CatalogState, seen: &ClusterView, node: NodeId) -> Option<u64> {
+    let members = state.data_members();
     let report = seen
         .recent(node)
-        .filter(|report| report.disk == DiskState::Healthy && !report.stopping)?;
+        .filter(|report| !report.stopping && !disks::is_unfit(seen, node, members))?;
     let Some(load) = &report.load else {
         return Some(u64::MAX / 2);
     };
