@@ -20,6 +20,7 @@ mod adoption;
 mod cadence;
 mod changes;
 mod commits;
+mod congestion;
 mod connectivity;
 mod controller;
 mod discovery;

@@ -50,6 +50,16 @@ impl Changes {
         ));
         true
     }
+
+    /// Gives up the leadership of `term` in the background, unless a change is already running for the range.
+    pub fn abdicate(&mut self, host: &RangeHost, range: RangeId, term: u64) {
+        self.running.retain(|_, change| !change.is_finished());
+        if let Entry::Vacant(idle) = self.running.entry(range)
+            && let Some(local) = host.range(range)
+        {
+            idle.insert(tasks::spawn("abdication", local.abdicate(term)));
+        }
+    }
 }
 
 async fn execute(host: RangeHost, range: RangeId, step: Step, failed_transfers: FailedTransfers) {

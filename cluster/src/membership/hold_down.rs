@@ -2,9 +2,10 @@
 //! an election.
 //!
 //! The cause does not matter: the member was cut off or frozen, its link or disk is too slow, or a transfer to it
-//! failed. The member must stay connected for some time, the *hold-down*, before it gets leaderships back. Each further
-//! loss doubles that time. A restart ends the hold-down, so that a rolling restart is not delayed.
+//! failed. The member must stay connected and keep up for some time, the *hold-down*, before it gets leaderships back.
+//! Each further loss doubles that time. A restart ends the hold-down, so that a rolling restart is not delayed.
 
+use super::congestion::falls_behind;
 use super::connectivity::are_connected;
 use super::gossip::ClusterView;
 use std::collections::BTreeMap;
@@ -39,8 +40,8 @@ struct ExpectedLeader {
 struct HoldDown {
     process: u64,
     last_loss: Instant,
-    /// When the member last lost a leadership or was unreachable. The period in which it gets no leaderships counts
-    /// from this time.
+    /// When the member last lost a leadership, was unreachable or fell behind. The period in which it gets no
+    /// leaderships counts from this time.
     last_fault: Instant,
     period: Duration,
 }
@@ -55,7 +56,7 @@ impl HoldDowns {
         ranges: impl IntoIterator<Item = (RangeId, Option<NodeId>)>,
     ) {
         self.members.retain(|node, hold_down| {
-            if !seen.live.contains(node) || !are_connected(seen, me, *node) {
+            if !seen.live.contains(node) || !are_connected(seen, me, *node) || falls_behind(seen, *node) {
                 hold_down.last_fault = Instant::now();
             }
             process_of(seen, *node) == Some(hold_down.process) && hold_down.last_fault.elapsed() < FORGOTTEN_AFTER

@@ -4,6 +4,7 @@ use super::adoption::Adoptions;
 use super::cadence::Cadence;
 use super::changes::Changes;
 use super::commits::{CommitHistory, EarlierCommits};
+use super::congestion::{self, SlowCommits};
 use super::connectivity::{are_connected, is_isolated};
 use super::controller::{Controller, range_goal, system_goal};
 use super::disks;
@@ -353,6 +354,7 @@ impl Membership {
             cadence: Cadence::new(),
             changes: Changes::default(),
             hold_downs: HoldDowns::default(),
+            slow_commits: SlowCommits::default(),
             controller: None,
             proposals: JoinSet::new(),
         };
@@ -434,13 +436,25 @@ impl Membership {
                 range.abandon_commands();
             }
         }
+        let slow_commits = work.slow_commits.observe(&led);
+        let behind = BTreeSet::from_iter(
+            seen.live
+                .iter()
+                .copied()
+                .filter(|node| congestion::falls_behind(&seen, *node)),
+        );
         for (range, progress) in &led {
             let mut replicas = replicas(me, *range, progress, &state, &seen, store.host.timing());
+            if slow_commits.contains(range) && congestion::is_bottleneck(&seen, me, &replicas) {
+                work.changes.abdicate(&store.host, *range, progress.term);
+                continue;
+            }
             let voters = Vec::from_iter(redundancy::voters(&replicas));
             for (node, replica) in &mut replicas {
                 let is_up = *node == me || store.host.liveness().state(*node) == LivenessState::Up;
                 let is_slow = disks::slows_election(&seen, *node, voters.iter().copied());
-                replica.is_held_down = !is_up || is_slow || work.hold_downs.applies_to(*node);
+                let lags = behind.contains(node) || seen.replica(*range, *node).is_some_and(|own| own.lacks_committed);
+                replica.is_held_down = !is_up || is_slow || lags || work.hold_downs.applies_to(*node);
             }
             let delays_transfer = work.changes.delays_transfer(*range);
             let mut start = |step: Step| {
@@ -501,6 +515,7 @@ struct LoopState {
     cadence: Cadence,
     changes: Changes,
     hold_downs: HoldDowns,
+    slow_commits: SlowCommits,
     /// Set while this node leads the catalog.
     controller: Option<Controller>,
     proposals: JoinSet<()>,

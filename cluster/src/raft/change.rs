@@ -4,11 +4,12 @@ use super::Types;
 use super::checkpoint::purge_start;
 use super::host::RangeHost;
 use super::range::Range;
-use super::synthetic::resign;
+use super::synthetic::{resign, skip_to_term};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, Fatal, RaftError};
 use openraft::{ChangeMembers, EmptyNode, Instant};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
 
@@ -235,6 +236,24 @@ impl RangeHost {
             members: members.collect(),
             joint,
         })
+    }
+}
+
+impl Range {
+    /// Resigns as the leader of `term`, and leaves the election to the other voters. Unlike a transfer, this does not
+    /// wait until a successor has the whole log, so the pending commands have an unknown outcome. If the others elect
+    /// no leader in time, this node may win again.
+    pub(crate) async fn abdicate(self, term: u64) {
+        tracing::warn!(range = %self.id(), term, "this node can't keep up with the other members, and resigns");
+        self.state().abdicates.store(true, Relaxed);
+        // The call fails only if the range has stopped.
+        if skip_to_term(self.raft(), term + 1).await.is_ok() {
+            self.abandon_commands();
+            let mut leadership = self.leadership();
+            let elected = leadership.wait_for(|now| now.term > term && now.leader.is_some());
+            let _ = tokio::time::timeout(self.timing().synced_response(), elected).await;
+        }
+        self.state().abdicates.store(false, Relaxed);
     }
 }
 

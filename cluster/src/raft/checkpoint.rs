@@ -46,6 +46,8 @@ pub(super) struct ReplicaState {
     pub vacated_term: watch::Sender<Option<u64>>,
     /// Notified when the target of this leader's transfer has refused the transfer, or can't be called.
     pub transfer_failed: Notify,
+    /// Set while this replica, a former leader, leaves the election to the other voters.
+    pub abdicates: AtomicBool,
     /// Set once Raft has started.
     pub started: AtomicBool,
     /// Two hashes of the replica's state, which members compare to detect divergence. One is computed every
@@ -86,6 +88,7 @@ impl ReplicaState {
             awaits_chunk: watch::Sender::default(),
             vacated_term: watch::Sender::default(),
             transfer_failed: Notify::new(),
+            abdicates: AtomicBool::default(),
             started: AtomicBool::default(),
             digests: parking_lot::Mutex::default(),
             stop,

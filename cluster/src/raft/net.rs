@@ -41,6 +41,7 @@ use proto::raft_client::RaftClient;
 use std::error::Error;
 use std::future::{Future, ready};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 
@@ -190,10 +191,14 @@ impl RaftNetworkV2<Types> for RangeClient {
 
     async fn pre_vote(
         &mut self,
-        rpc: VoteRequest<Types>,
+        mut rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let mut client = self.grpc_as_candidate()?;
+        // A former leader's pre-vote tells the voters that it has resigned. With an empty log, no voter grants it.
+        if self.network.state.abdicates.load(Relaxed) {
+            rpc.last_log_id = None;
+        }
         let call = client.pre_vote(convert::vote_request_to(self.network.range, &rpc));
         convert::vote_response_from(within(option.hard_ttl(), call).await?.into_inner()).map_err(invalid_message)
     }

@@ -4,6 +4,7 @@ mod idle;
 mod network;
 mod patterns;
 mod pauses;
+mod slow;
 mod two_networks;
 
 use super::balancer::TOPIC;
