@@ -1,6 +1,7 @@
 //! The links of a store without clients.
 
 use super::network::ALL;
+use crate::support::setting;
 use harness::cluster::Cluster;
 use harness::firewall::{Firewall, Loss};
 use harness::wait::eventually;
@@ -42,4 +43,23 @@ fn an_idle_store_is_quiet_and_finds_a_link_that_drops_large_packets() {
     );
     firewall.heal();
     cluster.until_healthy(&ALL);
+}
+
+#[test]
+#[ignore = "needs nftables"]
+fn a_dead_member_does_not_multiply_the_traffic_of_the_others() {
+    let _network = Firewall::enter();
+    let mut cluster = Cluster::start(setting("TESSARIDB_IDLE_MEMBERS", 5) as usize);
+    for member in 0..cluster.nodes.len() {
+        cluster.anywhere(&[0], &cluster.row(member));
+    }
+    cluster.until_members("five vote", &[0], |info| info.voting() >= 5);
+    cluster.until_whole();
+    // Members report more often for a few seconds after a change.
+    let before = (0..3).map(|_| measure_gb_per_day()).fold(f64::INFINITY, f64::min);
+    cluster.nodes.last_mut().unwrap().kill();
+    // The traffic peaks while the members look for detours.
+    let after = measure_gb_per_day();
+    println!("{before:.1} GB a day with all members, {after:.1} without one");
+    assert!(after < 3.0 * before, "{before} GB a day became {after}");
 }
