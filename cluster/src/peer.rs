@@ -26,6 +26,7 @@ mod node_status;
 mod padding;
 mod probe;
 mod relay;
+mod resolver;
 mod server;
 #[cfg(feature = "testing")]
 mod simulated_network;

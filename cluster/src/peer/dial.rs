@@ -5,9 +5,11 @@ use super::caller_check::AddIdentity;
 use super::credentials::PeerCredentials;
 use super::links::{BrokenLinks, CallRoute, LinkTable};
 use super::relay::RoutedConnection;
+use super::resolver::Resolver;
 use crate::liveness::Liveness;
 use crate::timing::Timing;
 use arc_swap::ArcSwap;
+use hyper_util::client::legacy::connect::HttpConnector;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, HashMap};
 use std::io::ErrorKind;
@@ -150,6 +152,7 @@ struct Inner {
     node_status: watch::Receiver<NodeStatus>,
     addresses: watch::Receiver<Arc<BTreeMap<NodeId, String>>>,
     connections: Mutex<HashMap<(NodeId, Class), KeptConnection>>,
+    resolver: Resolver,
     liveness: Liveness,
     links: Mutex<LinkTable>,
     broken_links: watch::Sender<BrokenLinks>,
@@ -178,6 +181,7 @@ impl Peers {
                 node_status,
                 addresses,
                 connections: Mutex::default(),
+                resolver: Resolver::default(),
                 links: Mutex::new(LinkTable::new(node)),
                 broken_links: watch::Sender::default(),
                 liveness: Liveness::default(),
@@ -303,6 +307,12 @@ impl Peers {
         Ok(self.with_identity(connection, Some(node)))
     }
 
+    /// Like [`Self::direct_channel`], on a new connection.
+    pub(super) fn new_direct_channel(&self, node: NodeId) -> Result<PeerChannel, PeerError> {
+        let connection = self.dial(&self.address(node)?, Class::Urgent, self.inner.resolver.or_last_known())?;
+        Ok(self.with_identity(RoutedConnection::direct(connection), Some(node)))
+    }
+
     /// The connection on which this node relays another member's call to the peer `node`.
     pub(super) fn relay_connection(&self, node: NodeId, class: Class) -> Result<RoutedConnection, PeerError> {
         let route = self.links().direct_route(node, class).ok_or(PeerError::NoPath(node))?;
@@ -311,7 +321,7 @@ impl Peers {
 
     /// A new connection to the node at `address`. If `node` is given, a node with any other id refuses the calls.
     pub(crate) fn connection(&self, address: &str, node: Option<NodeId>) -> Result<PeerChannel, PeerError> {
-        let connection = RoutedConnection::direct(self.dial(address, Class::Urgent)?);
+        let connection = RoutedConnection::direct(self.dial(address, Class::Urgent, self.inner.resolver.clone())?);
         Ok(self.with_identity(connection, node))
     }
 
@@ -341,7 +351,7 @@ impl Peers {
         match connections.get(&(node, class)) {
             Some(kept) if kept.address == address && is_current(kept) => Ok(kept.connection.clone()),
             _ => {
-                let connection = self.dial(&address, class)?;
+                let connection = self.dial(&address, class, inner.resolver.or_last_known())?;
                 let kept = KeptConnection {
                     address,
                     credentials,
@@ -354,7 +364,7 @@ impl Peers {
     }
 
     #[cfg_attr(not(feature = "testing"), allow(unused_variables))]
-    fn dial(&self, address: &str, class: Class) -> Result<Connection, PeerError> {
+    fn dial(&self, address: &str, class: Class, resolver: Resolver) -> Result<Connection, PeerError> {
         #[cfg(feature = "testing")]
         if let Transport::Simulated(network) = &self.inner.transport {
             let link = super::simulated_network::SimulatedLink {
@@ -381,8 +391,6 @@ impl Peers {
         let scheme = if tls.is_some() { "https" } else { "http" };
         let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
             .map_err(|error| bad(error.to_string()))?
-            .connect_timeout(CONNECT_TIMEOUT)
-            .tcp_nodelay(true)
             .http2_keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(self.timing.ping())
             .keep_alive_while_idle(true)
@@ -392,7 +400,11 @@ impl Peers {
         if let Some(tls) = tls {
             endpoint = endpoint.tls_config(tls).map_err(|error| bad(error.to_string()))?;
         }
-        let channel = endpoint.connect_lazy();
+        let mut connector = HttpConnector::new_with_resolver(resolver);
+        connector.enforce_http(false);
+        connector.set_nodelay(true);
+        connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
+        let channel = endpoint.connect_with_connector_lazy(connector);
         #[cfg(feature = "testing")]
         let channel = Connection::Real(channel);
         Ok(channel)
@@ -421,10 +433,11 @@ impl Peers {
         if let Transport::Simulated(network) = &self.inner.transport {
             return network.listens(self.inner.node, address);
         }
-        match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address))
-            .await
-            .ok()?
-        {
+        let connecting = async {
+            let addresses = self.inner.resolver.socket_addresses(address).await?;
+            TcpStream::connect(addresses.as_slice()).await
+        };
+        match tokio::time::timeout(CONNECT_TIMEOUT, connecting).await.ok()? {
             Ok(_) => Some(true),
             Err(error) => (error.kind() == ErrorKind::ConnectionRefused).then_some(false),
         }

@@ -95,7 +95,7 @@ impl Peers {
 
     /// Probes a new connection. If that works, gives up the open connections and their calls.
     async fn reconnect(&self, node: NodeId) -> Result<LinkState, PeerError> {
-        let state = send_probe(self.connection(&self.address(node)?, Some(node))?, &FULL).await?;
+        let state = send_probe(self.new_direct_channel(node)?, &FULL).await?;
         if !self.links().is_down(node) {
             sleep(REQUIRED_ADVANTAGE).await;
         }
