@@ -5,6 +5,7 @@
 
 use anyhow::anyhow;
 use clap::error::ErrorKind;
+use log_queue::{FlushOnDrop, LogOutput};
 use node::config::{self, Config, Connect, Form, LogFormat, NodeAccess, Task};
 use shell::{Remote, ScriptTarget, Shell};
 use std::io::Write;
@@ -36,6 +37,7 @@ const PANICKED: i32 = 101;
 fn main() -> ExitCode {
     // Ignore SIGHUP until `node::run` installs its handler, so that a request to reload can't end a starting node.
     let inherited = set_hangup_action(libc::SIG_IGN);
+    let _flush = FlushOnDrop;
     storage::tasks::on_panic(stop_after_panic);
     #[cfg(target_os = "linux")]
     use_small_pages();
@@ -149,12 +151,13 @@ fn use_small_pages() {
 /// forever. Acknowledged data is durable, and the next start recovers as after a crash.
 fn stop_after_panic(task: &str, message: &str) -> ! {
     let line = format!("tessaridb: stopping, because the background task {task} panicked: {message}");
-    let _ = OneLine.write_all(line.as_bytes());
+    log_queue::write_last(&log_queue::single_line(&line));
+    log_queue::flush();
     std::process::exit(PANICKED)
 }
 
 fn fail(status: u8, why: &str) -> ExitCode {
-    eprintln!("tessaridb: {}", why.trim_end());
+    log_queue::write_last(&format!("tessaridb: {}", why.trim_end()));
     ExitCode::from(status)
 }
 
@@ -185,9 +188,14 @@ fn log_to_stderr(config: &Config) -> anyhow::Result<()> {
     };
     let filter = format!("{QUIET_MODULES},{filter}");
     let filter = EnvFilter::try_new(filter).map_err(|e| anyhow!("--log {}: {e}", config.log))?;
+    if config.task.is_none() && config.is_node() {
+        log_queue::start().map_err(|e| anyhow!("can't start the thread that writes the log: {e}"))?;
+    }
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(|| OneLine);
+        .with_writer(LogOutput {
+            is_important: auth::is_audited_change,
+        });
     match config.log_format {
         LogFormat::Text => builder
             .with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr()))
@@ -195,26 +203,4 @@ fn log_to_stderr(config: &Config) -> anyhow::Result<()> {
         LogFormat::Json => builder.json().init(),
     }
     Ok(())
-}
-
-/// Writes each log event to standard error as a single line. If an event could span lines, a client could forge entries
-/// of the audit log by choosing a name with a line break.
-struct OneLine;
-
-impl Write for OneLine {
-    fn write(&mut self, event: &[u8]) -> std::io::Result<usize> {
-        let line = String::from_utf8_lossy(event)
-            .trim_end()
-            .replace('\n', r"\n")
-            .replace('\r', r"\r")
-            + "\n";
-        // Ignore write errors, such as from a full disk or a closed terminal. The logger would try to report them on
-        // standard error, and panic.
-        let _ = std::io::stderr().write_all(line.as_bytes());
-        Ok(event.len())
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
-    }
 }

@@ -1,6 +1,7 @@
 //! The command line of `tessaridb connect`. It only parses the arguments and calls the library.
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use log_queue::{FlushOnDrop, LogOutput};
 use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -87,6 +88,7 @@ enum LogFormat {
 }
 
 fn main() -> ExitCode {
+    let _flush = FlushOnDrop;
     let arguments = Arguments::parse();
     let terminal = std::io::stderr().is_terminal().then(Terminal::default);
     if let Err(e) = log(&arguments, terminal.clone()) {
@@ -118,17 +120,24 @@ async fn execute(command: Command, terminal: Option<Terminal>) -> Result<(), Con
 }
 
 fn fail(error: &dyn std::fmt::Display, code: ExitCode) -> ExitCode {
-    eprintln!("tessaridb connect: {error}");
+    log_queue::write_last(&format!("tessaridb connect: {error}"));
     code
 }
 
 fn log(arguments: &Arguments, terminal: Option<Terminal>) -> anyhow::Result<()> {
     let filter = EnvFilter::try_new(&arguments.log).map_err(|e| anyhow::anyhow!("--log {}: {e}", arguments.log))?;
     let builder = tracing_subscriber::fmt().with_env_filter(filter);
+    // On a terminal, and in the other commands, log lines must stay in order with the remaining output.
+    if terminal.is_none() && matches!(arguments.command, Command::Run(_)) {
+        log_queue::start()?;
+    }
+    let output = LogOutput {
+        is_important: |_| false,
+    };
     match (arguments.log_format, terminal) {
-        (LogFormat::Json, _) => builder.json().with_writer(std::io::stderr).init(),
+        (LogFormat::Json, _) => builder.json().with_writer(output).init(),
         (LogFormat::Text, Some(terminal)) => builder.with_writer(move || terminal.clone()).init(),
-        (LogFormat::Text, None) => builder.with_ansi(false).with_writer(std::io::stderr).init(),
+        (LogFormat::Text, None) => builder.with_ansi(false).with_writer(output).init(),
     }
     Ok(())
 }

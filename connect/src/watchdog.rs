@@ -43,8 +43,8 @@ fn watch(client: &str, heartbeats: &Receiver<()>) {
             Err(RecvTimeoutError::Disconnected) => return,
         }
         if silent_seconds == REPORT_SECONDS {
-            // The client may only seem hung because it is blocked writing to stderr. In that case this log call blocks
-            // too. That is intended: the countdown to ending the process pauses until stderr accepts output again.
+            // The client may only seem hung because it is blocked writing to a terminal. In that case this log call
+            // blocks too. That is intended: the countdown pauses until the terminal accepts output again.
             tracing::error!("{client} has been unresponsive for {REPORT_SECONDS} seconds");
         }
         if silent_seconds == REPORT_SECONDS + GRACE_SECONDS {

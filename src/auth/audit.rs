@@ -93,6 +93,13 @@ fn outcome<T, E>(result: &Result<T, E>, is_unknown: impl FnOnce(&E) -> bool) -> 
     }
 }
 
+/// Whether a log event comes from an [`AuditEntry`]. A log that falls behind keeps these events longest, so that a
+/// client can't hide a change behind a flood of authentications or denied requests.
+pub fn is_audited_change(event: &tracing::Metadata<'_>) -> bool {
+    let has = |name: &str| event.fields().field(name).is_some();
+    event.target() == "audit" && has("outcome") && has("what")
+}
+
 impl Drop for AuditEntry {
     fn drop(&mut self) {
         let Some(outcome) = self.outcome else { return };

@@ -95,6 +95,8 @@ metrics! {
         memory_limit_bytes: ByLabel<Gauge>,
         /// Shares of limits on stored state that are at least 80 % used.
         limits_nearly_reached: Gauge,
+        /// Log lines that were dropped, because standard error was too slow or failed.
+        log_dropped_lines: Counter,
     }
 
     /// Metrics of the cluster, as this member sees it.

@@ -76,6 +76,7 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("src/groups/offsets.rs", 1, "the client"),
     ("src/http/script.rs", 1, "the client"),
     ("src/log/logs.rs", 1, "the checkpoint that joins the threads"),
+    ("src/log_queue/lib.rs", 1, "the count of dropped lines"),
     ("src/shell/interrupt.rs", 1, "the shell"),
     ("src/shell/store.rs", 1, "the shell"),
 ];

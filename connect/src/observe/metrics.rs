@@ -9,7 +9,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Metric, Registry};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::UNIX_EPOCH;
 
 /// Counters and gauges of one connector.
@@ -28,6 +28,7 @@ pub struct Metrics {
     buffered_bytes: Gauge,
     blocked_keys: Gauge,
     breaker_open: Gauge,
+    log_dropped_lines: Counter,
     /// Records that were read but not delivered, because a former owner of the partition had already finished them.
     pub skipped: Counter,
     /// Rebalances of the group that reached this process.
@@ -78,6 +79,7 @@ impl Default for Metrics {
             buffered_bytes: add(r, "buffered_bytes", "Memory of records that are not finished"),
             blocked_keys: add(r, "blocked_keys", "Keys that wait behind a failed record"),
             breaker_open: add(r, "breaker_open", "1 while the run accepts no records"),
+            log_dropped_lines: add(r, "log_dropped_lines", "Log lines that standard error did not take"),
             skipped: add(r, "skipped", "Records that an earlier owner had finished"),
             rebalances: add(r, "rebalances", "Rebalances of the group"),
             drain_timeouts: add(
@@ -161,6 +163,9 @@ impl Metrics {
 
     /// The response body of `/metrics`.
     pub fn text(&self) -> String {
+        self.log_dropped_lines
+            .inner()
+            .fetch_max(log_queue::dropped_lines(), Relaxed);
         let mut text = String::new();
         // Writing to a string cannot fail.
         let _ = encode(&mut text, &self.registry);

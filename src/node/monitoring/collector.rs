@@ -7,6 +7,7 @@ use crate::monitoring::series::SeriesConfig;
 use crate::monitoring::topic_metrics;
 use connections::MemoryBudget;
 use metrics::{ClusterMetrics, Collector, Durations, NodeMetrics};
+use std::sync::atomic::Ordering::Relaxed;
 use tokio::time::Instant;
 
 impl Node {
@@ -62,6 +63,9 @@ impl Node {
                 node.memory_used_bytes.get_or_create(&label).set(used as i64);
                 node.memory_limit_bytes.get_or_create(&label).set(limit as i64);
             }
+            node.log_dropped_lines
+                .inner()
+                .fetch_max(log_queue::dropped_lines(), Relaxed);
             node.register(to);
             cluster_metrics::update(&members, &broker, &host);
             members.register(to);
