@@ -53,6 +53,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use tls::Acceptor;
 use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
 
 /// Maximum size of a request body in bytes.
 pub const MAX_BODY: usize = 16 * 1024 * 1024;
@@ -85,6 +86,9 @@ struct HttpContext {
     auth: Arc<Auth>,
     /// The size of the largest response of `/metrics` so far. The next request reserves this much memory.
     metrics_bytes: AtomicUsize,
+    /// Lets one request to `/metrics` collect at a time. Many at once would take the blocking threads and the locks
+    /// that reads and writes need.
+    scrape_permit: Arc<Semaphore>,
     /// Host names of this node.
     names: Vec<String>,
     /// Decodes records for `POST /decode`. `None` without `--registry`.
@@ -134,6 +138,7 @@ impl Server {
             auth,
             names: console.names,
             metrics_bytes: AtomicUsize::new(0),
+            scrape_permit: Arc::new(Semaphore::new(1)),
             decoder: console.decoder.map(Arc::new),
             ready,
             metrics,
@@ -177,8 +182,10 @@ async fn read_metrics(
     let reserved = memory.reserve(shared.metrics_bytes.load(Relaxed)).await;
     reserved.map_err(|error| response::refusal(ql::Code::Unavailable, &error.to_string()))?;
     let context = shared.clone();
+    let permit = shared.scrape_permit.clone().acquire_owned().await;
     // Format the metrics on a blocking thread: with many partitions, that takes several milliseconds.
     let printed = storage::threads::blocking(move || {
+        let _permit = permit;
         metrics::print(&[Box::new(move |to| {
             let named = shared.named_collectors.iter().filter(|_| sees_names);
             shared.collectors.iter().chain(named).for_each(|collect| collect(to));
