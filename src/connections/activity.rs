@@ -122,6 +122,17 @@ impl ConnectionActivity {
         self.admitted.load(Relaxed)
     }
 
+    /// Reports that the TLS handshake is complete, or that the port has none.
+    pub(super) fn stream_opened(&self) {
+        self.request.store(self.now(), Relaxed);
+    }
+
+    /// Whether the client has spent a third of the authentication timeout on one step: its TLS handshake, or its next
+    /// request. Single bytes are no progress, and the wait for a response does not count.
+    pub(super) fn is_handshake_stalled(&self, limits: &PortLimits) -> bool {
+        self.open() == 0 && self.since(&self.request) > limits.authentication / 3
+    }
+
     /// Reports that a request frame has begun to arrive, or that more of it has arrived. Restarts the stall timeout.
     pub fn frame_progress(&self) {
         let now = self.now();
@@ -210,8 +221,8 @@ impl ConnectionActivity {
 
     /// Reports that the response to a request is complete.
     pub fn request_completed(&self) {
-        self.open.fetch_sub(1, Relaxed);
         self.request.store(self.now(), Relaxed);
+        self.open.fetch_sub(1, Relaxed);
     }
 
     /// Pauses the connection for `time`, because the client is above its quota. The pause does not count towards the

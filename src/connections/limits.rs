@@ -35,8 +35,8 @@ pub struct PortLimits {
     /// unauthenticated connection without a request in flight may be closed. If there is no such connection, the new
     /// one is refused.
     pub evicts: bool,
-    /// Maximum number of connections that are in their TLS handshake, or that still have to authenticate. Default
-    /// 1,000.
+    /// If more connections than this are in their TLS handshake or still have to authenticate, the stalled ones among
+    /// them are closed. Default 1,000.
     pub unauthenticated: usize,
     /// Time limit for the TLS handshake and a required authentication. Default 10 s.
     pub authentication: Duration,

@@ -347,6 +347,7 @@ impl<P: Protocol> Listener<P> {
             }
             None => return,
         };
+        activity.stream_opened();
         if self.protocol.allows_anonymous() {
             activity.admit();
         }

@@ -64,8 +64,8 @@ impl ConnectionRegistry {
 
     /// Registers a connection, unless it exceeds a limit and no other connection can be evicted.
     ///
-    /// If too many connections are unauthenticated, the oldest idle unauthenticated connection is closed. A flood of
-    /// connections that never authenticate must not keep out clients that do.
+    /// The limit on unauthenticated connections does not apply here, because a flood can't yet be told from many
+    /// clients that reconnect at once. [`Self::reap`] enforces it.
     pub fn enter(
         self: &Arc<Self>,
         address: IpAddr,
@@ -100,25 +100,6 @@ impl ConnectionRegistry {
         }
         let number = open.next;
         if !activity.is_admitted() {
-            if open.unauthenticated_connections.len() >= self.limits.unauthenticated {
-                open.forget_admitted();
-            }
-            if open.unauthenticated_connections.len() >= self.limits.unauthenticated {
-                // Do not close a connection that has a request in flight, because it may be authenticating.
-                let silent = open
-                    .unauthenticated_connections
-                    .iter()
-                    .find(|(_, (_, (activity, _)))| activity.open() == 0);
-                let Some((&silent, (_, (_, close)))) = silent else {
-                    return refused(CloseReason::Unauthenticated);
-                };
-                close.cancel();
-                open.unauthenticated_connections.remove(&silent);
-                self.closed(CloseReason::Unauthenticated);
-                self.log.log_limited(|more| {
-                    tracing::warn!(more, "idle connection closed: too many connections are authenticating")
-                });
-            }
             open.unauthenticated_connections
                 .insert(number, (address, (activity.clone(), close.clone())));
         }
@@ -193,6 +174,28 @@ impl ConnectionRegistry {
         }
         self.close_largest_holders();
         self.close_above_share();
+        self.close_stalled_handshakes();
+    }
+
+    /// While too many connections are unauthenticated, closes those that have stalled, oldest first. Closing one that
+    /// makes progress would only make its client start again.
+    fn close_stalled_handshakes(&self) {
+        let mut open = self.open.lock();
+        open.forget_admitted();
+        let handshakes = open
+            .unauthenticated_connections
+            .values()
+            .map(|(_, connection)| connection);
+        let live = handshakes.filter(|(_, close)| !close.is_cancelled());
+        let excess = live.clone().count().saturating_sub(self.limits.unauthenticated);
+        let stalled = live.filter(|(activity, _)| activity.is_handshake_stalled(&self.limits));
+        for (_, close) in stalled.take(excess) {
+            close.cancel();
+            self.closed(CloseReason::Unauthenticated);
+            self.log.log_limited(|more| {
+                tracing::warn!(more, "idle connection closed: too many connections are authenticating")
+            });
+        }
     }
 
     /// Closes the least recently used connections of tenants that have more than their share. A share shrinks when
@@ -318,12 +321,14 @@ impl OpenConnections {
     /// Like [`Self::evict`], but evicts the oldest unauthenticated connection without a request in flight. Such
     /// connections count against no tenant's share, so without eviction they could fill the port and keep tenants out.
     fn evict_newcomer(&mut self, only: Option<IpAddr>) -> bool {
-        self.forget_admitted();
         let evicted = self
             .unauthenticated_connections
             .iter()
             .find(|(_, (address, (activity, _)))| {
-                only.is_none_or(|only| only == *address) && activity.open() == 0 && activity.try_evict()
+                only.is_none_or(|only| only == *address)
+                    && !activity.is_admitted()
+                    && activity.open() == 0
+                    && activity.try_evict()
             });
         let Some((&number, &(address, (_, ref close)))) = evicted else {
             return false;

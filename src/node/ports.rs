@@ -5,8 +5,9 @@ use std::io;
 use std::net::SocketAddr;
 use tokio::net::{TcpListener, TcpSocket, lookup_host};
 
-/// Maximal number of connections that wait to be accepted.
-const BACKLOG: u32 = 1024;
+/// Maximal number of connections that wait to be accepted. Further clients retry only after a second or more. It
+/// must stay below `MAX_QUEUED` in `src/connections/port.rs`.
+const BACKLOG: u32 = 4000;
 
 /// Listens at an address.
 pub(super) async fn bind(address: &str) -> anyhow::Result<TcpListener> {

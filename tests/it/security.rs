@@ -2,6 +2,7 @@
 
 mod abuse;
 pub(crate) mod authorization;
+mod handshakes;
 mod large_records;
 mod proxy;
 mod quotas;

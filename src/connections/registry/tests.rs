@@ -72,25 +72,37 @@ async fn limits_in_all_and_per_address() {
     );
 }
 
+#[tokio::test(start_paused = true)]
+async fn only_stalled_handshakes_above_the_limit_are_evicted() {
+    let registry = registry(9, 9, 3);
+    let open = [(); 6].map(|()| enter(&registry, "10.0.0.1", false).unwrap());
+    let closed = || {
+        registry.reap();
+        open.each_ref().map(|one| one.close.is_cancelled())
+    };
+    assert_eq!(closed(), [false; 6]);
+    let [authenticated, waiting, progressing, trickling, ..] = &open;
+    authenticated.activity.admit();
+    waiting.activity.request_arrived();
+    tokio::time::advance(Duration::from_secs(4)).await;
+    progressing.activity.stream_opened();
+    trickling.activity.frame_progress();
+    for _ in 0..2 {
+        assert_eq!(closed(), [false, false, false, true, true, false]);
+    }
+    assert_eq!(count_closed(&registry, "unauthenticated"), 2);
+}
+
 #[tokio::test]
-async fn the_oldest_idle_unauthenticated_connection_is_evicted() {
-    let registry = registry(9, 9, 2);
-    let enter = || enter(&registry, "10.0.0.1", false);
-    let first = enter().unwrap();
-    let second = enter().unwrap();
-    // The first connection's authentication is in progress.
-    first.activity.request_arrived();
-    let third = enter().unwrap();
-    assert!(second.close.is_cancelled() && !first.close.is_cancelled());
-    third.activity.request_arrived();
-    assert_eq!(enter().err(), Some(CloseReason::Unauthenticated));
-    // A connection that authenticates or closes frees its slot, so no other connection must be closed.
-    third.activity.admit();
-    let fourth = enter().unwrap();
-    drop(fourth);
-    let fifth = enter().unwrap();
-    assert!(!first.close.is_cancelled() && !third.close.is_cancelled() && !fifth.close.is_cancelled());
-    assert_eq!(registry.metrics().connections_unauthenticated.get(), 2);
+async fn unauthenticated_connections_cannot_keep_a_client_out_of_a_full_port() {
+    let registry = registry(3, 3, 1);
+    let open = [(); 3].map(|()| enter(&registry, "10.0.0.1", false).unwrap());
+    open[0].activity.admit();
+    let _new = enter(&registry, "10.0.0.1", false).unwrap();
+    assert_eq!(
+        open.each_ref().map(|one| one.close.is_cancelled()),
+        [false, true, false]
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -69,15 +69,12 @@ pub(crate) async fn token(call: &KafkaCall, token: Bytes) -> Result<KafkaRespons
 }
 
 /// Checks the name and password in a SASL PLAIN token. Returns the lifetime of the authentication in milliseconds, or
-/// the reason for the refusal. The reason may be a transient problem, such as an overload.
+/// the reason for the refusal.
 ///
-/// If the password does not match but this member's catalog may be outdated, returns `RequestError`, which closes the
-/// connection. Clients retry after a closed connection, but not after a refusal.
+/// Returns `RequestError` if the password could not be checked, or does not match a catalog that may be outdated. That
+/// closes the connection. Clients retry after a closed connection, but not after a refusal.
 async fn check(call: &KafkaCall, token: Bytes) -> Result<Result<i64, String>, RequestError> {
     let authentication = &call.peer.authentication;
-    // A failed authentication gets a delayed response, to slow down password guessing. The delay is skipped if the
-    // password could not be checked, as under overload: the response then tells a guesser nothing.
-    let mut guessed = true;
     let outcome = match plain::parse(&token) {
         Err(why) => Err(why.to_owned()),
         // The store has no users, so credentials are ignored.
@@ -91,17 +88,14 @@ async fn check(call: &KafkaCall, token: Bytes) -> Result<Result<i64, String>, Re
             } else {
                 auth.authenticate(plain.name, plain.password, &origin).await
             };
-            if matches!(authenticated, Err(AuthenticationError::Unconfirmed)) {
+            if matches!(
+                authenticated,
+                Err(AuthenticationError::Unconfirmed | AuthenticationError::Crowded | AuthenticationError::Busy)
+            ) {
                 authentication.failed();
                 return Err(RequestError::AuthenticationRefused);
             }
-            authenticated.map(Subject::User).map_err(|error| {
-                guessed = matches!(
-                    error,
-                    AuthenticationError::Refused | AuthenticationError::Throttled { .. }
-                );
-                error.to_string()
-            })
+            authenticated.map(Subject::User).map_err(|error| error.to_string())
         }
     };
     drop(token);
@@ -115,11 +109,10 @@ async fn check(call: &KafkaCall, token: Bytes) -> Result<Result<i64, String>, Re
     }
     if outcome.is_err() {
         authentication.failed();
-        if guessed {
-            tokio::select! {
-                () = tokio::time::sleep(REFUSAL_DELAY) => {}
-                () = call.shared.stopping.cancelled() => {}
-            }
+        // Delay the response, to slow down password guessing.
+        tokio::select! {
+            () = tokio::time::sleep(REFUSAL_DELAY) => {}
+            () = call.shared.stopping.cancelled() => {}
         }
     }
     Ok(outcome)

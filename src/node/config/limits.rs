@@ -34,7 +34,7 @@ pub struct Limits {
     pub max_resp_connections: usize,
 
     /// Maximum number of connections to a port that are in their TLS handshake or have yet to authenticate. Above this
-    /// limit, the connection that has been silent longest is closed.
+    /// limit, those that make no progress are closed.
     #[arg(long, value_name = "COUNT", env = "TESSARIDB_MAX_UNAUTHENTICATED",
           default_value_t = PortLimits::default().unauthenticated, hide_short_help = true,
           value_parser = RangedU64ValueParser::<usize>::new().range(1..=1_000_000))]
