@@ -256,6 +256,12 @@ impl Process {
         std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
     }
 
+    /// Waits until the log contains `text`, and returns the log. A line may be written after its request's response.
+    #[track_caller]
+    pub fn until_logged(&self, text: &str) -> String {
+        until_some(text, || Some(self.log()).filter(|log| log.contains(text)))
+    }
+
     /// The command of its next start.
     pub fn command(&self) -> Command {
         let program = self.program.as_deref().unwrap_or_else(|| paths::broker());

@@ -9,6 +9,7 @@ mod metrics;
 mod migration_route;
 mod node;
 mod panics;
+mod paused_log;
 mod proto_formats;
 mod shell;
 mod store_settings;

@@ -2,6 +2,7 @@
 
 pub mod acknowledged;
 pub mod docs;
+pub mod full_pipe;
 pub mod group_member;
 pub mod load;
 pub mod machine;

@@ -1,6 +1,7 @@
 //! A connector process.
 
 use super::Broker;
+use crate::support::full_pipe::FullPipe;
 use harness::daemon::free_port;
 use harness::paths;
 use harness::process::{http_get, peak_memory_kib};
@@ -61,6 +62,18 @@ impl Connector {
             .stderr(log.expect("a log file"))
             .spawn();
         self.child = Some(child.expect("the connector starts"));
+    }
+
+    /// Restarts the connector with a full pipe as its standard error.
+    pub(crate) fn restart_with_paused_log(&mut self) -> FullPipe {
+        self.kill();
+        let path = self.dir.path().join("log");
+        std::fs::remove_file(&path).expect("a log file");
+        let pipe = FullPipe::create(&path);
+        self.restart();
+        // Otherwise `log` would block on the pipe.
+        std::fs::remove_file(&path).expect("a pipe");
+        pipe
     }
 
     /// Runs `connect redrive` with the same file. Returns its exit status and all that it printed.

@@ -382,6 +382,20 @@ fn a_connector_ends_though_the_cluster_does_not_respond() {
 }
 
 #[test]
+fn no_delivery_waits_for_the_log() {
+    let broker = Broker::start();
+    let topic = broker.topic("unlogged", 1);
+    let dead = broker.topic("unlogged_dead", 1);
+    let run = Run::judging(|_| Reply::Status(202));
+    let mut connector = Connector::start(&broker, "unlogged", &file(&topic, &run.url, &dead));
+    let mut pipe = connector.restart_with_paused_log();
+    broker.produce(&topic, records(10));
+    run.accepted(10);
+    pipe.read_until("INFO");
+    assert!(connector.terminate().success());
+}
+
+#[test]
 fn sighup_does_not_end_a_connector() {
     let broker = Broker::start();
     let topic = broker.topic("reloaded", 1);

@@ -112,7 +112,7 @@ fn the_log_says_once_how_to_allow_short_names() {
         let refused = (name.to_owned(), rdkafka::types::RDKafkaErrorCode::InvalidTopic);
         assert_eq!(created, [Err(refused)]);
     }
-    let log = node.log();
+    let log = node.until_logged("invalid topic name");
     let reported: Vec<&str> = log.lines().filter(|line| line.contains("invalid topic name")).collect();
     let [reported] = reported[..] else { panic!("{log}") };
     for part in ["payment-events", "<namespace>.<database>.<topic>", "--kafka-database"] {

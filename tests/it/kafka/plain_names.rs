@@ -79,11 +79,8 @@ fn without_the_flags_dots_are_refused_and_nothing_is_created() {
     let (status, why) = node.try_script("DEFINE TOPIC shop.orders.`orders.v1`");
     assert!(status == 400 && why.contains(PLAIN), "{status} {why}");
     assert_eq!(listed(&mut wire), [""; 0]);
-    assert!(
-        node.log().contains(PLAIN) && node.log().contains(AUTO_CREATE),
-        "{}",
-        node.log()
-    );
+    node.until_logged(PLAIN);
+    node.until_logged(AUTO_CREATE);
 }
 
 #[test]
@@ -211,7 +208,7 @@ fn first_uses_create_topics_up_to_the_limit() {
         first_use(&mut wire, ["more", "__consumer_offsets"]),
         [POLICY_VIOLATION, UNKNOWN]
     );
-    assert!(node.log().contains("--kafka-auto-create-limit"), "{}", node.log());
+    node.until_logged("--kafka-auto-create-limit");
 }
 
 /// Tools that copy or list topics skip the topics that are marked as internal.

@@ -44,11 +44,7 @@ fn readers_that_take_no_responses_are_closed_while_others_wait_for_memory() {
     assert_eq!(honest.ask(&["XREAD", "BLOCK", "1", "STREAMS", "t", "$"]), "*-1");
     assert!(honest.ask(&["XRANGE", "t", "-", "+"]).len() > 14_000_000);
     until("the greedy ones are closed", || closed_as_slow(&node) >= 3);
-    assert!(
-        node.log().contains("connection closed: no progress in time"),
-        "{}",
-        node.log()
-    );
+    node.until_logged("connection closed: no progress in time");
     drop(greedy);
 }
 

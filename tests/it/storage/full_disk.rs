@@ -60,7 +60,7 @@ fn a_full_disk_is_reported_to_clients_and_operators() {
         status == 200 && reported.contains("the disk is full: records are refused"),
         "{status} {reported}"
     );
-    let log = node.log();
+    let log = node.until_logged("the disk is full: records are refused until");
     assert!(
         log.contains("the disk is full: records are refused until 256 MiB are free, not "),
         "{log}"
@@ -74,7 +74,7 @@ fn a_full_disk_is_reported_to_clients_and_operators() {
     drop(file);
     until("records are accepted again", || send().error_code == 0);
     assert_eq!(node.metric("tessaridb_disk_full"), 0);
-    assert!(node.log().contains("records are accepted"));
+    node.until_logged("records are accepted");
 }
 
 /// Regression: it kept leading, filled its disk to the last byte, and then could not free anything.

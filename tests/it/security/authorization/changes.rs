@@ -180,7 +180,7 @@ fn a_refusal_leaves_a_line_for_the_audit() {
     for _ in 0..3 {
         assert_eq!(fetch(&mut tenant, TOPIC), 29);
     }
-    let log = node.process.log();
+    let log = node.process.until_logged("Fetch");
     let lines: Vec<&str> = log
         .lines()
         .filter(|line| line.contains("audit") && line.contains("Fetch") && line.contains("tenant"))
