@@ -1,7 +1,7 @@
 //! Clients that outlive a restore of the store from snapshots of its volumes.
 
 use crate::support::requests::{create, idempotent_batch, new_producer_id, produce_one, until_led};
-use harness::cluster::{Cluster, metadata};
+use harness::cluster::{Cluster, metadata, stored_partitions};
 use harness::process::{Process, run};
 use harness::wait::until;
 use harness::wire::Wire;
@@ -26,6 +26,13 @@ fn restore_snapshot(node: &mut Process) {
     node.kill();
     std::fs::remove_dir_all(node.data()).expect("a directory");
     copy(&snapshot_path(node), &node.data());
+}
+
+fn recover_from_snapshot(node: &mut Process, flags: &[&str]) {
+    restore_snapshot(node);
+    let arguments = [&["unsafe-recover", ".", "--from-snapshot"], flags].concat();
+    let (status, _, errors) = run(&arguments, &node.data());
+    assert_eq!(status, Some(0), "{errors}");
 }
 
 fn start(node: &mut Process) -> Wire {
@@ -75,34 +82,94 @@ fn leader_epoch(node: &Process) -> i32 {
     epoch
 }
 
-#[test]
-#[ignore = "slow"]
-fn three_restored_members_use_no_leader_epoch_twice() {
+/// Three stopped members, each with a snapshot that has the record `saved`.
+fn cluster_with_snapshots() -> Cluster {
     let mut cluster = Cluster::form(3);
     cluster.define_topic("t", 1);
     cluster.anywhere(&[0], "CREATE shop.orders.t = { id: 'saved' }");
+    cluster.until_whole();
+    until("all members have the record", || {
+        cluster.nodes.iter().all(|node| !stored_partitions(node).is_empty())
+    });
     cluster.nodes.iter_mut().for_each(Process::kill);
     cluster.nodes.iter().for_each(take_snapshot);
+    cluster
+}
+
+/// Writes records in new leader epochs, and returns the last epoch.
+fn use_leader_epochs(cluster: &mut Cluster) -> i32 {
     for _ in 0..2 {
         cluster.start_all();
         cluster.anywhere(&[0], "CREATE shop.orders.t = { id: 'undone' }");
         cluster.nodes.iter_mut().for_each(Process::kill);
     }
     cluster.start_all();
-    let last_epoch = leader_epoch(&cluster.nodes[0]);
+    leader_epoch(&cluster.nodes[0])
+}
 
-    for node in &mut cluster.nodes {
-        restore_snapshot(node);
-        let (status, _, errors) = run(&["unsafe-recover", ".", "--from-snapshot"], &node.data());
-        assert_eq!(status, Some(0), "{errors}");
-    }
-    cluster.start_all();
+#[track_caller]
+fn assert_continues_from_snapshot(cluster: &Cluster, reader: usize) {
     cluster.anywhere(&[0], "CREATE shop.orders.t = { id: 'later' }");
-    assert!(leader_epoch(&cluster.nodes[0]) > last_epoch);
-    let read = cluster.anywhere(&[1], "READ FROM shop.orders.t");
+    let read = cluster.anywhere(&[reader], "READ FROM shop.orders.t");
     assert_eq!(
         ["saved", "undone", "later"].map(|id| read.contains(id)),
         [true, false, true],
         "{read}"
     );
+}
+
+#[test]
+#[ignore = "slow"]
+fn three_restored_members_use_no_leader_epoch_twice() {
+    let mut cluster = cluster_with_snapshots();
+    let last_epoch = use_leader_epochs(&mut cluster);
+    for node in &mut cluster.nodes {
+        recover_from_snapshot(node, &[]);
+    }
+    cluster.start_all();
+    assert_continues_from_snapshot(&cluster, 1);
+    assert!(leader_epoch(&cluster.nodes[0]) > last_epoch);
+}
+
+#[test]
+#[ignore = "slow"]
+fn one_restored_member_continues_alone_and_uses_no_leader_epoch_twice() {
+    let mut cluster = cluster_with_snapshots();
+    let last_epoch = use_leader_epochs(&mut cluster);
+    cluster.nodes.iter_mut().for_each(Process::kill);
+    recover_from_snapshot(&mut cluster.nodes[0], &["--lost", "m1,m2"]);
+    cluster.nodes[0].restart();
+    assert_continues_from_snapshot(&cluster, 0);
+    assert!(leader_epoch(&cluster.nodes[0]) > last_epoch);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_member_from_a_later_snapshot_stops_and_the_others_go_on() {
+    let mut cluster = cluster_with_snapshots();
+    cluster.nodes[1..].iter_mut().for_each(Process::begin);
+    // With only two members running, the second write shows that both know the first to be committed.
+    for _ in 0..2 {
+        cluster.anywhere(&[2], "CREATE shop.orders.t = { id: 'undone' }");
+    }
+    cluster.nodes.iter_mut().for_each(Process::kill);
+    std::fs::remove_dir_all(snapshot_path(&cluster.nodes[2])).expect("a directory");
+    take_snapshot(&cluster.nodes[2]);
+    for node in &mut cluster.nodes {
+        recover_from_snapshot(node, &[]);
+    }
+    cluster.nodes[..2].iter_mut().for_each(Process::begin);
+    // The leader's log grows beyond that of the third member.
+    for _ in 0..10 {
+        assert_continues_from_snapshot(&cluster, 1);
+    }
+
+    let late = &mut cluster.nodes[2];
+    for _ in 0..2 {
+        let logged = late.log().len();
+        late.begin();
+        assert!(!late.ended().success());
+        assert!(late.log()[logged..].contains("the leader's log contradicts the committed entries"));
+    }
+    assert_continues_from_snapshot(&cluster, 1);
 }
