@@ -34,7 +34,7 @@ pub use activity::{ConnectionActivity, EvictionGuard, RequestMemoryGuard};
 pub use connection_share::{ConnectionShare, TooManyConnections};
 pub use memory::{BytePermit, BytePool};
 pub use metrics::CloseReason;
-pub use port::{LocalEnd, Port, Protocol, TrafficMeter};
+pub use port::{LocalEnd, Port, PortMeter, Protocol};
 pub use receive_buffer::ReceiveBuffer;
 pub use repeat_filter::RepeatFilter;
 pub use response_pool::{QuotaHolder, ResponsePool, SMALL_RESPONSE_BYTES};

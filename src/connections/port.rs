@@ -34,8 +34,25 @@ const EVICTION_PAUSE: Duration = Duration::from_millis(1);
 /// An upper bound on the number of connections in a listener's accept queue.
 const MAX_QUEUED: usize = 4096;
 
-/// A function that returns the total bytes received and sent.
-pub type TrafficMeter = Box<dyn Fn() -> (u64, u64) + Send + Sync>;
+/// Measures the traffic and the connections of a port.
+pub struct PortMeter {
+    registry: Arc<ConnectionRegistry>,
+    number: u16,
+}
+
+impl PortMeter {
+    /// The bytes received and sent since the port was opened.
+    pub fn traffic(&self) -> (u64, u64) {
+        self.registry.traffic()
+    }
+
+    /// The percentage that is used of the port's fullest limit on connections, and a text that identifies that limit.
+    pub fn fullest_limit(&self) -> (u64, String) {
+        let (percent, client) = self.registry.fullest_limit();
+        let from = client.map_or_else(String::new, |client| format!(", from {client}"));
+        (percent, format!("port {}{from}", self.number))
+    }
+}
 
 /// The server's end of a client connection.
 #[derive(Clone, Copy, Debug)]
@@ -165,10 +182,12 @@ impl Port {
         })
     }
 
-    /// Returns a meter for the bytes received and sent since the port was opened.
-    pub fn traffic(&self) -> TrafficMeter {
-        let connections = self.registry.clone();
-        Box::new(move || connections.traffic())
+    /// Returns a meter that covers all listeners of the port.
+    pub fn meter(&self) -> PortMeter {
+        PortMeter {
+            registry: self.registry.clone(),
+            number: self.address.map_or(0, |address| address.port()),
+        }
     }
 
     /// Stops accepting, lets requests in progress finish, and closes the connections that take longer than

@@ -148,6 +148,21 @@ impl ConnectionRegistry {
         metrics
     }
 
+    /// The percentage that is used of the fullest limit on connections. If that is the limit of one client address,
+    /// also returns the address.
+    pub fn fullest_limit(&self) -> (u64, Option<IpAddr>) {
+        let percent = |used: usize, limit: usize| (used * 100 / limit.max(1)) as u64;
+        let open = self.open.lock();
+        let of_port = (
+            percent(open.by_number.len() - open.evicted, self.limits.connections),
+            None,
+        );
+        open.by_address
+            .iter()
+            .map(|(address, numbers)| (percent(numbers.len(), self.limits.per_address), Some(*address)))
+            .fold(of_port, Ord::max)
+    }
+
     /// Bytes received and sent by all connections until now.
     pub fn traffic(&self) -> (u64, u64) {
         self.open.lock().traffic()

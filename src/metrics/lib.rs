@@ -93,7 +93,7 @@ metrics! {
         memory_used_bytes: ByLabel<Gauge>,
         /// Limit of each memory budget.
         memory_limit_bytes: ByLabel<Gauge>,
-        /// Shares of limits on stored state that are at least 80 % used.
+        /// Shares of limits that are at least 80 % used.
         limits_nearly_reached: Gauge,
         /// Log lines that were dropped, because standard error was too slow or failed.
         log_dropped_lines: Counter,

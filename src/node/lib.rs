@@ -105,7 +105,8 @@ impl Node {
             store.data_dir_damage.clone(),
             settings::kafka_flags(config),
         );
-        let limits = monitoring::limits::run(broker.clone(), groups.clone(), load.clone());
+        let auto_create_limit = settings::auto_create_limit(config);
+        let limits = monitoring::limits::run(broker.clone(), groups.clone(), load.clone(), auto_create_limit);
         tasks::spawn_in(&mut tasks, "limit-warnings", limits);
         let membership = store.links.as_ref().map(|links| links.membership.clone());
         if let Some(membership) = &membership {

@@ -246,7 +246,7 @@ impl ClientPorts {
             ports.push(server.port);
         }
         let all = ports.iter().chain(self.http.as_ref().map(|server| &server.port));
-        all.for_each(|port| node.load.add_port(port.traffic()));
+        all.for_each(|port| node.load.add_port(port.meter()));
         if let Some(mut server) = self.http.take() {
             let migrations = MigrationService {
                 broker: broker.clone(),

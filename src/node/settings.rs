@@ -141,13 +141,19 @@ pub fn kafka_flags(config: &Config) -> Option<String> {
     config.listen.kafka.first().map(|_| flags.join(" and "))
 }
 
+/// The number of topics in a database up to which topics are created on first use. `None` if they never are.
+pub fn auto_create_limit(config: &Config) -> Option<u32> {
+    let flags = &config.kafka;
+    flags.kafka_auto_create.then_some(flags.kafka_auto_create_limit)
+}
+
 pub fn kafka(config: &Config, node: &Node, shared: &PortLimits) -> KafkaConfig {
     let cluster_id = node.broker.catalog().view().store().unwrap_or_default();
     let flags = &config.kafka;
     let limits = &config.limits;
     KafkaConfig {
         names: names(config),
-        auto_create_limit: flags.kafka_auto_create.then_some(flags.kafka_auto_create_limit),
+        auto_create_limit: auto_create_limit(config),
         partitions: flags.kafka_partitions,
         walk_records: flags.kafka_validate == Validate::Records,
         max_message_bytes: flags.max_message_bytes,
@@ -170,10 +176,7 @@ pub fn resp(config: &Config, shared: &PortLimits) -> RespConfig {
     let defaults = RespConfig::default();
     RespConfig {
         names: names(config).with_full_names(),
-        auto_create_limit: config
-            .kafka
-            .kafka_auto_create
-            .then_some(config.kafka.kafka_auto_create_limit),
+        auto_create_limit: auto_create_limit(config),
         limits: CommandLimits {
             bytes: limits.max_request_bytes as usize,
             ..defaults.limits

@@ -1,4 +1,4 @@
-//! Finds the tenants that have nearly used up their share of a limit on stored state.
+//! Finds the tenants that have nearly used up their share of a limit on stored state, and nearly full client ports.
 //!
 //! Each member measures the catalog, the ranges that it leads and the groups that it coordinates. Its status reports
 //! carry the result to the other members, so INFO FOR HEALTH has the same warnings on all of them.
@@ -7,7 +7,7 @@ use super::fair_order::{account_path, fair_order};
 use super::load::LoadMeter;
 use broker::queues::led_window_charges;
 use broker::{Broker, StorageUse, encode_account};
-use cluster::catalog::{Account, CatalogState, Charges};
+use cluster::catalog::{Account, CatalogState, Charges, Scope};
 use consumer_groups::Coordinator;
 use proto::{LimitUsage, StoreLimit};
 use std::cmp::Reverse;
@@ -27,17 +27,36 @@ pub(super) const MAX_WARNINGS: usize = 64;
 type ChargedLimit = (StoreLimit, (Charges, u64));
 
 /// Keeps the warnings in `meter` current, until the future is dropped.
-pub(crate) async fn run(broker: Arc<Broker>, groups: Arc<Coordinator>, meter: Arc<LoadMeter>) {
+pub(crate) async fn run(
+    broker: Arc<Broker>,
+    groups: Arc<Coordinator>,
+    meter: Arc<LoadMeter>,
+    auto_create_limit: Option<u32>,
+) {
     loop {
         tokio::time::sleep_until(next_tick(INTERVAL)).await;
         let catalog = broker.catalog().view();
         let storage = broker.storage_use();
         let limits = charged_limits(&catalog, &broker, &groups);
         // There may be many thousands of accounts.
-        if let Ok(near) = threads::blocking(move || near_limits(&catalog, &limits, &storage)).await {
-            meter.set_near_limits(near);
+        if let Ok(near) = threads::blocking(move || near_limits(&catalog, &limits, &storage, auto_create_limit)).await {
+            meter.set_near_limits(nearly_full_ports(&meter).chain(near).take(MAX_WARNINGS).collect());
         }
     }
+}
+
+/// The tenants' shares of connections need no check: none is used up before the whole limit reaches `WARNING_PERCENT`.
+fn nearly_full_ports(meter: &LoadMeter) -> impl Iterator<Item = LimitUsage> {
+    meter
+        .connection_limits()
+        .into_iter()
+        .filter(|(percent, _)| *percent >= WARNING_PERCENT)
+        .map(|(percent, detail)| LimitUsage {
+            limit: StoreLimit::Connections.into(),
+            account: None,
+            percent,
+            detail: Some(detail),
+        })
 }
 
 fn charged_limits(catalog: &CatalogState, broker: &Broker, groups: &Coordinator) -> Vec<ChargedLimit> {
@@ -52,7 +71,12 @@ fn charged_limits(catalog: &CatalogState, broker: &Broker, groups: &Coordinator)
     limits
 }
 
-fn near_limits(catalog: &CatalogState, limits: &[ChargedLimit], storage: &StorageUse) -> Vec<LimitUsage> {
+fn near_limits(
+    catalog: &CatalogState,
+    limits: &[ChargedLimit],
+    storage: &StorageUse,
+    auto_create_limit: Option<u32>,
+) -> Vec<LimitUsage> {
     let mut near = Vec::new();
     let mut check = |limit: StoreLimit, account: Account, percent: u64| {
         if percent >= WARNING_PERCENT {
@@ -72,6 +96,16 @@ fn near_limits(catalog: &CatalogState, limits: &[ChargedLimit], storage: &Storag
         Account::default(),
         catalog.quota_entity_percentage(),
     );
+    if let Some(max) = auto_create_limit {
+        for database in catalog
+            .namespaces()
+            .flat_map(|namespace| catalog.databases(namespace.id))
+        {
+            let percent = catalog.topics_in(database.id).count() as u64 * 100 / u64::from(max.max(1));
+            let account = catalog.scope_account(Scope::Database(database.id));
+            check(StoreLimit::AutoCreatedTopics, account, percent);
+        }
+    }
     near.sort_by_key(|(_, _, percent)| Reverse(*percent));
     // The warnings about one tenant must not displace those about the others.
     fair_order(near, |(_, account, _)| (account_path(*account), 1))
@@ -81,6 +115,7 @@ fn near_limits(catalog: &CatalogState, limits: &[ChargedLimit], storage: &Storag
             limit: limit.into(),
             account: Some(encode_account(account)),
             percent,
+            detail: None,
         })
         .collect()
 }

@@ -5,7 +5,7 @@ use broker::{AppendTotals, Broker, ScrubProgress};
 use cluster::catalog::Catalog;
 use cluster::membership::LoadSource;
 use cluster::raft::RangeHost;
-use connections::TrafficMeter;
+use connections::PortMeter;
 use http_api::NotReadyReason;
 use metrics::BrokerMetrics;
 use parking_lot::Mutex;
@@ -43,7 +43,7 @@ pub struct LoadMeter {
     near_limits: Mutex<Vec<LimitUsage>>,
     /// What the metrics leave out. The `LagMonitor` keeps the list current.
     pub(super) omitted_series: Arc<Mutex<Vec<OmittedSeries>>>,
-    ports: Mutex<Vec<TrafficMeter>>,
+    ports: Mutex<Vec<PortMeter>>,
     starting: Mutex<Option<NotReadyReason>>,
     recent: Mutex<RecentAppends>,
 }
@@ -125,8 +125,13 @@ impl LoadMeter {
     }
 
     /// Registers a client port, so that its traffic is included in the measurements.
-    pub fn add_port(&self, port: TrafficMeter) {
+    pub fn add_port(&self, port: PortMeter) {
         self.ports.lock().push(port);
+    }
+
+    /// The [fullest limit](PortMeter::fullest_limit) of each client port.
+    pub fn connection_limits(&self) -> Vec<(u64, String)> {
+        self.ports.lock().iter().map(PortMeter::fullest_limit).collect()
     }
 
     /// Sets the expiries of the node's TLS certificates, each with a label for the ports that use it: `clients` or
@@ -160,7 +165,7 @@ impl LoadMeter {
         let mut received_bytes = 0;
         let mut sent_bytes = 0;
         for port in &*self.ports.lock() {
-            let (received, sent) = port();
+            let (received, sent) = port.traffic();
             received_bytes += received;
             sent_bytes += sent;
         }

@@ -14,16 +14,17 @@ pub(super) fn limit_problems(members: &[ObservedMember], permissions: &Statement
     let state = permissions.state;
     // Several members or ranges may report the same account.
     let mut fullest = BTreeMap::new();
-    for usage in members
-        .iter()
-        .flat_map(|member| &member.load)
-        .flat_map(|load| &load.near_limits)
-    {
-        let account = decode_account(usage.account.unwrap_or_default());
-        let percent = fullest.entry((account, usage.limit())).or_insert(0);
-        *percent = usage.percent.max(*percent);
+    for ObservedMember { member, load, .. } in members {
+        let name = member.label().unwrap_or("this node");
+        for usage in load.iter().flat_map(|load| &load.near_limits) {
+            let account = decode_account(usage.account.unwrap_or_default());
+            let place = usage.detail.as_ref().map(|detail| format!(" to {name} ({detail})"));
+            let key = (account, usage.limit(), place.unwrap_or_default());
+            let percent = fullest.entry(key).or_insert(0);
+            *percent = usage.percent.max(*percent);
+        }
     }
-    let problem = |((account, limit), percent): ((Account, StoreLimit), u64)| {
+    let problem = |((account, limit, place), percent): ((Account, StoreLimit, String), u64)| {
         let target = AccessTarget::of_scope(state, account.scope())?;
         let is_own = account.user.is_some() && account.user == permissions.access.account().user;
         if !is_own && !permissions.sees_all(target) {
@@ -32,7 +33,7 @@ pub(super) fn limit_problems(members: &[ObservedMember], permissions: &Statement
         let (noun, advice) = describe(limit, account)?;
         let subject = subject(state, account);
         let user = user_suffix(permissions, account);
-        let what = format!("the {subject}{user} uses {percent} % of its limit on {noun}");
+        let what = format!("the {subject}{user} uses {percent} % of its limit on {noun}{place}");
         Some(Problem::new(WARNING, &subject, what, advice))
     };
     fullest.into_iter().filter_map(problem).collect()
@@ -123,6 +124,15 @@ fn describe(limit: StoreLimit, account: Account) -> Option<(&'static str, &'stat
         StoreLimit::StorageQuota => (
             "stored records",
             "Lower a topic's retention, or raise the storage quota. At the limit, writes are refused.",
+        ),
+        StoreLimit::Connections => (
+            "connections",
+            "Find the client that leaks connections, or raise the port's limit, such as --max-connections, and the \
+             limit on open files. At the limit, connections are closed.",
+        ),
+        StoreLimit::AutoCreatedTopics => (
+            "topics for automatic creation",
+            "Drop unused topics, or raise --kafka-auto-create-limit. At the limit, no topic is created on first use.",
         ),
         StoreLimit::QuotaEntities => (
             "the number of quotas",

@@ -96,3 +96,28 @@ fn health_warns_the_affected_tenant_before_a_limit_is_reached() {
     until_health_says(&store.node, "other", "of its limit on declarations");
     store.own("DEFINE TOPIC shop.db.c");
 }
+
+#[test]
+#[ignore = "slow"]
+fn health_warns_before_connections_or_automatic_topics_are_refused() {
+    let store = SharedStore::start(&[
+        "--max-connections-per-address=20",
+        "--kafka-auto-create",
+        "--kafka-auto-create-limit=5",
+    ]);
+    store.user("app", "ON legacy.db ROLE editor");
+    store.user("other", "ON shop.db ROLE editor");
+    store.own("DEFINE TOPIC legacy.db.a; DEFINE TOPIC legacy.db.b; DEFINE TOPIC legacy.db.c");
+    let connections: Vec<_> = (0..16).map(|_| store.wire("root")).collect();
+    let port = store.node.kafka;
+    let warning = format!("80 % of its limit on connections to this node (port {port}, from 127.0.0.1)");
+    until_health_says(&store.node, "root", &warning);
+    until_health_says(&store.node, "app", "legacy.db uses 80 % of its limit on topics");
+    assert!(!run(&store.node, "other", "INFO FOR HEALTH").contains("of its limit"));
+
+    drop(connections);
+    store.own("DROP TOPIC legacy.db.c");
+    until("the warnings end", || {
+        !store.own("INFO FOR HEALTH").contains("of its limit")
+    });
+}
