@@ -65,7 +65,9 @@ use maintenance::space::SpaceWatch;
 use maintenance::storage_quotas::StorageMeter;
 use maintenance::throttle::Throttle;
 use metrics::BrokerMetrics;
+use parking_lot::Mutex;
 use partition_log::{Logs, Offset, ReadError};
+use proto::DelayedRetention;
 use queues::Queues;
 use record::BatchHeader;
 use remote::MemberServer;
@@ -358,6 +360,7 @@ pub struct Broker {
     parts: BrokerParts,
     metrics: Arc<BrokerMetrics>,
     scrub_progress: Arc<ScrubProgress>,
+    delayed_retention: Arc<Mutex<Vec<DelayedRetention>>>,
     _server: Arc<MemberServer>,
     stop: CancellationToken,
 }
@@ -415,6 +418,7 @@ impl Broker {
             queues: Queues::open(&parts, &machines, local.clone(), follower_reads.clone()),
             hosting: Hosting::new(ranges.clone(), catalog.clone(), machines),
             scrub_progress: Arc::default(),
+            delayed_retention: Arc::default(),
             _server: server.open(&parts.forward),
             local,
             remote,
@@ -497,6 +501,7 @@ impl Broker {
             catalog: self.parts.catalog.clone(),
             ranges: self.ranges.clone(),
             logs: self.parts.logs.clone(),
+            delayed: self.delayed_retention.clone(),
         }
     }
 
@@ -563,6 +568,11 @@ impl Broker {
 
     pub fn metrics(&self) -> &BrokerMetrics {
         &self.metrics
+    }
+
+    /// The topics in which records from the future delay retention, each with one partition that this member leads.
+    pub fn delayed_retention(&self) -> Vec<DelayedRetention> {
+        self.delayed_retention.lock().clone()
     }
 
     /// The scrubber's progress in its current pass over this member's records.

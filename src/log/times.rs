@@ -212,6 +212,13 @@ impl PartitionLog {
         closed_at.is_some_and(|at| at.elapsed() > Duration::from_millis(age_ms))
     }
 
+    /// The end of the oldest segment, if one of its records is dated in the future. Retention by age then waits until
+    /// this process has held the segment for the whole retention time.
+    pub fn future_segment_end(&self, now_ms: i64) -> Option<Offset> {
+        let (id, end, _) = *self.segments().first()?;
+        is_set_back(self.latest_append_ms(id)?, now_ms).then_some(end)
+    }
+
     /// An upper bound on the append times of the undeleted records in a segment; `None` if no bound is known.
     fn latest_append_ms(&self, id: SegmentId) -> Option<i64> {
         // If a damaged index has lost the segment's last time, the first later segment that has one gives the bound.

@@ -7,7 +7,9 @@ use crate::committed_offsets::OffsetTable;
 use crate::ranges::{Ranges, partitions_of};
 use cluster::catalog::{Catalog, CatalogState, ScopeKey, Topic};
 use futures::future::join_all;
+use parking_lot::Mutex;
 use partition_log::{Logs, Offset, PartitionLog};
+use proto::DelayedRetention;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::clock::Clock;
@@ -29,6 +31,16 @@ pub(crate) struct Retention {
     pub catalog: Catalog,
     pub ranges: Arc<Ranges>,
     pub logs: Arc<Logs>,
+    /// The partitions in which the last pass found that records from the future delay retention. One for each topic.
+    pub delayed: Arc<Mutex<Vec<DelayedRetention>>>,
+}
+
+/// What retention finds in the partitions of one range.
+#[derive(Default)]
+struct RangeRetention {
+    /// The partitions with expired records, and their new log starts.
+    trims: Vec<(PartitionId, Offset)>,
+    delayed: Vec<DelayedRetention>,
 }
 
 impl Retention {
@@ -55,6 +67,7 @@ impl Retention {
                 log.roll_if(now_ms, age, bytes.map(|bytes| bytes / MIN_SEGMENTS));
             }
         }
+        let mut delayed = Vec::new();
         for (range, replica) in self.ranges.led_here() {
             let mut topics = replica.view.topics.lock().clone();
             topics.extend(replica.view.committed_offsets.lock().topics());
@@ -70,7 +83,9 @@ impl Retention {
                     .map(|(scope, reader)| self.delete_reader(range, scope, reader)),
             )
             .await;
-            if self.expired(range, now_ms).await.is_empty() {
+            let found = self.inspect(range, now_ms).await;
+            delayed.extend(found.delayed);
+            if found.trims.is_empty() {
                 continue;
             }
             // Bring the catalog up to date before deleting records, because this node may not know yet that a retention
@@ -79,13 +94,16 @@ impl Retention {
                 tracing::info!(%range, %error, "retention waits for the catalog");
                 continue;
             }
-            for trims in self.expired(range, now_ms).await.chunks(MAX_TRIMS) {
+            for trims in self.inspect(range, now_ms).await.trims.chunks(MAX_TRIMS) {
                 if let Err(error) = self.ranges.trim(range, trims.to_vec()).await {
                     tracing::info!(%range, %error, "retention failed, will retry");
                     break;
                 }
             }
         }
+        delayed.sort_by_key(|delay| (delay.topic, delay.partition));
+        delayed.dedup_by_key(|delay| delay.topic);
+        *self.delayed.lock() = delayed;
     }
 
     async fn delete_reader(&self, range: RangeId, scope: ScopeKey, reader: String) {
@@ -104,12 +122,12 @@ impl Retention {
         }
     }
 
-    async fn expired(&self, range: RangeId, now_ms: i64) -> Vec<(PartitionId, Offset)> {
+    async fn inspect(&self, range: RangeId, now_ms: i64) -> RangeRetention {
         let catalog = self.catalog.view();
         let logs = self.logs.clone();
         // Reads index files, so run it on a blocking thread.
-        let expired = storage::threads::blocking(move || expired(&catalog, &logs, range, now_ms));
-        expired.await.unwrap_or_default()
+        let found = storage::threads::blocking(move || inspect(&catalog, &logs, range, now_ms));
+        found.await.unwrap_or_default()
     }
 }
 
@@ -144,14 +162,23 @@ fn with_retention(
         .filter_map(|(topic, id)| Some((id, logs.get(id)?, topic.retain_ms, topic.retain_bytes)))
 }
 
-/// The range's partitions with expired records, and their new log starts.
-fn expired(catalog: &CatalogState, logs: &Logs, range: RangeId, now_ms: i64) -> Vec<(PartitionId, Offset)> {
-    let mut trims = Vec::new();
+fn inspect(catalog: &CatalogState, logs: &Logs, range: RangeId, now_ms: i64) -> RangeRetention {
+    let knows_time = now_ms > 0;
+    let mut found = RangeRetention::default();
     for (id, log, ms, bytes) in with_retention(catalog, logs, range) {
         let to = log.retention_start(now_ms, ms, bytes);
         if to > log.log_start() {
-            trims.push((id, to));
+            found.trims.push((id, to));
+        } else if knows_time
+            && ms.is_some()
+            && let Some(end) = log.future_segment_end(now_ms)
+        {
+            found.delayed.push(DelayedRetention {
+                topic: id.topic.0,
+                partition: id.index,
+                end: end.0,
+            });
         }
     }
-    trims
+    found
 }

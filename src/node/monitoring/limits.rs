@@ -1,4 +1,5 @@
 //! Finds the tenants that have nearly used up their share of a limit on stored state, and nearly full client ports.
+//! Also reports the topics that may outgrow their retention time.
 //!
 //! Each member measures the catalog, the ranges that it leads and the groups that it coordinates. Its status reports
 //! carry the result to the other members, so INFO FOR HEALTH has the same warnings on all of them.
@@ -8,16 +9,20 @@ use super::load::LoadMeter;
 use broker::queues::led_window_charges;
 use broker::{Broker, StorageUse, encode_account};
 use cluster::catalog::{Account, CatalogState, Charges, Scope};
+use connections::rate_limited_log::RateLimitedLog;
 use consumer_groups::Coordinator;
-use proto::{LimitUsage, StoreLimit};
+use proto::{DelayedRetention, LimitUsage, StoreLimit};
 use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::clock::next_tick;
+use storage::ids::TopicId;
 use storage::threads;
 
 /// The time between two measurements.
 const INTERVAL: Duration = Duration::from_secs(2);
+/// The time between two log lines about delayed retention.
+const LOG_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// A share is reported once this percentage of it is used.
 const WARNING_PERCENT: u64 = 80;
 /// The maximum length of a list of warnings in a status report.
@@ -33,13 +38,21 @@ pub(crate) async fn run(
     meter: Arc<LoadMeter>,
     auto_create_limit: Option<u32>,
 ) {
+    let log = Arc::new(RateLimitedLog::every(LOG_INTERVAL));
     loop {
         tokio::time::sleep_until(next_tick(INTERVAL)).await;
         let catalog = broker.catalog().view();
         let storage = broker.storage_use();
         let limits = charged_limits(&catalog, &broker, &groups);
+        let delayed = broker.delayed_retention();
+        let log = log.clone();
         // There may be many thousands of accounts.
-        if let Ok(near) = threads::blocking(move || near_limits(&catalog, &limits, &storage, auto_create_limit)).await {
+        let measured = threads::blocking(move || {
+            let near = near_limits(&catalog, &limits, &storage, auto_create_limit);
+            (near, report_delays(&catalog, delayed, &log))
+        });
+        if let Ok((near, delayed)) = measured.await {
+            meter.set_delayed_retention(delayed);
             meter.set_near_limits(nearly_full_ports(&meter).chain(near).take(MAX_WARNINGS).collect());
         }
     }
@@ -117,5 +130,34 @@ fn near_limits(
             percent,
             detail: None,
         })
+        .collect()
+}
+
+/// Logs that retention is delayed, and returns the delays that fit into a status report.
+fn report_delays(
+    catalog: &CatalogState,
+    delayed: Vec<DelayedRetention>,
+    log: &RateLimitedLog,
+) -> Vec<DelayedRetention> {
+    let delayed: Vec<_> = delayed
+        .into_iter()
+        .filter_map(|delay| Some((catalog.topic_by_id(TopicId(delay.topic))?, delay)))
+        .collect();
+    if let Some((topic, delay)) = delayed.first() {
+        log.log_limited(|_| {
+            tracing::warn!(
+                topic = %topic.full_name(),
+                partition = delay.partition,
+                before_offset = delay.end,
+                topics = delayed.len(),
+                "records that are dated in the future delay retention; check the clocks, and see INFO FOR HEALTH"
+            )
+        });
+    }
+    let owners = |database| account_path(catalog.scope_account(Scope::Database(database)));
+    fair_order(delayed, |(topic, _)| (owners(topic.database), 1))
+        .into_iter()
+        .take(MAX_WARNINGS)
+        .map(|(_, delay)| delay)
         .collect()
 }

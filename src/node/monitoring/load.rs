@@ -10,7 +10,7 @@ use http_api::NotReadyReason;
 use metrics::BrokerMetrics;
 use parking_lot::Mutex;
 use partition_log::Logs;
-use proto::{LimitUsage, MemberLoad, OmittedSeries};
+use proto::{DelayedRetention, LimitUsage, MemberLoad, OmittedSeries};
 use std::fs::File;
 use std::io::Read;
 use std::sync::atomic::Ordering::Relaxed;
@@ -41,6 +41,7 @@ pub struct LoadMeter {
     /// The expiry of each TLS certificate, with a label for the ports that use it: `clients` or `members`.
     certificates: Mutex<Vec<(&'static str, Expiry)>>,
     near_limits: Mutex<Vec<LimitUsage>>,
+    delayed_retention: Mutex<Vec<DelayedRetention>>,
     /// What the metrics leave out. The `LagMonitor` keeps the list current.
     pub(super) omitted_series: Arc<Mutex<Vec<OmittedSeries>>>,
     ports: Mutex<Vec<PortMeter>>,
@@ -101,6 +102,7 @@ impl LoadMeter {
             kafka_flags,
             certificates: Mutex::default(),
             near_limits: Mutex::default(),
+            delayed_retention: Mutex::default(),
             omitted_series: Arc::default(),
             ports: Mutex::default(),
             starting: Mutex::default(),
@@ -146,6 +148,10 @@ impl LoadMeter {
 
     pub fn set_near_limits(&self, near: Vec<LimitUsage>) {
         *self.near_limits.lock() = near;
+    }
+
+    pub fn set_delayed_retention(&self, delayed: Vec<DelayedRetention>) {
+        *self.delayed_retention.lock() = delayed;
     }
 
     pub fn source(self: &Arc<Self>) -> LoadSource {
@@ -195,6 +201,7 @@ impl LoadMeter {
             scrub_total_bytes,
             starting: self.starting.lock().as_ref().map(NotReadyReason::text),
             near_limits: self.near_limits.lock().clone(),
+            delayed_retention: self.delayed_retention.lock().clone(),
             omitted_series: self.omitted_series.lock().clone(),
             disk_slow: self.host.is_disk_slow(),
             kafka_flags: self.kafka_flags.clone(),

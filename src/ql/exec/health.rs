@@ -78,6 +78,7 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
     }
     let observed = members.observed_members(permissions.state);
     problems.extend(limits::limit_problems(&observed, permissions));
+    problems.extend(limits::retention_problems(&observed, permissions));
     problems.extend(limits::series_problems(&observed, permissions));
     let problems_of = |member: &ObservedMember| member_problems(member, no_majority.is_some());
     let mut members: Vec<Problem> = observed.iter().flat_map(problems_of).collect();

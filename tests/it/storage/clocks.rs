@@ -1,6 +1,8 @@
 //! A single node whose clock is set back, and then corrected.
 
+use crate::resp::wire::Wire as RedisWire;
 use crate::support::requests::{batch, create, idempotent_batch, list_offset, new_producer_id, produce_one, until_led};
+use crate::support::scripts::until_says;
 use harness::process::Process;
 use harness::wait::until;
 use harness::wire::Wire;
@@ -56,4 +58,22 @@ fn a_retry_is_stored_once_although_the_clock_was_corrected_meanwhile() {
     assert_eq!(produce_one(&mut wire, "t", batch.clone()), (0, 0));
     let mut wire = restart_with_clock(&mut node, "+0d");
     assert_eq!(produce_one(&mut wire, "t", batch), (0, 0));
+}
+
+#[test]
+#[ignore = "needs faketime"]
+fn health_names_records_from_the_future_that_delay_retention() {
+    let mut node = Process::with_database();
+    create(&mut Wire::connect(node.kafka), "t", 1, &[("retention.ms", "86400000")]);
+    let mut wire = restart_with_clock(&mut node, "+365d");
+    assert_eq!(produce_one(&mut wire, "t", batch(3)), (0, 0));
+    node.add_argument("--retention-check-seconds=1");
+    restart_with_clock(&mut node, "+0d");
+    until_says(&node, "INFO FOR HEALTH", "shop.orders.t (partition 0, before offset 3)");
+
+    assert_eq!(RedisWire::connect(node.resp).ask(&["XTRIM", "t", "MAXLEN", "0"]), ":3");
+    until("the warning ends", || {
+        !node.script("INFO FOR HEALTH").contains("dated in the future")
+    });
+    assert_eq!(node.log().matches("dated in the future").count(), 1);
 }

@@ -6,8 +6,9 @@ use crate::exec::permissions::StatementPermissions;
 use auth::AccessTarget;
 use broker::decode_account;
 use cluster::catalog::{Account, CatalogState, Role, Scope};
-use proto::StoreLimit;
+use proto::{DelayedRetention, StoreLimit};
 use std::collections::BTreeMap;
+use storage::ids::TopicId;
 
 /// Reports the nearly full shares of the caller, and of the scopes in which the caller may see everything.
 pub(super) fn limit_problems(members: &[ObservedMember], permissions: &StatementPermissions<'_>) -> Vec<Problem> {
@@ -66,6 +67,28 @@ pub(super) fn series_problems(members: &[ObservedMember], permissions: &Statemen
         Problem::new(WARNING, &subject, what, advice)
     };
     counts.into_iter().map(problem).collect()
+}
+
+/// Reports the topics in which records from the future delay retention, if the caller may see them.
+pub(super) fn retention_problems(members: &[ObservedMember], permissions: &StatementPermissions<'_>) -> Vec<Problem> {
+    let problem = |delay: &DelayedRetention| {
+        let topic = permissions.state.topic_by_id(TopicId(delay.topic))?;
+        let subject = format!("topic {}", topic.full_name());
+        let what = format!(
+            "records that are dated in the future delay retention in the {subject} (partition {}, before offset {})",
+            delay.partition, delay.end
+        );
+        let advice = "Check the clocks. The records expire once their leader has run for the whole retention time \
+                      without a restart. To free the space sooner, delete them, or set RETAIN BYTES.";
+        let is_visible = permissions.sees(AccessTarget::Topic(topic));
+        is_visible.then(|| Problem::new(WARNING, &subject, what, advice))
+    };
+    members
+        .iter()
+        .flat_map(|member| &member.load)
+        .flat_map(|load| &load.delayed_retention)
+        .filter_map(problem)
+        .collect()
 }
 
 /// The scope of an account, such as `database shop.orders`.
