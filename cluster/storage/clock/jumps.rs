@@ -19,13 +19,18 @@ pub(super) struct JumpDetector {
 impl JumpDetector {
     /// Takes a reading of the store's time, in milliseconds since the epoch.
     pub fn observe(&mut self, now_ms: i64) {
-        let is_steady = |(at, then_ms): (Instant, i64)| {
-            now_ms.abs_diff(then_ms.saturating_add(at.elapsed().as_millis() as i64)) < MIN_JUMP_MS
-        };
-        if !self.reference.is_some_and(is_steady) {
-            self.has_jumped = self.reference.is_some();
-            self.reference = Some((Instant::now(), now_ms));
+        if let Some((at, then_ms)) = self.reference {
+            let jump_ms = now_ms.saturating_sub(then_ms.saturating_add(at.elapsed().as_millis() as i64));
+            if jump_ms.unsigned_abs() < MIN_JUMP_MS {
+                return;
+            }
+            self.has_jumped = true;
+            tracing::warn!(
+                seconds = jump_ms / 1000,
+                "the time has jumped: committed offsets and tombstones are kept for one more retention time"
+            );
         }
+        self.reference = Some((Instant::now(), now_ms));
     }
 
     /// The time since the last jump or, without one, since the first reading.

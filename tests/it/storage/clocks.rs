@@ -77,3 +77,27 @@ fn health_names_records_from_the_future_that_delay_retention() {
     });
     assert_eq!(node.log().matches("dated in the future").count(), 1);
 }
+
+#[test]
+#[ignore = "needs faketime"]
+fn a_jump_that_pauses_expiry_is_logged() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let shift = dir.path().join("shift");
+    let set_clock = |text: &str| {
+        let draft = dir.path().join("draft");
+        std::fs::write(&draft, text).expect("a file");
+        std::fs::rename(&draft, &shift).expect("a file");
+    };
+    set_clock("+0d");
+    let script = format!(
+        r#"LD_PRELOAD={} FAKETIME_TIMESTAMP_FILE={} FAKETIME_NO_CACHE=1 FAKETIME_DONT_FAKE_MONOTONIC=1 exec "$0" "$@""#,
+        chaos::faketime().expect("libfaketime").display(),
+        shift.display()
+    );
+    let node = Process::start_by(&script, &["--kafka-plain-names"]);
+    node.script("DEFINE TOPIC t; CREATE t = { n: 1 }");
+    assert!(!node.log().contains("the time has jumped"));
+    set_clock("+2d");
+    node.script("CREATE t = { n: 2 }");
+    until("the jump is logged", || node.log().contains("the time has jumped"));
+}
