@@ -76,7 +76,8 @@ impl ScriptRun<'_> {
             is_of_group |= queues::is_of_group(&read, topic, &view);
             if is_of_group {
                 let group = QueueRead::new(broker, &read, topic, &permissions)?;
-                let records = group.take(&mut self.budget).await?;
+                let max_batch_bytes = engine.writer.max_message_bytes(topic);
+                let records = group.take(&mut self.budget, max_batch_bytes).await?;
                 drop(wake_permit.take());
                 let is_final = !records.is_empty() || Instant::now() >= until || read.limit == Some(0);
                 if !is_final {

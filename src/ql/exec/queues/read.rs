@@ -130,13 +130,18 @@ impl<'r> QueueRead<'r> {
     }
 
     /// Acquires messages. If some partitions fail but others yield messages, returns those messages and no error: they
-    /// are now locked for the caller, so the caller must receive them.
-    pub async fn take(&self, budget: &mut ResultBudget) -> Result<Vec<ResultRecord>, ErrorKind> {
+    /// are now locked for the caller, so the caller must receive them. `max_batch_bytes` is the size of the largest
+    /// batch that the topic accepts.
+    pub async fn take(
+        &self,
+        budget: &mut ResultBudget,
+        max_batch_bytes: usize,
+    ) -> Result<Vec<ResultRecord>, ErrorKind> {
         let limit = self.limit();
         let max_bytes = budget.left.min(MAX_BYTES);
         let mut retry = LeaderRetry::new(self.broker);
         let mut records = Vec::new();
-        let mut reserved = BatchQuery::memory(MAX_BYTES, self.topic.max_bytes.unwrap_or(0) as usize);
+        let mut reserved = BatchQuery::memory(MAX_BYTES, max_batch_bytes);
         loop {
             self.memory.reserve(reserved).await?;
             let results = self
