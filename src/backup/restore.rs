@@ -32,9 +32,6 @@ use uuid::Uuid;
 /// How many Raft terms a restore adds to the last term saved in the backup. The original store may have held more
 /// elections after its last manifest, and leader epochs must not go back.
 const TERM_MARGIN: u64 = 1000;
-/// How many producer ids a restore skips after the last one saved in the backup. The original store may have issued
-/// more ids after its last manifest, and they must not be issued again.
-const PRODUCER_ID_MARGIN: i64 = 1 << 24;
 
 /// What to restore.
 #[derive(Clone, Debug, Default)]
@@ -91,7 +88,13 @@ impl Backup {
     pub async fn plan_restore(&self, request: &RestoreRequest) -> Result<RestorePlan> {
         let history = self.history_for(request).await?;
         let min_term = history.last_header.term + TERM_MARGIN;
-        let min_producer_id = history.newest.point.declarations.next_producer_id() + PRODUCER_ID_MARGIN;
+        let RestorePoint {
+            declarations: newest,
+            header,
+            ..
+        } = &history.newest.point;
+        let producer_ids = &self.broker.producer_ids;
+        let min_producer_id = producer_ids.min_after_restore(newest, header.store_version, header.time_ms);
         let read = self.find_restore_point(history, request).await?;
         if !request.skips_damaged {
             read.check()?;

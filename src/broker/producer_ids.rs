@@ -6,7 +6,7 @@
 //! first block always skips ahead: to the current time in microseconds, or else by a random distance.
 
 use super::BrokerParts;
-use cluster::catalog::{Catalog, CatalogCommand, CatalogFailure, CatalogReply};
+use cluster::catalog::{Catalog, CatalogCommand, CatalogFailure, CatalogReply, CatalogState};
 use cluster::raft::ProposeError;
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,6 +21,15 @@ const MIN_ID_VERSION: u32 = 2;
 const MAX_SKEW_MICROS: i64 = 60_000_000;
 /// A later time than this, in the year 2112, is not believed. Ids must stay below 2^53 for JavaScript clients.
 const MAX_TIME_MICROS: i64 = 1 << 52;
+/// How many ids a store may have issued after its last backup, apart from those that it skipped.
+const UNSAVED_IDS: i64 = 1 << 24;
+/// How many random skips of the largest size a store may have made after its last backup.
+const UNSAVED_SKIPS: i64 = 16;
+
+/// Whether a store whose next id is `next_id` skips to the time `now_micros`, and not by a random distance.
+fn skips_to_time(store_version: u32, next_id: i64, now_micros: i64) -> bool {
+    store_version >= MIN_ID_VERSION && (next_id - MAX_SKEW_MICROS..MAX_TIME_MICROS).contains(&now_micros)
+}
 
 /// Issues the ids of idempotent producers.
 pub struct ProducerIds {
@@ -42,8 +51,10 @@ impl ProducerIds {
     /// Issues a unique producer id, from a block that is allocated in the catalog.
     pub async fn issue(&self) -> Result<i64, ProposeError> {
         let mut block = self.block.lock().await;
+        let first_id = self.catalog.view().first_producer_id();
         let ids = match block.clone() {
-            Some(ids) if !ids.is_empty() => ids,
+            // A restore from another store's backup raises the first id, and so ends the block.
+            Some(ids) if !ids.is_empty() && ids.start >= first_id => ids,
             Some(_) => self.allocate(None, PRODUCER_ID_BLOCK).await?,
             None => self.allocate_first().await?,
         };
@@ -62,12 +73,24 @@ impl ProducerIds {
         }
     }
 
+    /// The lowest id that may be issued after a restore from a backup. `saved` is the backup's last catalog, which was
+    /// written at `saved_ms` with `store_version`. Its store may have restarted since, and so skipped ahead.
+    pub fn min_after_restore(&self, saved: &CatalogState, store_version: u32, saved_ms: i64) -> i64 {
+        let mut next_id = saved.next_producer_id();
+        if saved.store() != self.catalog.view().store() {
+            if !skips_to_time(store_version, next_id, saved_ms.saturating_mul(1000)) {
+                next_id += UNSAVED_SKIPS * i64::from(u32::MAX);
+            }
+            next_id = next_id.max(self.clock.now_ms().saturating_mul(1000).min(MAX_TIME_MICROS));
+        }
+        next_id + UNSAVED_IDS
+    }
+
     async fn allocate_first(&self) -> Result<Range<i64>, ProposeError> {
         self.clock.confirmed().await;
         let now_micros = self.clock.now_ms().saturating_mul(1000);
         let catalog = self.catalog.view();
-        let plausible = catalog.next_producer_id() - MAX_SKEW_MICROS..MAX_TIME_MICROS;
-        if catalog.store_version() >= MIN_ID_VERSION && plausible.contains(&now_micros) {
+        if skips_to_time(catalog.store_version(), catalog.next_producer_id(), now_micros) {
             self.allocate(Some(now_micros), PRODUCER_ID_BLOCK).await
         } else {
             let count = rand::random_range(PRODUCER_ID_BLOCK..=u32::MAX);

@@ -9,14 +9,18 @@ use harness::wire::Wire;
 
 const EARLIEST: i64 = -2;
 
+/// A script that starts a node with a shifted clock.
+fn shifted(shift: &str) -> String {
+    format!(
+        r#"LD_PRELOAD={} FAKETIME={shift} FAKETIME_DONT_FAKE_MONOTONIC=1 exec "$0" "$@""#,
+        chaos::faketime().expect("libfaketime").display()
+    )
+}
+
 /// Restarts the node with a shifted clock, and connects to it once the topic `t` has a leader.
 fn restart_with_clock(node: &mut Process, shift: &str) -> Wire {
-    let library = chaos::faketime().expect("libfaketime");
     node.kill();
-    node.set_script(&format!(
-        r#"LD_PRELOAD={} FAKETIME={shift} FAKETIME_DONT_FAKE_MONOTONIC=1 exec "$0" "$@""#,
-        library.display()
-    ));
+    node.set_script(&shifted(shift));
     node.restart();
     let mut wire = Wire::connect(node.kafka);
     until_led(&mut wire, "t");
@@ -100,4 +104,25 @@ fn a_jump_that_pauses_expiry_is_logged() {
     set_clock("+2d");
     node.script("CREATE t = { n: 2 }");
     until("the jump is logged", || node.log().contains("the time has jumped"));
+}
+
+#[test]
+#[ignore = "needs faketime"]
+fn a_restore_skips_the_producer_ids_of_a_restart_after_the_last_backup() {
+    // A clock that was ahead makes the original skip by a random distance. Otherwise it skips to the time.
+    for shift in ["-30m", "+30m"] {
+        let bucket = tempfile::tempdir().expect("a temporary directory");
+        let url = format!("file://{}", bucket.path().display());
+        let start = |shift| Process::start_by(&shifted(shift), &["--kafka-plain-names", "--bucket", &url]);
+        let mut original = start(shift);
+        original.script("DEFINE TOPIC t");
+        restart_with_clock(&mut original, "-30m");
+        original.script("ALTER STORE BACKUP EVERY 1h; BACKUP STORE");
+        let standby = start("+0d");
+        new_producer_id(&mut Wire::connect(standby.kafka));
+        let unsaved = new_producer_id(&mut restart_with_clock(&mut original, "+0d"));
+        original.kill();
+        standby.script("RESTORE STORE");
+        assert!(new_producer_id(&mut Wire::connect(standby.kafka)) > unsaved, "{shift}");
+    }
 }
