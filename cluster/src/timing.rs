@@ -11,6 +11,7 @@
 
 use std::ops::Range;
 use std::time::Duration;
+use storage::planted::{self, Bug};
 
 /// The time limits that follow from this node's lease duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +54,9 @@ impl Timing {
     /// The interval between two renewals of a lease. It is a small part of the lease, so that a member can stall
     /// without losing it. It is at most a second, so that a member soon gets a new lease after an outage.
     pub(crate) fn renewal_interval(self) -> Duration {
+        if planted::has(Bug::RenewsLate) {
+            return self.lease * 3 / 4;
+        }
         Duration::from_secs(1).min(self.lease / 5)
     }
 
@@ -81,6 +85,9 @@ impl Timing {
 
     /// The limit on work for which members must sync: a commit, a vote, or a replica's catching up with a commit.
     pub fn synced_response(self) -> Duration {
+        if planted::has(Bug::IgnoresSyncTime) {
+            return self.lease;
+        }
         self.response().max(2 * Self::SLOWEST_WRITE)
     }
 

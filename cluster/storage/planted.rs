@@ -124,6 +124,10 @@ pub enum Bug {
     TombstoneExpiresAlone,
     /// Retention takes a segment to be as old as its last batch, even if the clock was set back before that batch.
     AgesByLastBatch,
+    /// A lease is renewed only shortly before it expires, so a brief stall costs the lease.
+    RenewsLate,
+    /// Votes and commits must finish within a lease, however long the syncs take.
+    IgnoresSyncTime,
 }
 
 /// Whether this planted bug is switched on. Always false without the feature `testing`.

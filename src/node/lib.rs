@@ -108,7 +108,7 @@ impl Node {
         let auto_create_limit = settings::auto_create_limit(config);
         let limits = monitoring::limits::run(broker.clone(), groups.clone(), load.clone(), auto_create_limit);
         tasks::spawn_in(&mut tasks, "limit-warnings", limits);
-        let membership = store.links.as_ref().map(|links| links.membership.clone());
+        let membership = store.membership();
         if let Some(membership) = &membership {
             load.set_starting(Some(reason.clone()));
             membership.report_load(load.source());

@@ -206,6 +206,11 @@ impl LocalStore {
         })
     }
 
+    /// This node's membership work. `None` if the node has no port for other members.
+    pub fn membership(&self) -> Option<Membership> {
+        self.links.as_ref().map(|links| links.membership.clone())
+    }
+
     /// Waits until this node has the current catalog.
     ///
     /// # Errors
@@ -232,7 +237,7 @@ impl LocalStore {
     }
 
     /// Stops everything, and closes the files.
-    pub(super) async fn close(self) {
+    pub async fn close(self) {
         drop(self.tasks);
         if let Some(links) = self.links {
             links.stop().await;

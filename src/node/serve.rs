@@ -133,15 +133,16 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
     };
     ready.send_replace(false);
     drop(tasks);
-    if let (Ok(StopReason::Signal | StopReason::Damaged), Some(links)) = (&end, links) {
-        links.membership.transfer_leaderships(&links.store).await;
-    }
-    node.engine.stop_waiting();
-    if !config.listen.kafka.is_empty() {
-        // Close the consumer groups first: consumers that wait for a rebalance would delay the stop.
-        node.groups.close();
-    }
-    join_all(servers.into_iter().map(Port::stop)).await;
+    let end_waits = || {
+        node.engine.stop_waiting();
+        if !config.listen.kafka.is_empty() {
+            // Close the consumer groups first: consumers that wait for a rebalance would delay the stop.
+            node.groups.close();
+        }
+    };
+    node.store
+        .stop_serving(end.as_ref().ok().copied(), servers, end_waits)
+        .await;
     let has_declarations = has_declarations(&node.broker.catalog().view(), node.store.id);
     let is_member = links.is_some() && node.broker.catalog().view().members().nth(1).is_some();
     node.close().await;
@@ -309,6 +310,16 @@ impl Node {
 }
 
 impl LocalStore {
+    /// The first part of a stop: transfers the leaderships, and closes the client ports. `reason` is `None` if the node
+    /// has failed. `end_waits` must end the requests that would keep their connections open.
+    pub async fn stop_serving(&self, reason: Option<StopReason>, ports: Vec<Port>, end_waits: impl FnOnce()) {
+        if let (Some(StopReason::Signal | StopReason::Damaged), Some(links)) = (reason, &self.links) {
+            links.membership.transfer_leaderships(&links.store).await;
+        }
+        end_waits();
+        join_all(ports.into_iter().map(Port::stop)).await;
+    }
+
     /// Builds the check behind `/ready`. `serving` is true while all ports are open.
     ///
     /// A node with a full or slow disk reports "not ready" if most members have healthy disks, so that clients use
@@ -317,7 +328,7 @@ impl LocalStore {
     pub fn readiness(&self, serving: watch::Receiver<bool>) -> http_api::ReadinessCheck {
         let broker = self.broker.clone();
         let host = self.host.clone();
-        let membership = self.links.as_ref().map(|links| links.membership.clone());
+        let membership = self.membership();
         let tenures = self.tenures.clone();
         let check = move |wanted| {
             let members = broker.routes().members();

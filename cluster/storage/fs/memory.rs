@@ -9,6 +9,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::ThreadId;
@@ -37,8 +38,8 @@ struct State {
     capacity: u64,
     faults: Faults,
     syncs: u64,
-    /// The directory whose syncs are slow, and the longest duration of such a sync.
-    slow: Option<(PathBuf, Duration)>,
+    /// The directory whose syncs are slow, and the durations of such a sync.
+    slow: Option<(PathBuf, RangeInclusive<Duration>)>,
     /// For each read that missed the simulated page cache, the thread that made the read. With a real disk, that thread
     /// would have blocked.
     waited: Vec<ThreadId>,
@@ -110,10 +111,10 @@ impl MemoryFs {
         Ok(state)
     }
 
-    /// From now on, each sync of a file that was opened in `dir` takes a random time of up to `most`. Such syncs must
+    /// From now on, each sync of a file that was opened in `dir` takes a random time within `time`. Such syncs must
     /// run on threads of [`threads`](crate::threads).
-    pub fn slow_syncs(&self, dir: &Path, most: Duration) {
-        self.state.lock().slow = Some((dir.to_path_buf(), most));
+    pub fn slow_syncs(&self, dir: &Path, time: RangeInclusive<Duration>) {
+        self.state.lock().slow = Some((dir.to_path_buf(), time));
     }
 
     /// Cuts the power at the `n`th sync from now (0 is the next). All calls fail until [`crash`](Self::crash).

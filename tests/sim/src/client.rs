@@ -24,8 +24,8 @@ use tokio::time::timeout;
 
 /// The longest time for a connection and its ApiVersions request.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(1);
-/// The timeout of requests that wait for a rebalance. It is longer than a session.
-const REBALANCE_TIMEOUT: Duration = Duration::from_secs(8);
+/// The timeout of requests that wait for a rebalance, in milliseconds. It is longer than a session.
+const REBALANCE_TIMEOUT: u64 = 8_000;
 /// The longest pause before a retry, in milliseconds.
 const BACKOFF: u64 = 150;
 
@@ -284,7 +284,7 @@ impl Client {
             .exchange(
                 requests,
                 if awaits_rebalance(R::API) {
-                    REBALANCE_TIMEOUT
+                    Duration::from_millis(self.clients.plan.extend(REBALANCE_TIMEOUT))
                 } else {
                     self.request_timeout
                 },

@@ -10,6 +10,7 @@ use cluster::catalog::{ReportedAddresses, Topic};
 use cluster::lease::Tenures;
 use cluster::peer::{Serving, Transport};
 use cluster::raft::{HostConfig, RangeHost};
+use cluster::timing::Timing;
 use connections::ListenSocket;
 use consumer_groups::{Coordinator, GroupConfig};
 use dead_letters::DeadLetterWriter;
@@ -19,6 +20,7 @@ use migration::MigrationService;
 use node::config::UnsafeRecover;
 use node::{DataDir, LocalStore, PeerPort, StopReason, StoreSettings, recover_in};
 use partition_log::{LogConfig, Logs};
+use proto::MemberLoad;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -27,7 +29,7 @@ use storage::ids::NodeId;
 use storage::wal::WalConfig;
 use tls::Acceptor;
 use tokio::runtime::Handle;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
 /// Free bytes below which a node refuses records.
@@ -50,10 +52,32 @@ pub struct Node {
     pub data_dir_damage: watch::Receiver<Option<String>>,
     /// Set when its process would end or restart. An error means that it was dropped from the store.
     pub stop_reason: Arc<OnceLock<anyhow::Result<StopReason>>>,
+    /// Stands for SIGTERM.
+    pub terminate: Arc<Notify>,
+    phase: watch::Receiver<ProcessPhase>,
     readiness: ReadinessCheck,
 }
 
+/// How far a node's process is on its way from the start to a clean stop.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ProcessPhase {
+    Starting,
+    Serving,
+    /// Its ports are closed, and it closes its files.
+    Closing,
+    Exited,
+}
+
 impl Node {
+    pub fn phase(&self) -> ProcessPhase {
+        *self.phase.borrow()
+    }
+
+    /// Whether a rolling restart may stop the next member.
+    pub fn is_in_sync(&self) -> bool {
+        (self.readiness)(Readiness::InSync).is_ok()
+    }
+
     /// The topic with this short name, if the node serves it.
     pub fn topic(&self, name: &str) -> Option<Arc<Topic>> {
         self.broker
@@ -96,6 +120,7 @@ pub struct Beginning {
     pub files: MemoryFs,
     pub bucket: Arc<dyn ObjectStorage>,
     pub plan: Arc<Plan>,
+    pub timing: Timing,
     pub launch: Launch,
 }
 
@@ -126,7 +151,9 @@ impl Beginning {
             names: Default::default(),
             max_message_bytes: 200,
         };
-        tokio::spawn(dead_letters.run());
+        let dead_letters = tokio::spawn(dead_letters.run());
+        let terminate = Arc::new(Notify::new());
+        let phase = watch::Sender::new(ProcessPhase::Starting);
         let stop_reason = Arc::new(OnceLock::new());
         let node = Node {
             id: store.id,
@@ -143,24 +170,39 @@ impl Beginning {
             logs: store.logs.clone(),
             data_dir_damage: store.data_dir_damage.clone(),
             stop_reason: stop_reason.clone(),
+            terminate: terminate.clone(),
+            phase: phase.subscribe(),
         };
         tokio::spawn(async move {
+            let mut ports = Vec::new();
             let serve = async {
                 store.catch_up(&Default::default()).await?;
-                let _server = KafkaServer::start(
-                    vec![self.listener()],
-                    config,
-                    store.id,
-                    store.broker.clone(),
-                    groups,
-                    auth,
-                );
+                let listeners = vec![self.listener()];
+                let broker = store.broker.clone();
+                ports.push(KafkaServer::start(listeners, config, store.id, broker, groups.clone(), auth).port);
+                report_load(&store);
                 serving.send_replace(true);
-                store.stop_reason().await
+                phase.send_replace(ProcessPhase::Serving);
+                tokio::select! {
+                    () = terminate.notified() => Ok(StopReason::Signal),
+                    reason = store.stop_reason() => reason,
+                }
             };
-            drop(stop_reason.set(serve.await));
-            // The store runs until the simulation ends the process.
-            std::future::pending::<()>().await;
+            let reason = serve.await;
+            if !matches!(stop_reason.get_or_init(|| reason), Ok(StopReason::Signal)) {
+                // The store runs until the simulation ends the process.
+                std::future::pending::<()>().await;
+            }
+            serving.send_replace(false);
+            store
+                .stop_serving(Some(StopReason::Signal), ports, || groups.close())
+                .await;
+            dead_letters.abort();
+            phase.send_replace(ProcessPhase::Closing);
+            // The store closes its peer port first, but a simulated port belongs to the network.
+            self.net.end(self.line.node, false);
+            store.close().await;
+            phase.send_replace(ProcessPhase::Exited);
         });
         Ok(node)
     }
@@ -175,7 +217,7 @@ impl Beginning {
             from_snapshot: false,
             incarnation: None,
         };
-        recover_in(self.files.for_process(), &request, host_config(&self.plan)).await
+        recover_in(self.files.for_process(), &request, host_config(&self.plan, self.timing)).await
     }
 
     fn listener(&self) -> BoundListener {
@@ -205,7 +247,7 @@ impl Beginning {
             transport: Transport::Simulated(Arc::new(self.line.clone())),
             seeds: (0..seeds).map(address_of).collect(),
             own_addresses: Vec::new(),
-            timing: Default::default(),
+            timing: self.timing,
             announcement: ReportedAddresses {
                 kafka: self.kafka.clone(),
                 ..ReportedAddresses::default()
@@ -218,7 +260,7 @@ impl Beginning {
     fn settings(&self) -> StoreSettings {
         StoreSettings {
             node_id: self.id,
-            host: host_config(&self.plan),
+            host: host_config(&self.plan, self.timing),
             log: log_config(),
             bucket: Some(self.bucket.clone()),
             broker: BrokerConfig {
@@ -234,9 +276,22 @@ impl Beginning {
     }
 }
 
+/// Tells the other members that this node serves clients. The product's own meter would measure the real machine.
+fn report_load(store: &LocalStore) {
+    let Some(membership) = store.membership() else { return };
+    let wal = store.host.wal();
+    membership.report_load(Arc::new(move || MemberLoad {
+        // A simulated disk has no limit, but sums of free space must not overflow.
+        disk_free: wal.space().free.min(1 << 40),
+        disk_headroom: wal.space().headroom,
+        ..MemberLoad::default()
+    }));
+}
+
 /// Small, so that all that happens once a log is long happens soon.
-fn host_config(plan: &Plan) -> HostConfig {
+fn host_config(plan: &Plan, timing: Timing) -> HostConfig {
     HostConfig {
+        lease: timing.lease(),
         wal: WalConfig {
             segment_bytes: 64 << 10,
             spare_segments: 0,

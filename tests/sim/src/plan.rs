@@ -5,8 +5,10 @@
 mod absence;
 pub mod backups;
 pub mod clocks;
+pub mod hiccups;
 pub mod links;
 pub mod pairs;
+pub mod timing;
 
 use crate::damage::Damage;
 use backups::BackupPlan;
@@ -60,6 +62,11 @@ pub enum Fault {
         power: bool,
         /// Its peers don't notice at once.
         silent: bool,
+    },
+    /// A node stops cleanly, as after SIGTERM. It starts again at the end.
+    Stop {
+        /// The node.
+        node: usize,
     },
     /// The power of all nodes goes.
     Blackout,
@@ -125,10 +132,15 @@ pub enum Fault {
         /// Bytes that are left.
         left: u64,
     },
-    /// The syncs of a node's log take up to a second and a half.
+    /// The syncs of a node's log take up to two seconds.
     Slow {
         /// The node.
         node: usize,
+    },
+    /// The syncs of all logs are slow.
+    AllSlow {
+        /// The longest sync, in milliseconds.
+        most: u64,
     },
     /// An operator pauses all moves.
     PauseReassignments {
@@ -212,6 +224,8 @@ pub enum Access {
 pub struct Plan {
     /// Number of nodes.
     pub nodes: usize,
+    /// The lease of each node.
+    pub leases: Vec<u64>,
     /// Number of partitions of the topic.
     pub partitions: u32,
     /// Number of idempotent producers; each writes to two partitions.
@@ -253,6 +267,8 @@ pub struct Plan {
     pub links: Option<links::LinkPattern>,
     /// Settings of all clocks, in place of all other faults. Empty in most plans.
     pub clock_phases: Vec<clocks::ClockPhase>,
+    /// Stalls and single failures, in place of all other faults and of the usual clients.
+    pub hiccups: Option<hiccups::Hiccups>,
     /// What the backup meets.
     pub backup: BackupPlan,
     /// In order of their beginnings.
@@ -292,8 +308,12 @@ impl Plan {
             },
             request_timeout: *pick(r, &[2_000, 2_000, 3_500]),
             clock_phases: Vec::new(),
+            leases: Vec::new(),
+            hiccups: None,
             episodes: Vec::new(),
         };
+        plan.leases = timing::leases(r, nodes, |r| timing::lease(r, plan.access));
+        plan.request_timeout = plan.extend(plan.request_timeout);
         if plan.links.is_some() {
             plan.backup.deletion = None;
             return Self {
@@ -304,6 +324,9 @@ impl Plan {
                 is_pair: false,
                 ..plan
             };
+        }
+        if matches!(seed % 20, 13 | 16 | 17) {
+            return hiccups::draw(r, plan);
         }
         if seed % 5 == 2 {
             return absence::draw(r, plan);
@@ -323,6 +346,11 @@ impl Plan {
             plan.episodes = pairs::draw(r, nodes);
             return plan;
         }
+        // Faults must be able to outlast the lease. The producers write no more in that longer time.
+        let extra = plan.extra_lease();
+        plan.pause = plan.pause * (length + 2 * extra) / length;
+        plan.length += extra;
+        let length = plan.length;
         // Only one node's clock is ever wrong: the store trusts the median.
         let wrong_clock = r.random_range(0..nodes);
         // Some seeds know few kinds of faults, so that each kind is also met alone.
@@ -340,21 +368,23 @@ impl Plan {
                     node: wrong_clock,
                     ahead,
                 },
-                Fault::Unplug { node } if at + UNPLUGGED > length => Fault::Pause { node },
+                Fault::Unplug { node } if at + UNPLUGGED + extra > length => Fault::Pause { node },
                 fault => fault,
             };
             let lasts = match fault {
                 Fault::HandOver { .. } => 1,
-                Fault::Unplug { .. } => r.random_range(UNPLUGGED..7_000),
-                Fault::Kill { .. } | Fault::Blackout | Fault::DiskError { .. } => r.random_range(50..4_000),
-                _ => r.random_range(100..7_000),
+                Fault::Unplug { .. } => r.random_range(UNPLUGGED..7_000) + extra,
+                Fault::Kill { .. } | Fault::Stop { .. } | Fault::Blackout | Fault::DiskError { .. } => {
+                    r.random_range(50..4_000)
+                }
+                _ => r.random_range(100..7_000 + 2 * extra),
             };
             plan.episodes.push(Episode {
                 at,
                 until: (at + lasts).min(length),
                 fault,
             });
-            at += r.random_range(100..2_500);
+            at += r.random_range(100..2_500 + extra / 2);
         }
         // All these faults hit one node, which loses its disk at most once. Acknowledged records are on a majority, so
         // they survive that loss.
@@ -454,9 +484,9 @@ impl Plan {
         if self.absent.is_some() { 500 } else { 1_500 }
     }
 
-    /// Stretches a time limit for a large store.
+    /// Stretches a time limit for a large store and a long lease.
     pub fn limit(&self, ms: u64) -> u64 {
-        ms * (1 + self.nodes as u64 / 5)
+        self.extend(ms * (1 + self.nodes as u64 / 5))
     }
 }
 
@@ -475,7 +505,7 @@ fn pick<'a, T>(random: &mut StdRng, of: &'a [T]) -> &'a T {
 }
 
 /// How many kinds of faults [`fault`] knows.
-const KINDS: u32 = 12;
+const KINDS: u32 = 14;
 
 fn fault(r: &mut StdRng, kind: u32, nodes: usize) -> Fault {
     let node = r.random_range(0..nodes);
@@ -520,6 +550,11 @@ fn fault(r: &mut StdRng, kind: u32, nodes: usize) -> Fault {
         10 => Fault::Narrow {
             node,
             rate: *pick(r, &[30, 125]),
+        },
+        11 => Fault::Stop { node },
+        12 if r.random_bool(0.3) => Fault::Slow { node },
+        12 => Fault::AllSlow {
+            most: r.random_range(40..=timing::SLOWEST_SYNC),
         },
         _ => Fault::HandOver {
             range: r.random_range(0..8),

@@ -18,6 +18,17 @@ fn a_seed_has_one_plan() {
 }
 
 #[test]
+fn leases_and_sync_times_cover_their_ranges() {
+    let plans: Vec<_> = (0..2_000).map(|seed| Plan::new(seed, 3)).collect();
+    for lease in [timing::MIN_LEASE, timing::DEFAULT_LEASE, timing::MAX_LEASE] {
+        let with_lease = plans.iter().filter(|plan| plan.leases.contains(&lease));
+        let mut hiccups = with_lease.filter_map(|plan| plan.hiccups.as_ref());
+        assert!(hiccups.any(|hiccups| hiccups.sync.contains(&timing::SLOWEST_SYNC)));
+    }
+    assert!(plans.iter().any(|plan| plan.shortest_lease() < plan.longest_lease()));
+}
+
+#[test]
 fn every_kind_of_fault_comes_about() {
     let plans: Vec<_> = (0..300).flat_map(|seed| Plan::new(seed, 5).episodes).collect();
     let has = |kind: fn(&Fault) -> bool| plans.iter().any(|e| kind(&e.fault));
@@ -26,6 +37,8 @@ fn every_kind_of_fault_comes_about() {
     assert!(has(|f| matches!(f, Fault::Storm(_))));
     assert!(has(|f| matches!(f, Fault::Kill { power: true, .. })));
     assert!(has(|f| matches!(f, Fault::Kill { power: false, .. })));
+    assert!(has(|f| matches!(f, Fault::Stop { .. })));
+    assert!(has(|f| matches!(f, Fault::AllSlow { .. })));
     assert!(has(|f| matches!(f, Fault::Blackout)));
     assert!(has(|f| matches!(f, Fault::Pause { .. })));
     assert!(has(|f| matches!(f, Fault::Stall { .. })));

@@ -2,6 +2,7 @@
 
 use crate::campaign::{self, Job, Ran};
 use crate::damage::How;
+use crate::invariants::hiccups;
 use crate::plan::backups::{BucketFault, Deletion, LastingFault};
 use crate::plan::{Fault, OperatorError, Plan, links, pairs};
 use parking_lot::Mutex;
@@ -59,6 +60,8 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::UnsavedGroup | Bug::EarlyAssignment => "owners",
         Bug::KeepsTenure | Bug::IgnoresTickets => "attempts",
         Bug::WaitsForSilentLeader => "pauses",
+        Bug::RenewsLate => hiccups::CALM,
+        Bug::IgnoresSyncTime => hiccups::PROGRESS,
         Bug::SkipsExpired | Bug::SplitForgetsWindows => "queues",
     }
 }
@@ -77,6 +80,14 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
     let is_absent = |how: fn(&Fault) -> bool| plan.absent.is_some() && plan.has(how);
     let stops_for_damage = plan.has(|fault| matches!(fault, Fault::Damage { damage, .. } if damage.stops));
     match bug {
+        // Seeds with a long lease take longer, and no bug needs one.
+        _ if plan.extra_lease() > 0 => false,
+        Bug::RenewsLate => plan.hiccups.is_some(),
+        Bug::IgnoresSyncTime => plan
+            .hiccups
+            .as_ref()
+            .is_some_and(|hiccups| *hiccups.sync.start() > plan.longest_lease()),
+        _ if plan.hiccups.is_some() => false,
         Bug::AgesByLastBatch => !plan.clock_phases.is_empty(),
         _ if !plan.clock_phases.is_empty() => false,
         Bug::NeverRelays => plan.links.as_ref().is_some_and(|links| !links.broken.is_empty()),

@@ -7,7 +7,7 @@ use partition_log::{Offset, ReadError};
 use std::collections::BTreeMap;
 use storage::ids::{PartitionId, SYSTEM_RANGE};
 
-fn open_nodes(world: &World) -> impl Iterator<Item = &Node> {
+pub fn open_nodes(world: &World) -> impl Iterator<Item = &Node> {
     (0..world.endpoints.count()).filter_map(|node| world.open(node))
 }
 

@@ -2,6 +2,7 @@
 
 mod absence;
 pub mod clocks;
+mod hiccups;
 pub mod lasting;
 pub mod links;
 mod restored;
@@ -11,6 +12,7 @@ use crate::client::coverage::Coverage;
 use crate::history::{History, Violation};
 use crate::invariants::{FORMING, HEALING, LIVENESS, compaction, scrubbed};
 use crate::node::id_of;
+use crate::plan::timing::SLOWEST_SYNC;
 use crate::plan::{Fault, Plan, Weather};
 use crate::replicas;
 use crate::seeded;
@@ -98,6 +100,7 @@ fn panic_is_violation(history: History, may_damage: bool) {
 }
 
 fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
+    world.history.note(format_args!("leases {:?}", plan.leases));
     let [topic, table, administered] = form(world, plan)?;
     let (stage, stages) = watch::channel(Stage::Faults);
     let clients = Clients {
@@ -117,6 +120,9 @@ fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
     }
     if !plan.clock_phases.is_empty() {
         return clocks::simulate(world, &clients);
+    }
+    if let Some(hiccups) = &plan.hiccups {
+        return hiccups::simulate(world, hiccups, &clients);
     }
     let working = {
         let _within = world.clients.enter();
@@ -291,7 +297,9 @@ fn begins(world: &mut World, plan: &Plan, fault: &Fault) {
         Fault::Roles { node, lasts } => world.operate(|endpoints| change_roles(endpoints, *node, *lasts)),
         Fault::Grow { node } => world.operate(|endpoints| change_roles(endpoints, *node, 0)),
         Fault::PauseReassignments { lasts } => world.operate(|endpoints| pause_reassignments(endpoints, *lasts)),
-        Fault::Slow { node } => world.slow_syncs(*node, Some(1_500)),
+        Fault::Slow { node } => world.set_sync_time(*node, 0..=SLOWEST_SYNC),
+        Fault::AllSlow { most } => (0..plan.nodes).for_each(|node| world.set_sync_time(node, 0..=*most)),
+        Fault::Stop { node } => world.stop(*node),
         Fault::OperatorError { node, operator_error } => world.begin_operator_error(*node, *operator_error),
         Fault::Split { range } => world.operate(|endpoints| split(endpoints, *range)),
         Fault::Scratch => world.operate(scratch),
@@ -317,13 +325,16 @@ fn ends_fault(world: &mut World, fault: &Fault) {
         Fault::Cut { .. } | Fault::Narrow { .. } => world.net.free_all(),
         Fault::Unplug { node } => world.net.plug_in(id_of(*node)),
         Fault::Storm(_) => world.net.weather(Weather::CALM),
-        Fault::Kill { node, .. } | Fault::DiskError { node, .. } | Fault::Wipe { node } => world.start(*node),
+        Fault::Kill { node, .. } | Fault::Stop { node } | Fault::DiskError { node, .. } | Fault::Wipe { node } => {
+            world.start(*node)
+        }
         Fault::Blackout => (0..world.endpoints.count()).for_each(|node| world.start(node)),
         Fault::Pause { node } | Fault::Stall { node } => world.set_motion(*node, Motion::Runs),
         Fault::Full { node, .. } => world.limit_space(*node, None),
         Fault::Clock { node, .. } => world.set_clock(*node, 0),
         Fault::Damage { node, damage } => world.damage(*node, *damage),
-        Fault::Slow { node } => world.slow_syncs(*node, None),
+        Fault::Slow { node } => world.reset_sync_time(*node),
+        Fault::AllSlow { .. } => (0..world.endpoints.count()).for_each(|node| world.reset_sync_time(node)),
         Fault::OperatorError { node, operator_error } => world.end_operator_error(*node, *operator_error),
         Fault::HandOver { .. }
         | Fault::PauseReassignments { .. }
@@ -366,6 +377,7 @@ fn heal(world: &mut World, plan: &Plan) {
         world.set_motion(node, Motion::Runs);
         world.limit_space(node, None);
         world.set_clock(node, 0);
+        world.reset_sync_time(node);
     }
     ensure_up(world, plan);
 }

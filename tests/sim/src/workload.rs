@@ -18,6 +18,7 @@ mod replace;
 mod roles;
 pub mod sequence;
 mod share_member;
+pub mod steady;
 mod table;
 mod trimmer;
 

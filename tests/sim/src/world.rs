@@ -13,13 +13,14 @@ use crate::damage::{self, Damage, Victim};
 use crate::endpoints::{Endpoints, Life};
 use crate::history::History;
 use crate::net::Net;
-use crate::node::{Beginning, DATA, Launch, Node, id_of, kafka_address};
+use crate::node::{Beginning, DATA, Launch, Node, ProcessPhase, id_of, kafka_address};
 use crate::plan::Plan;
 use crate::seeded;
 use crate::trace::Trace;
 use crate::workload::replace;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -59,8 +60,8 @@ struct Machine {
     /// As `--node-id`.
     configured_id: Option<NodeId>,
     files: MemoryFs,
-    /// The longest sync of its log, in milliseconds.
-    slow_sync: u64,
+    /// How long a sync of its log takes, in milliseconds.
+    sync_time: RangeInclusive<u64>,
     life: Option<Alive>,
     motion: Motion,
     /// Milliseconds that it stood still together with its clock.
@@ -110,11 +111,12 @@ fn step(runtime: &Runtime, time: u64) {
 impl World {
     pub fn new(seed: u64, plan: Arc<Plan>, trace: Trace, only: Option<String>) -> Self {
         let history = History::new(trace.clone(), only);
+        history.record(|i| i.majority.extra_lease = plan.extra_lease());
         let machine = |node: usize| Machine {
             id: id_of(node),
             configured_id: Some(id_of(node)),
             files: MemoryFs::new(seed.wrapping_mul(1000) + node as u64),
-            slow_sync: plan.slow_sync,
+            sync_time: 0..=plan.slow_sync,
             life: None,
             motion: Motion::Runs,
             stalled: 0,
@@ -183,7 +185,7 @@ impl World {
     }
 
     fn launch(&mut self, node: usize, launch: Launch) {
-        self.slow_syncs(node, Some(self.machines[node].slow_sync));
+        self.set_sync_time(node, self.machines[node].sync_time.clone());
         let machine = &mut self.machines[node];
         if machine.life.is_some() {
             return;
@@ -201,6 +203,7 @@ impl World {
             files: machine.files.clone(),
             bucket: self.bucket.for_node(node),
             plan: self.plan.clone(),
+            timing: self.plan.timing(node),
             launch,
         };
         runtime.spawn({
@@ -251,6 +254,14 @@ impl World {
         drop(node);
     }
 
+    /// Sends SIGTERM to a node. One that is still starting exits at once.
+    pub fn stop(&mut self, node: usize) {
+        match self.machines[node].life.as_ref().and_then(|life| life.node.get()) {
+            Some(open) if open.phase() != ProcessPhase::Starting => open.terminate.notify_one(),
+            _ => self.kill(node, false, false),
+        }
+    }
+
     /// A node's life ends, and its disk is lost. What lives there next is another node.
     pub fn wipe(&mut self, node: usize) {
         self.kill(node, true, false);
@@ -277,13 +288,17 @@ impl World {
         files.set_capacity(left.map_or(u64::MAX, |left| files.used() + left));
     }
 
-    /// The syncs of a node's log take up to so many milliseconds; `None`: as the plan says.
-    pub fn slow_syncs(&mut self, node: usize, most: Option<u64>) {
+    /// Each sync of a node's log takes so many milliseconds.
+    pub fn set_sync_time(&mut self, node: usize, ms: RangeInclusive<u64>) {
         let machine = &mut self.machines[node];
-        machine.slow_sync = most.unwrap_or(self.plan.slow_sync);
-        machine
-            .files
-            .slow_syncs(&Path::new(DATA).join("wal"), Duration::from_millis(machine.slow_sync));
+        let time = Duration::from_millis(*ms.start())..=Duration::from_millis(*ms.end());
+        machine.files.slow_syncs(&Path::new(DATA).join("wal"), time);
+        machine.sync_time = ms;
+    }
+
+    /// The syncs of a node's log take as long as the plan says.
+    pub fn reset_sync_time(&mut self, node: usize) {
+        self.set_sync_time(node, 0..=self.plan.slow_sync);
     }
 
     /// Chooses the file for a damage.
@@ -367,7 +382,12 @@ impl World {
 
     /// A life of a node that is open.
     pub fn open(&self, node: usize) -> Option<&Node> {
-        self.machines[node].life.as_ref()?.node.get()
+        self.machines[node]
+            .life
+            .as_ref()?
+            .node
+            .get()
+            .filter(|node| node.phase() < ProcessPhase::Closing)
     }
 
     pub fn is_up(&self, node: usize) -> bool {

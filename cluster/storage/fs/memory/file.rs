@@ -205,9 +205,9 @@ impl File for MemoryFile {
 
     fn sync_data(&self) -> io::Result<()> {
         let slow = self.fs.state.lock().slow.clone();
-        if let Some((_, most)) = slow.filter(|(dir, _)| self.path.parent() == Some(dir)) {
+        if let Some((_, time)) = slow.filter(|(dir, _)| self.path.parent() == Some(dir)) {
             let part = self.fs.state.lock().random.random_range(0.0..1.0);
-            threads::sleep(most.mul_f64(part));
+            threads::sleep(*time.start() + (*time.end() - *time.start()).mul_f64(part));
         }
         let state = &mut *self.fs.state.lock();
         self.alive(state)?;

@@ -13,6 +13,8 @@ const NOTICED_AFTER: u64 = 4_000;
 #[derive(Default)]
 pub struct Majority {
     now: u64,
+    /// Milliseconds by which a long lease adds to [`NOTICED_AFTER`].
+    pub extra_lease: u64,
     /// When each node was last able to write records.
     last_writable: BTreeMap<NodeId, u64>,
     /// The voters of each range, and all nodes that ever were.
@@ -48,7 +50,7 @@ impl Majority {
         let seems_writable = |voter: &NodeId| {
             self.last_writable
                 .get(voter)
-                .is_none_or(|at| self.now - at < NOTICED_AFTER)
+                .is_none_or(|at| self.now - at < NOTICED_AFTER + self.extra_lease)
         };
         let writable = voters
             .iter()

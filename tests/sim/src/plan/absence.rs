@@ -25,13 +25,13 @@ pub fn draw(random: &mut StdRng, plan: Plan) -> Plan {
     )
     .clone();
     let at = random.random_range(1_000..3_000);
-    let until = at + *pick(random, &[UNPLUGGED, 3_500, 4_500, 4_800, 10_000, 10_000, 10_000]);
+    let until = at + plan.extend(*pick(random, &[UNPLUGGED, 3_500, 4_500, 4_800, 10_000, 10_000, 10_000]));
     Plan {
         absent: Some(node),
         episodes: vec![Episode { at, until, fault }],
         length: until + AFTERMATH,
         slow_sync: plan.slow_sync.min(2),
-        pause: 400,
+        pause: 400 + plan.extra_lease() / 10,
         grows: false,
         backup: BackupPlan {
             link: plan.backup.link,

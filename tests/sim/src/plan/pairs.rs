@@ -54,6 +54,7 @@ fn fault(r: &mut StdRng, node: usize) -> Fault {
             left: *pick(r, &[0, 10_000, 60_000]),
         },
         10 => Fault::Slow { node },
+        11 if r.random_bool(0.3) => Fault::Stop { node },
         11 => Fault::Kill {
             node,
             power: false,
@@ -93,7 +94,12 @@ fn episode(random: &mut StdRng, fault: Fault) -> Episode {
 
 /// Delays each fault that may remove a replica until all members know of the outage that the pair's other fault causes.
 fn delay_behind_outage(episodes: &mut [Episode]) {
-    let is_outage = |fault: &Fault| matches!(fault, Fault::Full { .. } | Fault::Kill { .. } | Fault::Slow { .. });
+    let is_outage = |fault: &Fault| {
+        matches!(
+            fault,
+            Fault::Full { .. } | Fault::Kill { .. } | Fault::Stop { .. } | Fault::Slow { .. }
+        )
+    };
     let Some(outage) = episodes.iter().find(|episode| is_outage(&episode.fault)) else {
         return;
     };

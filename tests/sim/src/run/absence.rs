@@ -5,12 +5,13 @@ use super::{begins, ends_fault, pass};
 use crate::history::Violation;
 use crate::invariants::pauses;
 use crate::node::id_of;
+use crate::plan::timing::SHORT_LEASE;
 use crate::plan::{Episode, Fault};
 use crate::workload::{Clients, alter_around_absence, ask_twice, probe};
 use crate::world::World;
 
-/// Milliseconds in which a new producer at another member has written to all partitions.
-const FAILOVER_MS: u64 = 1_700;
+/// Milliseconds in which a new producer at another member has written to all partitions, after the fence.
+const ELECTION_MS: u64 = 260;
 /// Milliseconds before the absence and before its end, at which idle clients send a request.
 const LEAD_MS: u64 = 200;
 /// Milliseconds for which a member hears only its clients after a stall.
@@ -36,14 +37,15 @@ pub fn befall(world: &mut World, absent: usize, clients: &Clients) -> Result<(),
     let newcomer = |node| probe(clients.clone(), node, 1, (0..plan.partitions).collect());
     world.operate(|_| newcomer(None));
     let pinned = runtime.spawn(newcomer(Some(other)));
-    pass(world, clients, FAILOVER_MS)?;
+    let failover = plan.longest_fence().max(SHORT_LEASE) + ELECTION_MS;
+    pass(world, clients, failover)?;
     if !pinned.is_finished() {
         world.history.violate(Violation {
             invariant: pauses::NAME,
-            what: format!("a client of node {other} waits for more than {FAILOVER_MS} ms after {fault:?}"),
+            what: format!("a client of node {other} waits for more than {failover} ms after {fault:?}"),
         });
     }
-    pass(world, clients, until - at - FAILOVER_MS)?;
+    pass(world, clients, until - at - failover)?;
     world.history.note(format_args!("node {absent} returns"));
     ends_fault(world, fault);
     pass(world, clients, PEERS_LATE_MS)?;

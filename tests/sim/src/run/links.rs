@@ -1,4 +1,4 @@
-//! Breaks a pattern of links, and checks the promise for broken networks. Within ten seconds:
+//! Breaks a pattern of links, and checks the promise for broken networks. Within ten seconds with the short lease:
 //!
 //! * each member of a connected majority takes records for each partition that has most of its replicas there;
 //! * no other member serves these partitions, and each knows that it must send its clients away;
@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 /// Name of the invariant.
 pub const NAME: &str = "reachability";
 /// Milliseconds before the links break, in which a new store spreads its leaders.
-const CALM_MS: u64 = 8_000;
+pub const CALM_MS: u64 = 8_000;
 const PROMISE_MS: u64 = 10_000;
 /// Milliseconds for which the leaders are then watched. Longer than the first hold-down.
 const WATCH_MS: u64 = 16_000;
@@ -49,7 +49,7 @@ pub fn befall(world: &mut World, pattern: &LinkPattern, clients: &Clients) -> Re
         })
     };
     let mut leaders = Vec::new();
-    for (round, time) in [(1, PROMISE_MS), (2, WATCH_MS)] {
+    for (round, time) in [(1, clients.plan.extend(PROMISE_MS)), (2, WATCH_MS)] {
         let writes = write_through(world, clients, round, &majority, &ranges);
         pass(world, clients, time)?;
         for (node, write) in majority.iter().zip(writes) {

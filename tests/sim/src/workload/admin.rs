@@ -24,9 +24,9 @@ use tokio::time::sleep;
 
 /// The resource type of topics.
 const TOPIC: i8 = 2;
-const RETENTION: &str = "retention.ms";
+pub const RETENTION: &str = "retention.ms";
 /// Values count from here. As a retention it is years, so no wrong clock lets records expire.
-const FIRST_VALUE: i64 = 100_000_000_000;
+pub const FIRST_VALUE: i64 = 100_000_000_000;
 const TEMPORARY_TOPIC: &str = "shop.orders.temporary";
 const GROUP: &str = "administered";
 const SHARE_GROUP: &str = "reset";
@@ -260,7 +260,7 @@ pub async fn set_config(client: &mut Client, topic: TopicName, key: &'static str
     client.complete(&Route::Any, &config_request(topic, key, value)).await;
 }
 
-fn config_request(topic: TopicName, key: &'static str, value: String) -> IncrementalAlterConfigsRequest {
+pub fn config_request(topic: TopicName, key: &'static str, value: String) -> IncrementalAlterConfigsRequest {
     let config = incremental_alter_configs_request::AlterableConfig::default()
         .with_name(key.into())
         .with_value(Some(value.into()));

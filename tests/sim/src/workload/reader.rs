@@ -81,17 +81,22 @@ pub async fn ask_twice(clients: Clients, node: usize, partition: u32, idle: u64)
     }
 }
 
-/// Asks once for the start or the end of a partition. Like an admin client, it names no leader epoch.
-pub async fn list_offset(client: &mut Client, topic: &Topic, partition: u32, bound: Bound) -> Option<i64> {
+/// A query for the start or the end of a partition. Like that of an admin client, it names no leader epoch.
+pub fn offset_request(topic: &Topic, partition: u32, bound: Bound) -> ListOffsetsRequest {
     let query = ListOffsetsPartition::default()
         .with_partition_index(partition as i32)
         .with_timestamp(if bound == Bound::End { -1 } else { -2 });
     let query = ListOffsetsTopic::default()
         .with_name(topic_name(topic))
         .with_partitions(vec![query]);
-    let request = ListOffsetsRequest::default()
+    ListOffsetsRequest::default()
         .with_replica_id(BrokerId(-1))
-        .with_topics(vec![query]);
+        .with_topics(vec![query])
+}
+
+/// Asks once for the start or the end of a partition.
+pub async fn list_offset(client: &mut Client, topic: &Topic, partition: u32, bound: Bound) -> Option<i64> {
+    let request = offset_request(topic, partition, bound);
     let response = client
         .send(&Route::leader(topic, partition), &request, &[])
         .await

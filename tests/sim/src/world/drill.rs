@@ -26,6 +26,7 @@ impl World {
             files: MemoryFs::new(self.now),
             bucket: drill.bucket.for_node(machine),
             plan: self.plan.clone(),
+            timing: self.plan.timing(machine),
             launch: Launch::WithoutClusterFlags,
         };
         let runtime = runtime();

@@ -3,7 +3,7 @@
 use super::{Alive, World};
 use crate::history::Violation;
 use crate::invariants::LIVENESS;
-use crate::node::{Launch, Node};
+use crate::node::{Launch, Node, ProcessPhase};
 use node::StopReason;
 use std::sync::atomic::Ordering;
 use storage::ids::SYSTEM_RANGE;
@@ -35,7 +35,10 @@ impl World {
             }
             let Some(node) = alive.node.get() else { continue };
             let fatal = node.host.fatal().borrow().clone();
-            if let Some(why) = fatal {
+            if node.phase() == ProcessPhase::Exited {
+                self.history.note(format_args!("node {number} has stopped"));
+                self.kill(number, false, false);
+            } else if let Some(why) = fatal {
                 self.history.note(format_args!("node {number} writes no more: {why}"));
                 // A power cut would make damage to the last writes look like an interrupted write.
                 self.kill(number, !self.plan.is_pair, false);
@@ -47,7 +50,7 @@ impl World {
                 && self.may_have_lost_its_damage(number)
             {
                 self.wipe(number);
-            } else {
+            } else if node.phase() < ProcessPhase::Closing {
                 self.look_at(number, alive, node);
             }
         }
