@@ -148,7 +148,8 @@ impl AcquiredLease {
             let there = Duration::from_millis(reply.clock_ms.saturating_sub(last.reply.clock_ms));
             let here = last.sent.elapsed();
             let drift = here / 100;
-            there > here + drift + self.timing.lease() / 2
+            // A stall of 60 % of the lease must cost nothing. The last third allows for the delay of the messages.
+            there > here + drift + self.timing.lease() * 2 / 3
         })
     }
 
