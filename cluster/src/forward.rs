@@ -166,6 +166,11 @@ impl Forward {
         self.inner.parts.host.timing()
     }
 
+    /// The name by which log lines call a member.
+    pub fn name_of(&self, node: NodeId) -> String {
+        self.inner.parts.host.liveness().name_of(node)
+    }
+
     /// Stops renewing the leases. Call it when the node stops.
     pub fn stop(&self) {
         self.inner.stop.token().cancel();

@@ -9,7 +9,11 @@
 //! Only an expired [lease](crate::lease) or an ended process makes a member down. The table has no clock and no task.
 //! It has one entry for each member with a known address.
 
+mod log;
+
+use log::{LivenessEvent, LivenessLog};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use storage::ids::NodeId;
 use tokio::sync::watch;
 
@@ -40,6 +44,8 @@ pub(crate) enum Evidence {
     ProcessEnded,
     /// The member has accepted a new stream.
     Connected,
+    /// The member has announced a clean stop. This changes only how its end is logged.
+    Stopping,
     StatusReport {
         serves_clients: bool,
     },
@@ -59,6 +65,8 @@ pub(crate) struct ExpiredLeases {
 struct Observations {
     expired: ExpiredLeases,
     has_ended: bool,
+    is_stopping: bool,
+    last_event: Option<LivenessEvent>,
     serves_clients: bool,
 }
 
@@ -70,7 +78,11 @@ impl Observations {
                 self.has_ended = true;
                 self.serves_clients = false;
             }
-            Evidence::Connected => self.has_ended = false,
+            Evidence::Connected => {
+                self.has_ended = false;
+                self.is_stopping = false;
+            }
+            Evidence::Stopping => self.is_stopping = true,
             Evidence::StatusReport { serves_clients } => self.serves_clients = serves_clients && !self.has_ended,
         }
     }
@@ -90,7 +102,10 @@ impl Observations {
 
 /// The states of the other members. Cheap to clone; all clones share the table.
 #[derive(Clone, Default)]
-pub struct Liveness(watch::Sender<BTreeMap<NodeId, Observations>>);
+pub struct Liveness {
+    members: watch::Sender<BTreeMap<NodeId, Observations>>,
+    log: Arc<LivenessLog>,
+}
 
 /// A subscription to the changes of a [`Liveness`].
 pub struct LivenessChanges(watch::Receiver<BTreeMap<NodeId, Observations>>);
@@ -106,17 +121,22 @@ impl LivenessChanges {
 
 impl Liveness {
     pub(crate) fn observe(&self, node: NodeId, evidence: Evidence) {
-        self.0.send_if_modified(|members| {
+        let mut event = None;
+        self.members.send_if_modified(|members| {
             let member = members.entry(node).or_default();
             let before = *member;
             member.add(evidence);
+            event = member.take_event();
             *member != before
         });
+        if let Some(event) = event {
+            self.log_event(node, event);
+        }
     }
 
     /// Forgets former members.
     pub(crate) fn retain(&self, is_member: impl Fn(NodeId) -> bool) {
-        self.0.send_if_modified(|members| {
+        self.members.send_if_modified(|members| {
             let before = members.len();
             members.retain(|node, _| is_member(*node));
             members.len() != before
@@ -125,7 +145,15 @@ impl Liveness {
 
     /// The state of a member. A member of which nothing is known yet is starting.
     pub fn state(&self, node: NodeId) -> LivenessState {
-        self.0.borrow().get(&node).copied().unwrap_or_default().state()
+        self.members.borrow().get(&node).copied().unwrap_or_default().state()
+    }
+
+    /// Whether a member has announced a clean stop, and has not started again.
+    pub(crate) fn is_stopping(&self, node: NodeId) -> bool {
+        self.members
+            .borrow()
+            .get(&node)
+            .is_some_and(|member| member.is_stopping)
     }
 
     /// The members that are silent or have ended.
@@ -140,7 +168,7 @@ impl Liveness {
     }
 
     fn matching(&self, wanted: impl Fn(&Observations) -> bool) -> BTreeSet<NodeId> {
-        let members = self.0.borrow();
+        let members = self.members.borrow();
         members
             .iter()
             .filter(|(_, member)| wanted(member))
@@ -149,7 +177,7 @@ impl Liveness {
     }
 
     pub fn changes(&self) -> LivenessChanges {
-        LivenessChanges(self.0.subscribe())
+        LivenessChanges(self.members.subscribe())
     }
 
     /// Waits until `condition` holds. It is tested at once, and after each change of the table.

@@ -149,10 +149,11 @@ impl Declarations {
                 topics: topics.iter().map(|topic| topic.0).collect(),
             });
             async move {
+                let member = self.forward.name_of(node);
                 match self.forward.request(node, request, limit).await {
                     Ok(Part::Known(true)) => return,
-                    Ok(_) => tracing::info!(%node, ?index, "a member has not applied a declaration yet"),
-                    Err(error) => tracing::info!(%node, ?index, %error, "a member may lack a declaration"),
+                    Ok(_) => tracing::info!(member, ?index, "a member has not applied a declaration yet"),
+                    Err(error) => tracing::info!(member, ?index, %error, "a member may lack a declaration"),
                 }
                 // This member has not confirmed the declaration, and may be cut off. It can keep serving reads with the
                 // old permissions and topics until its read leases expire, so wait for that.

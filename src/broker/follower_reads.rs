@@ -135,7 +135,10 @@ impl FollowerReads {
         let expiry = self.forward.leases().expiry(leader);
         match self.forward.request(leader, Request::Commits(query), limit).await {
             Ok(Part::Commits(response)) => return response.commits,
-            Ok(_) => tracing::warn!(%leader, "another member's response can't be read"),
+            Ok(_) => tracing::warn!(
+                member = self.forward.name_of(leader),
+                "another member's response can't be read"
+            ),
             Err(error) => tracing::debug!(%leader, %error, "a request for commits failed"),
         }
         if expiry.is_cancelled() || sent.elapsed() >= limit {

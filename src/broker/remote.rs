@@ -208,7 +208,10 @@ impl RemoteReader {
             Ok(Part::Partitions(responses)) if responses.partitions.len() == count => {
                 return responses.partitions.into_iter().map(messages::decode).collect();
             }
-            Ok(_) => tracing::warn!(%node, "another member's response can't be read"),
+            Ok(_) => tracing::warn!(
+                member = self.forward.name_of(node),
+                "another member's response can't be read"
+            ),
             Err(error) => tracing::debug!(%node, %error, "remote read of partitions failed"),
         }
         (0..count).map(|_| Err(AccessError::NotLeader)).collect()
@@ -303,7 +306,10 @@ impl RemoteReader {
             .await
         {
             Ok(Part::CommittedOffsets(list)) => return Ok(list.rows),
-            Ok(_) => tracing::warn!(%node, "another member's response can't be read"),
+            Ok(_) => tracing::warn!(
+                member = self.forward.name_of(node),
+                "another member's response can't be read"
+            ),
             Err(error) => tracing::debug!(%node, %error, "remote request for committed offsets failed"),
         }
         Err(ProposeError::NotLeader { range, leader: None }.into())

@@ -33,6 +33,7 @@ pub(super) async fn catch_up(catalog: &Catalog, id: NodeId, reason: &NotReadyRea
         match catalog.propose_at(CatalogCommand::JoinNode { node: id }).await {
             Ok((index, _)) => match timeout(RETRY_INTERVAL, catalog.wait_applied(index)).await {
                 Ok(()) => return Ok(()),
+                Err(_) if Instant::now() < wait => {}
                 Err(_) => reason.set(NO_ENTRIES.to_owned()),
             },
             Err(CatalogFailure::Refused(CatalogError::NodeTombstoned { .. })) => return Err(dropped(id)),

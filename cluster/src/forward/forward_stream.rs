@@ -160,7 +160,8 @@ async fn run(
     {
         let sent = in_flight.len();
         let waiting = waiting.len();
-        tracing::info!(%range, %leader, sent, waiting, %error, "a forwarding stream ended with commands in flight");
+        let leader = peers.name_of(leader);
+        tracing::info!(%range, leader, sent, waiting, %error, "a forwarding stream ended with commands in flight");
     }
     let refused = || ProposeError::NotLeader { range, leader: None };
     for waiter in in_flight {

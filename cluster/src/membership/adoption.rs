@@ -264,22 +264,26 @@ impl Adoptions {
         if let Finding::Adopt(_) | Finding::Unbind(_) = finding {
             check_inherited_address(store, &state, member).await?;
         }
+        let name = member.name.as_deref();
         let change = match finding {
             Finding::Met(node) => {
                 if self.known.lock().met.insert(node) {
-                    tracing::info!(%node, at, "contacted a member");
+                    tracing::info!(member = name, %node, at, "contacted a member");
                 }
                 return Ok(());
             }
             Finding::Adopt(node) => {
                 own_address::record(store, &self.own_addresses, at).await?;
-                tracing::info!(%node, at, "adopting a node into the store");
+                tracing::info!(member = name, %node, at, "adopting a node into the store");
                 let adopted = store.peers.adopt(at, &greeting, id).await;
                 return adopted.map_err(|error| error.to_string());
             }
             Finding::Bind(node) => MemberCommand::Bind { broker, node },
             Finding::Unbind(node) => {
-                tracing::warn!(%node, at, "a member lost its disk: the node at its address replaces it");
+                tracing::warn!(
+                    member = name, %node, at,
+                    "a member lost its disk: the node at its address replaces it"
+                );
                 MemberCommand::Unbind { broker, node }
             }
         };

@@ -75,21 +75,28 @@ async fn execute(host: RangeHost, range: RangeId, step: Step, failed_transfers: 
         Step::Transfer(_) => "leader",
         _ => "replicas",
     };
+    let members = host.liveness();
+    let shown = members.with_names(format!("{step:?}"));
     // After a timeout, the control loop decides again, although Raft may still complete the change.
     // The limit outlasts the waits of a transfer, because a leader must resign if its transfer fails.
     match timeout(host.timing().synced_response() + host.timing().failover(), change).await {
-        Ok(Ok(())) => tracing::info!(%range, ?step, "changed the {subject} of a range"),
+        Ok(Ok(())) => tracing::info!(%range, step = shown, "changed the {subject} of a range"),
         // This node has lost the leadership, or another change is in progress. Neither needs a warning: the range's
         // leader tries again in a later round of its control loop.
         Ok(Err(ChangeError::NotLeader { .. } | ChangeError::Busy)) => {}
         Ok(Err(error)) => {
-            tracing::warn!(%range, ?step, %error, "cannot change the {subject} of a range");
+            let is_stop =
+                matches!(error, ChangeError::Fatal(_)) || matches!(step, Step::Transfer(to) if members.is_stopping(to));
+            if !is_stop {
+                let error = members.with_names(error);
+                tracing::warn!(%range, step = shown, error, "cannot change the {subject} of a range");
+            }
             if let Step::Transfer(_) = step {
                 failed_transfers.lock().insert(range, Instant::now());
             }
             tokio::time::sleep(REFUSAL_BACKOFF).await;
         }
-        Err(_) => tracing::warn!(%range, ?step, "changing the {subject} of a range took too long"),
+        Err(_) => tracing::warn!(%range, step = shown, "changing the {subject} of a range took too long"),
     }
 }
 

@@ -47,7 +47,12 @@ async fn search(identity: &Identity, peers: &Peers) {
             .filter(|(_, greeting)| greeting.node == *node && greeting.store == store);
         let found: Vec<&String> = own.map(|(at, _)| at).collect();
         if let Some(at) = found.first().filter(|_| !found.contains(&used)) {
-            tracing::warn!(peer = %node, at, before = used, "found a member at another address");
+            tracing::warn!(
+                member = peers.name_of(*node),
+                at,
+                before = used,
+                "found a member at another address"
+            );
             identity
                 .moved
                 .send_modify(|moved| drop(moved.insert(*node, (*at).clone())));

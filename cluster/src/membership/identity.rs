@@ -159,6 +159,7 @@ impl Identity {
         let mut found = BTreeMap::new();
         let mut pause = Duration::ZERO;
         loop {
+            peers.liveness().set_names(self.names(&catalog.view()));
             let sought = self.publish(&catalog.view(), &found);
             let search = async {
                 tokio::time::sleep(pause).await;
@@ -170,6 +171,15 @@ impl Identity {
                 seen = search, if !sought.is_empty() => (found, pause) = (seen, SEARCH_INTERVAL),
             }
         }
+    }
+
+    /// The names of the members, including those that so far are only in this node's log.
+    fn names(&self, state: &CatalogState) -> BTreeMap<NodeId, String> {
+        let expected = self.expected.lock();
+        let members = expected.iter().chain([state]).flat_map(|state| state.members());
+        members
+            .filter_map(|member| Some((member.node?, member.name.clone()?)))
+            .collect()
     }
 
     /// Publishes this node's status and the members' addresses from the catalog `state`.

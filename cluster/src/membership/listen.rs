@@ -35,16 +35,13 @@ async fn follow_leaders(store: StoreHandles, node: NodeId) {
         leases,
         ..
     } = store;
-    // Whether the member counts as silent: set when its stream fails, and cleared when it responds again.
-    let mut silent = false;
+    let mut has_logged_error = false;
     loop {
         let mut listened = false;
         let reports = async {
             let mut reports = pin!(peers.watch_leadership(node).await?);
             listened = true;
-            if std::mem::take(&mut silent) {
-                tracing::info!(peer = %node, "a peer responds again");
-            }
+            has_logged_error = false;
             peers.liveness().observe(node, Evidence::Connected);
             while let Some(leaders) = reports.next().await {
                 for LeaderReport { range, term, leader } in leaders? {
@@ -57,9 +54,13 @@ async fn follow_leaders(store: StoreHandles, node: NodeId) {
             Ok::<_, PeerError>(())
         };
         let ended = reports.await;
-        if !std::mem::replace(&mut silent, true) {
-            let error = ended.err().map(tracing::field::display);
-            tracing::warn!(peer = %node, error, "a peer does not respond");
+        // The liveness table warns if the member goes down. This line adds the cause, such as a refused certificate.
+        if let Err(error) = ended
+            && !peers.liveness().is_stopping(node)
+            && !std::mem::replace(&mut has_logged_error, true)
+        {
+            let error = peers.liveness().with_names(error);
+            tracing::info!(member = peers.name_of(node), error, "a call to a member failed");
         }
         if listened && peers.has_ended(node).await {
             peers.liveness().observe(node, Evidence::ProcessEnded);
@@ -78,6 +79,9 @@ async fn follow_status(store: StoreHandles, identity: Identity, dropped: watch::
             // If the member is silent for too long, end this stream and reconnect.
             while let Ok(Some(report)) = timeout(store.peers.timing().response(), reports.next()).await {
                 let report = report?;
+                if report.stopping {
+                    store.peers.liveness().observe(node, Evidence::Stopping);
+                }
                 if report.led.contains_key(&SYSTEM_RANGE) {
                     store.catalog.hear(report.catalog);
                 }

@@ -3,14 +3,16 @@
 
 use super::gossip::REPORT_INTERVAL;
 use crate::catalog::{Catalog, CatalogCommand, CatalogFailure, MemberCommand};
+use crate::liveness::Liveness;
 use crate::raft::ProposeError;
 use tokio::time::{sleep, timeout};
 
 /// Proposes membership commands to the catalog, in order. If any has failed, pauses before it returns.
-pub(super) async fn propose(catalog: Catalog, commands: Vec<MemberCommand>) {
+pub(super) async fn propose(catalog: Catalog, members: Liveness, commands: Vec<MemberCommand>) {
     let mut has_failed = false;
     for command in commands {
-        tracing::info!(?command, "changing the membership");
+        let shown = members.with_names(format!("{command:?}"));
+        tracing::info!(command = shown, "changing the membership");
         let outcome = timeout(
             catalog.timing().failover(),
             catalog.propose(CatalogCommand::Member(command)),
@@ -55,7 +57,7 @@ mod tests {
 
         let refused = MemberCommand::Left { node: NodeId(9) };
         let pause = MemberCommand::AlterReassignments(ReassignmentChange::IsPaused(true));
-        propose(catalog.clone(), vec![refused, pause]).await;
+        propose(catalog.clone(), Liveness::default(), vec![refused, pause]).await;
         assert!(catalog.view().reassignments().is_paused);
         host.shutdown().await;
     }

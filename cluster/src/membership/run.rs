@@ -23,7 +23,7 @@ use crate::catalog::{Catalog, CatalogState, ReportedAddresses};
 use crate::lease::Leases;
 use crate::liveness::LivenessState;
 use crate::peer::Peers;
-use crate::raft::{DiskState, RangeHost, RangeProgress};
+use crate::raft::{ChangeError, DiskState, RangeHost, RangeProgress};
 use crate::routes::{MemberStatus, Routes};
 use crate::timing::Timing;
 use futures::future::join_all;
@@ -255,15 +255,18 @@ impl Membership {
             let ready = voters.iter().filter(|(_, replica)| replica.ready());
             // Choose the ready voter that leads the fewest ranges.
             if let Some(to) = ready.map(|(node, _)| *node).min_by_key(|node| seen.led(*node)) {
+                let member = store.peers.name_of(to);
                 match timeout(
                     store.host.timing().synced_response(),
                     store.host.transfer_leader(range, to),
                 )
                 .await
                 {
-                    Ok(Ok(())) => tracing::info!(%range, %to, "leadership transferred"),
-                    Ok(Err(error)) => tracing::warn!(%range, %to, %error, "leadership not transferred"),
-                    Err(_) => tracing::warn!(%range, %to, "leadership not transferred in time"),
+                    Ok(Ok(())) => tracing::info!(%range, member, "leadership transferred"),
+                    // The control loop has transferred the leadership meanwhile.
+                    Ok(Err(ChangeError::NotLeader { .. } | ChangeError::Busy)) => {}
+                    Ok(Err(error)) => tracing::warn!(%range, member, %error, "leadership not transferred"),
+                    Err(_) => tracing::warn!(%range, member, "leadership not transferred in time"),
                 }
                 return;
             }
@@ -377,7 +380,7 @@ impl Membership {
                     tasks::spawn_in(
                         &mut work.proposals,
                         "store-version",
-                        propose(store.catalog.clone(), vec![raise]),
+                        propose(store.catalog.clone(), store.host.liveness().clone(), vec![raise]),
                     );
                 }
             } else {
@@ -501,7 +504,7 @@ impl Membership {
                     tasks::spawn_in(
                         &mut work.proposals,
                         "placement",
-                        propose(store.catalog.clone(), commands),
+                        propose(store.catalog.clone(), store.host.liveness().clone(), commands),
                     );
                 }
             }

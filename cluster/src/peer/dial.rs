@@ -203,6 +203,11 @@ impl Peers {
         &self.inner.liveness
     }
 
+    /// The name by which log lines call a member.
+    pub(crate) fn name_of(&self, node: NodeId) -> String {
+        self.liveness().name_of(node)
+    }
+
     /// Runs `work` in a task for each other member, from the moment that its address is known until it leaves the
     /// store. Dropping the future ends all tasks.
     ///

@@ -8,6 +8,7 @@ use super::links::{CallRoute, LinkState, Path};
 use super::padding::FULL;
 use super::relay::Relay;
 use super::{CallingNode, Class, PeerChannel, PeerError, PeerServer, Peers};
+use crate::liveness::LivenessState;
 use crate::timing::Timing;
 use bytes::Bytes;
 use futures::future::{join, join_all, select_ok};
@@ -68,7 +69,7 @@ impl Peers {
                 (never, ()) = join(self.bypass(node), self.give_up(node)) => match never {},
             };
             if self.links().is_down(node) {
-                tracing::info!(peer = %node, "a link is up again");
+                tracing::info!(member = self.name_of(node), "a link is up again");
             }
             self.change_links(|links| links.set_state(node, state));
             sleep_until(next_tick(INTERVAL)).await;
@@ -112,8 +113,16 @@ impl Peers {
             if !self.links().is_down(node) {
                 sleep(REQUIRED_ADVANTAGE).await;
             }
-            tracing::warn!(peer = %node, relay = %detour.path[0], "a link is down: another member relays its calls");
+            let relay = self.name_of(detour.path[0]);
             let ended = self.change_links(|links| links.bypass(node, detour));
+            // A member that has just started may respond on a detour first, although its link works.
+            if timeout(REQUIRED_ADVANTAGE, ended.cancelled()).await.is_err() {
+                tracing::warn!(
+                    member = self.name_of(node),
+                    relay,
+                    "a link is down: another member relays its calls"
+                );
+            }
             ended.cancelled().await;
         }
     }
@@ -172,7 +181,13 @@ impl Peers {
                 && self.change_links(|links| links.set_blocked(node, class, is_blocked))
                 && is_blocked
             {
-                tracing::warn!(peer = %node, %class, "can't open a new connection to a peer: sharing an open one");
+                let member = self.name_of(node);
+                let message = "can't open a new connection to a peer: sharing an open one";
+                // A starting member runs several servers in sequence, and each closes its connections.
+                match self.liveness().state(node) {
+                    LivenessState::Up => tracing::warn!(member, %class, "{message}"),
+                    _ => tracing::info!(member, %class, "{message}"),
+                }
             }
         }
     }

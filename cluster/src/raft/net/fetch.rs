@@ -145,6 +145,11 @@ impl Fetcher {
         }
         Ok(())
     }
+
+    /// The name of the member that gets the next request.
+    fn source_name(&self) -> Option<String> {
+        Some(self.peers.as_ref()?.name_of(*self.members.front()?))
+    }
 }
 
 impl BulkFetcher for Fetcher {
@@ -166,7 +171,9 @@ impl BulkFetcher for Fetcher {
                 Ok(Some(piece))
             }
             Err(error) => {
-                tracing::warn!(range = %self.range, %node, %error, "cannot fetch snapshot data; trying another member");
+                let range = self.range;
+                let member = self.source_name();
+                tracing::warn!(%range, member, %error, "cannot fetch snapshot data; trying another member");
                 self.next_member()?;
                 Ok(None)
             }
@@ -174,8 +181,8 @@ impl BulkFetcher for Fetcher {
     }
 
     fn refuse(&mut self, why: &io::Error) -> io::Result<()> {
-        let node = self.members.front();
-        tracing::warn!(range = %self.range, ?node, error = %why, "bad snapshot data; trying another member");
+        let member = self.source_name();
+        tracing::warn!(range = %self.range, member, error = %why, "bad snapshot data; trying another member");
         // Pauses after every invalid chunk. The backoff in `next_member` would not slow the retries, because each
         // received chunk resets the failure count, even an invalid one.
         self.wait(sleep(BACKOFF.0))?;

@@ -213,7 +213,7 @@ impl RaftRpc for Service {
         }
         tracing::info!(
             range = request.range,
-            ?from,
+            from = from.map(|node| self.host.liveness().name_of(node)),
             bytes = request.data.len(),
             "received a snapshot"
         );
