@@ -105,6 +105,7 @@ impl Drop for AuditEntry {
         let Some(outcome) = self.outcome else { return };
         tracing::info!(
             target: "audit",
+            parent: None,
             event = "change",
             outcome,
             user = name(&self.subject),
@@ -125,6 +126,7 @@ impl Audit {
         let Some(passed_over) = passed_over else { return };
         tracing::info!(
             target: "audit",
+            parent: None,
             event = "sign-in",
             outcome,
             user,
@@ -151,6 +153,7 @@ impl Audit {
         };
         tracing::info!(
             target: "audit",
+            parent: None,
             event = "refusal",
             user = name(subject),
             surface = %origin.surface,

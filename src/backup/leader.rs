@@ -19,6 +19,7 @@ use std::time::Duration;
 use storage::planted::{self, Bug};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
+use tracing::Instrument;
 
 /// The minimum time between the starts of two rounds, however many rounds are requested.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
@@ -104,8 +105,10 @@ async fn make_rounds(backup: &Arc<Backup>) {
             .drain(..)
             .filter(|(_, sender)| !sender.is_closed())
             .unzip();
-        let result = make_round(backup, &mut leader, schedule, &requests).boxed().await;
-        report(backup, &result);
+        let span = tracing::error_span!("backup_round", started_ms = backup.broker.now_ms());
+        let round = make_round(backup, &mut leader, schedule, &requests).boxed();
+        let result = round.instrument(span.clone()).await;
+        span.in_scope(|| report(backup, &result));
         for sender in senders {
             // Ignore a send error: it means that the requester of the backup round no longer waits for the result.
             let _ = sender.send(result.clone());

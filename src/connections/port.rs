@@ -23,6 +23,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tracing::Instrument;
 
 /// Interval between two checks for idle or stalled connections.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -329,10 +330,12 @@ impl<P: Protocol> Listener<P> {
             listener: self.index,
         };
         let port = self.clone();
-        self.connections.spawn(async move {
+        let serving = async move {
             origin.scope(port.serve(stream, remote, local, activity, close)).await;
             drop(slot);
-        });
+        };
+        self.connections
+            .spawn(serving.instrument(tracing::error_span!("connection", client = %remote)));
     }
 
     /// Opens and serves a connection, until it ends or `close` is cancelled.

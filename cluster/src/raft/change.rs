@@ -2,7 +2,7 @@
 
 use super::Types;
 use super::checkpoint::purge_start;
-use super::host::RangeHost;
+use super::host::{RangeHost, span};
 use super::range::Range;
 use super::synthetic::{resign, skip_to_term};
 use openraft::async_runtime::watch::WatchReceiver;
@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
+use tracing::Instrument;
 
 /// Leadership is not transferred to a follower that lacks more entries than this.
 const MAX_TRANSFER_LAG: u64 = 4096;
@@ -198,7 +199,7 @@ impl RangeHost {
             () = self.liveness().until_down(to) => {}
             () = tokio::time::sleep(self.timing().election_timeout().end) => {}
         }
-        resign(local.raft(), progress.term).await?;
+        resign(local.raft(), progress.term).instrument(span(range)).await?;
         Err(ChangeError::Unknown("no new leader was elected in time"))
     }
 

@@ -31,6 +31,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tracing::{Instrument, Span};
 
 /// How long stopping a range waits for a checkpoint that is being written.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -278,7 +279,7 @@ impl RangeHost {
     fn spawn_start(&self, id: RangeId, machine: Box<dyn Machine>, how: Start) -> JoinHandle<Result<Range, HostError>> {
         let host = self.clone();
         let starting = async move { host.start_to_completion(id, machine, how).await };
-        self.inner.starting.spawn(starting)
+        self.inner.starting.spawn(starting.instrument(span(id)))
     }
 
     async fn start_to_completion(
@@ -341,9 +342,13 @@ impl RangeHost {
         tasks::spawn_in(
             &mut tasks,
             "leadership",
-            leadership::follow(range.clone(), inner.feed.clone(), state.clone()),
+            leadership::follow(range.clone(), inner.feed.clone(), state.clone()).in_current_span(),
         );
-        tasks::spawn_in(&mut tasks, "elections", succession::run(range.clone()).map(drop));
+        tasks::spawn_in(
+            &mut tasks,
+            "elections",
+            succession::run(range.clone()).map(drop).in_current_span(),
+        );
         let interval = inner.log.config.timing().heartbeat_interval();
         tasks::spawn_in(
             &mut tasks,
@@ -351,11 +356,11 @@ impl RangeHost {
             heartbeats::run(raft.clone(), inner.first_tick, interval),
         );
         let purge = checkpoint::purge_damaged(raft.clone(), group.clone(), state.clone(), inner.log.clone());
-        tasks::spawn_in(&mut tasks, "wal-purge", purge.map(drop));
+        tasks::spawn_in(&mut tasks, "wal-purge", purge.map(drop).in_current_span());
         tasks::spawn_in(
             &mut tasks,
             "checkpoints",
-            checkpoint::run(raft, group, state.clone(), inner.log.clone()),
+            checkpoint::run(raft, group, state.clone(), inner.log.clone()).in_current_span(),
         );
         let running = Running {
             range: range.clone(),
@@ -456,6 +461,11 @@ impl RangeHost {
             tracing::warn!(%error, "the write-ahead log did not close cleanly");
         }
     }
+}
+
+/// The span that names a range in log lines. It has the highest level, so that it appears with every log level.
+pub(super) fn span(id: RangeId) -> Span {
+    tracing::error_span!("range", %id)
 }
 
 /// Creates the range if `how` asks for that and the range has no data yet. Returns whether this node is the only voter.
