@@ -34,6 +34,7 @@ mod tests;
 pub use requests::{ForwardEndpoint, ForwardError, HandlerError, ResponseSender, ResponseStream};
 pub use salvage::{SalvageSource, serve_salvage};
 
+use crate::counters::{Counters, Counts};
 use crate::lease::{Leases, Origin, Tenures};
 use crate::peer::{PeerServer, Peers};
 use crate::raft::{Applied, MAX_COMMAND, ProposeError, Range, RangeHost};
@@ -44,7 +45,7 @@ use forward_stream::ForwardStream;
 use futures::future::{BoxFuture, FutureExt};
 use parking_lot::{Mutex, RwLock};
 use proto::OpenForwardStream;
-use requests::Handler;
+use requests::{ForwardedKind, Handler};
 use serve::ForwardSession;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -103,6 +104,7 @@ struct Inner {
     sessions: Mutex<HashMap<(NodeId, RangeId), ForwardSession>>,
     handlers: RwLock<HashMap<ForwardEndpoint, Handler>>,
     leases: Arc<Leases>,
+    forwarded: Counters<ForwardedKind>,
     /// Dropping this guard stops the background task that renews this node's leases and watches their expiry.
     stop: DropGuard,
 }
@@ -150,6 +152,7 @@ impl Forward {
             streams: Mutex::default(),
             sessions: Mutex::default(),
             handlers: RwLock::default(),
+            forwarded: Counters::default(),
             leases,
             stop: stop.drop_guard(),
         };
@@ -169,6 +172,11 @@ impl Forward {
     /// The name by which log lines call a member.
     pub fn name_of(&self, node: NodeId) -> String {
         self.inner.parts.host.liveness().name_of(node)
+    }
+
+    /// The commands and requests that this node has forwarded, by their kind.
+    pub fn forwarded(&self) -> Counts {
+        self.inner.forwarded.read()
     }
 
     /// Stops renewing the leases. Call it when the node stops.
@@ -245,7 +253,10 @@ impl Forward {
             let refused = ProposeError::NotLeader { range, leader: None };
             match remote {
                 Some((ticket, stream)) => match stream.submit(command, ticket).await {
-                    Ok(outcome) => return Ok(outcome),
+                    Ok(outcome) => {
+                        self.inner.forwarded.count(ForwardedKind::Write);
+                        return Ok(outcome);
+                    }
                     // The forwarding stream ended before it accepted the command. Yield before retrying, so that the
                     // stream's task can first fail the commands that were in flight.
                     Err(unsent) => {

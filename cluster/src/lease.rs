@@ -95,6 +95,11 @@ impl Leases {
         self.by_grantor.read().values().any(|lease| lease.shows_pause())
     }
 
+    /// How many tenures of this node have ended.
+    pub fn ended_tenures(&self) -> u64 {
+        self.keeper.lock().ended_tenures
+    }
+
     /// A channel that signals when this node has acquired a lease. A caller for which [`Self::ticket`] returned `None`
     /// should then try again.
     pub(crate) fn acquired(&self) -> watch::Receiver<()> {

@@ -12,6 +12,7 @@
 //! ```
 
 pub mod catalog;
+pub mod counters;
 pub mod forward;
 pub mod lease;
 pub mod liveness;

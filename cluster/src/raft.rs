@@ -19,6 +19,7 @@ mod commits;
 mod config;
 mod disk;
 mod divergence;
+mod election_reasons;
 mod headroom;
 mod heartbeats;
 mod host;

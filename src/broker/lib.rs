@@ -387,7 +387,7 @@ impl Broker {
         };
         let ranges = Arc::new(Ranges::new(&parts));
         let local = Arc::new(LocalReader::new(ranges.clone(), &machines));
-        let remote = RemoteReader::new(ranges.clone(), parts.forward.clone());
+        let remote = RemoteReader::new(ranges.clone(), parts.forward.clone(), machines.metrics.clone());
         let follower_reads = Arc::new(FollowerReads::new(remote.clone(), parts.forward.clone(), &machines));
         let queries = Queries {
             follower_reads: follower_reads.clone(),

@@ -29,6 +29,7 @@ use cluster::forward::{Forward, ForwardError, ResponseStream};
 use cluster::raft::ProposeError;
 use futures::future::join_all;
 use messages::PartitionResult;
+use metrics::BrokerMetrics;
 use parking_lot::Mutex;
 use partition_log::{Offset, Piece};
 use proto::peer_request::Request;
@@ -132,15 +133,17 @@ impl RemoteFetch {
 #[derive(Clone)]
 pub struct RemoteReader {
     pub(super) ranges: Arc<Ranges>,
+    metrics: Arc<BrokerMetrics>,
     forward: Forward,
     /// The members that have recently failed to respond, and when. Reads from them fail immediately for `SILENT_PAUSE`.
     silent: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
 }
 
 impl RemoteReader {
-    pub(super) fn new(ranges: Arc<Ranges>, forward: Forward) -> Self {
+    pub(super) fn new(ranges: Arc<Ranges>, forward: Forward, metrics: Arc<BrokerMetrics>) -> Self {
         Self {
             ranges,
+            metrics,
             forward,
             silent: Arc::default(),
         }
@@ -165,6 +168,14 @@ impl RemoteReader {
         silent.contains_key(&node)
     }
 
+    /// Counts a read at the leader as a fallback if this member has a replica of any of its partitions.
+    fn count_fallback(&self, partitions: impl Iterator<Item = PartitionId>) {
+        let mut ranges = partitions.filter_map(|id| self.ranges.current(id));
+        if ranges.any(|range| self.ranges.get(range).is_some()) {
+            self.metrics.follower_read_fallbacks.inc();
+        }
+    }
+
     /// Sends a fetch to `node`, which leads its partitions.
     pub async fn fetch(&self, node: NodeId, requested: RemoteFetchRequest) -> Result<RemoteFetch, ForwardError> {
         self.fetch_in_session(node, requested, None).await
@@ -181,6 +192,7 @@ impl RemoteReader {
         if self.is_silent(node) {
             return Err(ForwardError::NotSent(format!("node {node} is silent")));
         }
+        self.count_fallback(requested.parts.iter().map(|(id, _)| *id));
         let count = requested.parts.len();
         let within = requested.wait.saturating_add(self.forward.timing().synced_response());
         let fetch = RecordFetch {
@@ -204,6 +216,9 @@ impl RemoteReader {
         request: Request,
         count: usize,
     ) -> Vec<Result<T, AccessError>> {
+        if let Request::Batches(BatchReads { reads }) = &request {
+            self.count_fallback(reads.iter().map(|read| PartitionId::new(read.topic, read.index)));
+        }
         match self.forward.request(node, request, self.response_limit()).await {
             Ok(Part::Partitions(responses)) if responses.partitions.len() == count => {
                 return responses.partitions.into_iter().map(messages::decode).collect();

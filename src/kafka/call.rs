@@ -6,6 +6,7 @@ use super::authentication::{Admission, SaslState};
 use super::client_library::ClientLibrary;
 use super::config::KafkaConfig;
 use super::endpoints::Brokers;
+use super::error_counts::{ErrorCounts, ResponseBody};
 use super::errors::AdminError;
 use super::fetch_sessions::FetchSessions;
 use super::listener::Listener;
@@ -28,7 +29,7 @@ use connections::ResponseReservation;
 use connections::rate_limited_log::RateLimitedLog;
 use connections::{BytePool, RepeatFilter, ResponsePool};
 use consumer_groups::{Client, Coordinator};
-use kafka_protocol::protocol::{Encodable, StrBytes};
+use kafka_protocol::protocol::StrBytes;
 use metrics::KafkaMetrics;
 use parking_lot::Mutex;
 use std::net::SocketAddr;
@@ -228,14 +229,22 @@ impl KafkaCall {
         }
     }
 
+    /// Adds the errors of the response to the metrics, unless the member that has forwarded the request does so.
+    pub fn count_errors(&self, errors: ErrorCounts) {
+        if !self.is_forwarded {
+            errors.record(&self.shared.metrics, self.api);
+        }
+    }
+
     /// Encodes the response to this request.
-    pub fn encode<T: Encodable>(&self, response: &T) -> Result<BytesMut, RequestError> {
+    pub fn encode<T: ResponseBody>(&self, response: &T) -> Result<BytesMut, RequestError> {
+        self.count_errors(response.errors());
         encode(self.api, self.version, self.correlation, response, SMALL_RESPONSE)
     }
 
     /// Reserves memory for a response of any size, and encodes it. The memory stays reserved until the response is
     /// sent.
-    pub async fn encode_charged<T: Encodable>(&self, response: T) -> Result<BytesMut, RequestError> {
+    pub async fn encode_charged<T: ResponseBody>(&self, response: T) -> Result<BytesMut, RequestError> {
         const HEADER_BYTES: usize = 9;
         let size = response
             .compute_size(self.version)
@@ -243,6 +252,7 @@ impl KafkaCall {
         self.reservation
             .reserve(size.saturating_sub(self.reservation.bytes()))
             .await?;
+        self.count_errors(response.errors());
         let encoded = encode(self.api, self.version, self.correlation, &response, HEADER_BYTES + size);
         drop(response);
         self.reservation.shrink_to(size);

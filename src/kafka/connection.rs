@@ -298,7 +298,7 @@ fn decode_header(
         // KIP-511: ApiVersions gets a response even in an unknown version. Its body is not decoded then.
         return match api.key {
             ApiKey::ApiVersions => {
-                let response = dispatch::unsupported_api_versions(api, head.correlation)?;
+                let response = dispatch::unsupported_api_versions(&shared.metrics, api, head.correlation)?;
                 Ok(Arrival::Responded(KafkaResponse::Whole(response), Some(Box::new(hold))))
             }
             _ => Err(not_served),

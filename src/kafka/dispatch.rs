@@ -3,6 +3,7 @@
 use super::authentication::Admission;
 use super::barrier;
 use super::call::KafkaCall;
+use super::error_counts::ResponseBody;
 use super::forwarding;
 use super::guard;
 use super::guard::InvalidFrame;
@@ -18,7 +19,8 @@ use bytes::{Bytes, BytesMut};
 use connections::BytePermit;
 use futures::future::{BoxFuture, FutureExt, err};
 use kafka_protocol::messages::ApiKey;
-use kafka_protocol::protocol::{Decodable, Encodable};
+use kafka_protocol::protocol::Decodable;
+use metrics::KafkaMetrics;
 use std::future::Future;
 
 /// A request that takes at most this much memory when decoded reserves no extra memory for decoding.
@@ -46,8 +48,14 @@ pub(crate) fn decode_body<T, E: std::fmt::Display>(
 }
 
 /// The response to an unknown version of ApiVersions (KIP-511).
-pub(crate) fn unsupported_api_versions(api: &Api, correlation: i32) -> Result<BytesMut, RequestError> {
-    encode(api, 0, correlation, &api_versions::unsupported(), SMALL_RESPONSE)
+pub(crate) fn unsupported_api_versions(
+    metrics: &KafkaMetrics,
+    api: &Api,
+    correlation: i32,
+) -> Result<BytesMut, RequestError> {
+    let response = api_versions::unsupported();
+    response.errors().record(metrics, api);
+    encode(api, 0, correlation, &response, SMALL_RESPONSE)
 }
 
 /// Handles a SASL token without a request header.
@@ -107,7 +115,7 @@ pub(super) type EncodedResponse<'a> = BoxFuture<'a, Result<BytesMut, RequestErro
 
 /// Decodes a request, runs `handler` and encodes its response. Use it for handlers whose response is small or no more
 /// than an echo of the request, because no memory is reserved before the response is built.
-async fn respond<'a, Q: Decodable, F: Future<Output: Encodable>>(
+async fn respond<'a, Q: Decodable, F: Future<Output: ResponseBody>>(
     call: &'a KafkaCall,
     body: Bytes,
     handler: fn(&'a KafkaCall, Q) -> F,
@@ -118,7 +126,7 @@ async fn respond<'a, Q: Decodable, F: Future<Output: Encodable>>(
 
 /// Like [`respond`], but for a handler that can fail. Such a handler lists stored state, and must reserve memory for
 /// its response. If the response would be too large, the handler fails and the connection closes.
-async fn respond_large<'a, Q: Decodable, A: Encodable, E: Into<RequestError>, F: Future<Output = Result<A, E>>>(
+async fn respond_large<'a, Q: Decodable, A: ResponseBody, E: Into<RequestError>, F: Future<Output = Result<A, E>>>(
     call: &'a KafkaCall,
     body: Bytes,
     handler: fn(&'a KafkaCall, Q) -> F,

@@ -16,6 +16,7 @@ use super::access::Access;
 use super::barrier;
 use super::call::{KafkaCall, KafkaContext, KafkaPeer};
 use super::dispatch;
+use super::error_counts::ResponseBody;
 use super::handlers::groups::{self, list_groups};
 use super::response::RequestError;
 use super::table::Api;
@@ -70,7 +71,12 @@ pub(super) async fn respond<Q: GroupRequest>(
         None => handler.run(call, request).await,
         Some(node) if call.must_redirect(node, repeatable) => handler.run(&refused(call), request).await,
         Some(node) => match forward_request(call, node, &body, Q::TIMEOUT).await {
-            Ok(forwarded) => return Ok(forwarded.into()),
+            Ok(forwarded) => {
+                if let Ok(response) = decode_response::<Q::Response>(call, forwarded.clone()) {
+                    call.count_errors(response.errors());
+                }
+                return Ok(forwarded.into());
+            }
             Err(_) => handler.run(&refused(call), request).await,
         },
     };
@@ -179,7 +185,12 @@ fn refused(call: &KafkaCall) -> KafkaCall {
 /// Forwards a request, and decodes the response. The usual time limit applies, so do not use it for requests that
 /// wait for a rebalance.
 async fn forward_and_decode<T: Decodable>(call: &KafkaCall, node: NodeId, body: &Bytes) -> Result<T, ForwardError> {
-    let mut response = forward_request(call, node, body, None).await?;
+    let response = forward_request(call, node, body, None).await?;
+    decode_response(call, response)
+}
+
+/// Decodes the framed response to a forwarded request.
+fn decode_response<T: Decodable>(call: &KafkaCall, mut response: Bytes) -> Result<T, ForwardError> {
     let header = 8 + usize::from(call.api.response_header(call.version) > 0);
     let unreadable = |why: String| ForwardError::Unknown(format!("the response can't be read: {why}"));
     if response.len() < header {

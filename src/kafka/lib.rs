@@ -20,6 +20,7 @@ mod config;
 mod connection;
 mod dispatch;
 mod endpoints;
+mod error_counts;
 mod errors;
 mod fetch_response;
 mod fetch_sessions;

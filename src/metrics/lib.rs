@@ -23,7 +23,7 @@ pub type Collector = Box<dyn Fn(&mut Registry) + Send + Sync>;
 /// A family of metrics with one label.
 pub type ByLabel<M, V = &'static str> = Family<[(&'static str, V); 1], M>;
 
-/// A family of metrics whose labels are the names of a topic or a group.
+/// A family of metrics whose labels are names, such as those of a topic or a group.
 pub type ByName<M> = Family<Names, M>;
 
 /// Labels with the names of a topic or a group. Text from clients must be [`escape`]d.
@@ -117,6 +117,14 @@ metrics! {
         partitions_led: Gauge,
         /// Elections in which this member became the leader of a range.
         elections_won: Counter,
+        /// Elections that this member won, by the reason why the range needed a new leader.
+        elections: ByLabel<Counter> = counters("reason", &["start"]),
+        /// Times that another member was silent for a whole lease. Members whose process has ended do not count.
+        leases_expired: Counter,
+        /// Times that this member closed its client connections, because it had been frozen or cut off.
+        tenures_ended: Counter,
+        /// Requests that this member forwarded to a leader or coordinator, by kind.
+        forwarded_requests: ByLabel<Counter> = counters("kind", &["write"]),
         /// Partitions of the store that have no leader, or whose leader clients can't reach.
         leaderless_partitions: Gauge,
         /// Partitions that this member leads and that have an unreachable or lagging replica.
@@ -172,6 +180,8 @@ metrics! {
         queue_acquisitions: Counter,
         /// Bytes read for clients. Bytes count again if a fetch waits for more records and then repeats its read.
         read_bytes: Counter,
+        /// Reads of records that this member sent to the leader, although it has a replica.
+        follower_read_fallbacks: Counter,
         /// Bytes of appends that are not acknowledged yet.
         append_in_flight_bytes: Gauge,
         /// Time from an append to its acknowledgement by a majority. Measured by the member that the client is
@@ -243,6 +253,8 @@ metrics! {
     KafkaMetrics {
         /// Time from a request's arrival to the end of its response, including the time a fetch waits.
         request_seconds: ByLabel<Durations>,
+        /// Error codes in responses to clients, by API and error. Each partition, topic or group with an error counts.
+        errors: ByName<Counter> = failover_errors(),
     }
 
     /// Metrics of the Redis commands on the RESP port. Their names begin with `resp`.
@@ -272,6 +284,21 @@ fn counters(label: &'static str, values: &[&'static str]) -> ByLabel<Counter> {
     let counters = ByLabel::default();
     for value in values {
         drop(counters.get_or_create(&[(label, *value)]));
+    }
+    counters
+}
+
+/// Creates the counters of the Kafka errors that a failover causes, for the same reason as [`counters`]. All pairs of
+/// API and error would be thousands of series.
+fn failover_errors() -> ByName<Counter> {
+    let counters = ByName::<Counter>::default();
+    for (api, error) in [
+        ("Produce", "NOT_LEADER_OR_FOLLOWER"),
+        ("Produce", "REQUEST_TIMED_OUT"),
+        ("Fetch", "NOT_LEADER_OR_FOLLOWER"),
+    ] {
+        let labels: Names = vec![("api", api.into()), ("error", error.into())];
+        drop(counters.get_or_create(&labels));
     }
     counters
 }
@@ -488,7 +515,7 @@ mod tests {
             );
             count += 1;
         }
-        assert_eq!(count, 87);
+        assert_eq!(count, 95);
     }
 
     #[test]
@@ -507,7 +534,7 @@ mod tests {
         ] {
             assert!(text.lines().any(|l| l == line), "{line} in {text}");
         }
-        assert!(!text.contains("Fetch"));
+        assert!(!text.contains("request_seconds_count{api=\"Fetch\"}"));
     }
 
     /// Every name that begins with `tessaridb_`, without this prefix.

@@ -15,13 +15,14 @@ const CLUSTER: Table = &[
     ("membership", "catalog lease liveness peer raft routes timing"),
     // Any member can propose declarations: they are forwarded.
     ("catalog", "forward raft timing"),
-    ("forward", "lease peer raft routes timing"),
+    ("forward", "counters lease peer raft routes timing"),
     ("routes", "raft"),
-    ("raft", "lease liveness peer timing"),
+    ("raft", "counters lease liveness peer timing"),
     ("lease", "liveness peer timing"),
     ("peer", "liveness timing"),
     ("liveness", ""),
     ("timing", ""),
+    ("counters", ""),
 ];
 
 /// The same for `storage`.

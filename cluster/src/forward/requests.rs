@@ -59,6 +59,30 @@ impl ForwardEndpoint {
     }
 }
 
+/// The kinds of forwarded work that the metrics tell apart.
+#[derive(Clone, Copy, PartialEq, Eq, strum::IntoStaticStr, strum::VariantArray)]
+#[strum(serialize_all = "snake_case")]
+pub(super) enum ForwardedKind {
+    Write,
+    Read,
+    Group,
+    Queue,
+}
+
+impl ForwardedKind {
+    /// `None` for a request with which members only coordinate their own work.
+    fn of(request: &Request) -> Option<Self> {
+        match request {
+            Request::Fetch(_) | Request::Offsets(_) | Request::Batches(_) => Some(Self::Read),
+            Request::Kafka(_) | Request::Group(_) | Request::Groups(_) | Request::CommittedOffsets(_) => {
+                Some(Self::Group)
+            }
+            Request::QueueQuery(_) | Request::QueueChange(_) => Some(Self::Queue),
+            _ => None,
+        }
+    }
+}
+
 /// Serves the requests for an endpoint. The returned future is dropped when the caller no longer waits.
 pub(super) type Handler =
     Arc<dyn Fn(Request, ResponseSender) -> BoxFuture<'static, Result<(), HandlerError>> + Send + Sync>;
@@ -205,6 +229,9 @@ impl Forward {
             Request::Backup(_) => CancellationToken::new(),
             _ => self.inner.leases.expiry(to),
         };
+        if let Some(kind) = ForwardedKind::of(&request) {
+            self.inner.forwarded.count(kind);
+        }
         let request = PeerRequest {
             ticket: ticket.as_ref().map(Ticket::id),
             request: Some(request),

@@ -76,6 +76,7 @@ impl Tenure {
 pub(super) struct TenureKeeper {
     /// The voters of the catalog.
     pub voters: Vec<NodeId>,
+    pub ended_tenures: u64,
     tenures: Tenures,
     lease: Duration,
     /// Whether this member has been without contact to a majority ever since its current tenure began.
@@ -86,6 +87,7 @@ impl TenureKeeper {
     pub fn new(tenures: Tenures, lease: Duration) -> Self {
         Self {
             voters: Vec::new(),
+            ended_tenures: 0,
             tenures,
             lease,
             lacks_majority: false,
@@ -164,6 +166,7 @@ impl TenureKeeper {
         self.extend_from(expires);
         *last.limit.write() = Some(TenureLimit { expires, lease });
         last.ended.cancel();
+        self.ended_tenures += 1;
         tracing::warn!("this member closes its client connections, because their requests may be stale: {why}");
     }
 }

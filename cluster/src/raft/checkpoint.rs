@@ -48,6 +48,8 @@ pub(super) struct ReplicaState {
     pub transfer_failed: Notify,
     /// Set while this replica, a former leader, leaves the election to the other voters.
     pub abdicates: AtomicBool,
+    /// The latest term whose leader is known to have begun a leader transfer.
+    pub transferred_term: AtomicU64,
     /// Set once Raft has started.
     pub started: AtomicBool,
     /// Two hashes of the replica's state, which members compare to detect divergence. One is computed every
@@ -89,6 +91,7 @@ impl ReplicaState {
             vacated_term: watch::Sender::default(),
             transfer_failed: Notify::new(),
             abdicates: AtomicBool::default(),
+            transferred_term: AtomicU64::default(),
             started: AtomicBool::default(),
             digests: parking_lot::Mutex::default(),
             stop,

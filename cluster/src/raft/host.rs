@@ -1,11 +1,13 @@
 //! The ranges of a node: opens the log, starts ranges, stops them.
 
 use super::checkpoint::{self, NodeLog, ReplicaState};
+use super::election_reasons::{ElectionReason, ElectionWatch};
 use super::headroom::Headroom;
 use super::net::{FetchThrottle, Fetcher, HeartbeatStreams, Network};
 use super::state_machine::{StateMachine, decode_marker};
 use super::store::{LogStore, durable};
 use super::{HostConfig, Raft, heartbeats, leadership, range::Range, succession};
+use crate::counters::{Counters, Counts};
 use crate::liveness::Liveness;
 use crate::peer::{LeadershipFeed, Peers};
 use crate::timing::Timing;
@@ -88,6 +90,7 @@ pub(super) struct Inner {
     pub peers: Option<Peers>,
     heartbeat_streams: HeartbeatStreams,
     feed: LeadershipFeed,
+    elections: Arc<Counters<ElectionReason>>,
     fetch_throttle: Arc<FetchThrottle>,
     /// The instant from which all ranges count their heartbeat intervals, so that they wake together.
     first_tick: Instant,
@@ -164,6 +167,7 @@ impl RangeHost {
                 liveness: peers.as_ref().map(Peers::liveness).cloned().unwrap_or_default(),
                 peers,
                 feed: LeadershipFeed::default(),
+                elections: Arc::default(),
                 fetch_throttle: Arc::new(FetchThrottle::new(config.fetch_rate)),
                 first_tick: next_tick(config.timing().heartbeat_interval()),
                 heartbeat_streams: HeartbeatStreams::new(stop.clone()),
@@ -225,6 +229,11 @@ impl RangeHost {
     /// Which other members are alive.
     pub fn liveness(&self) -> &Liveness {
         &self.inner.liveness
+    }
+
+    /// The elections that this node has won, by their reason.
+    pub fn elections(&self) -> Counts {
+        self.inner.elections.read()
     }
 
     pub(crate) fn running_ranges(&self) -> Vec<Range> {
@@ -338,11 +347,12 @@ impl RangeHost {
             estimator,
             inner.liveness.clone(),
         );
+        let elections = ElectionWatch::new(inner.elections.clone());
         let mut tasks = JoinSet::new();
         tasks::spawn_in(
             &mut tasks,
             "leadership",
-            leadership::follow(range.clone(), inner.feed.clone(), state.clone()).in_current_span(),
+            leadership::follow(range.clone(), inner.feed.clone(), state.clone(), elections).in_current_span(),
         );
         tasks::spawn_in(
             &mut tasks,

@@ -1,6 +1,7 @@
 //! Tracks who leads a range, by watching openraft's metrics.
 
 use super::checkpoint::ReplicaState;
+use super::election_reasons::ElectionWatch;
 use super::range::{Leadership, Range};
 use super::{Types, from_raft};
 use crate::peer::{LeaderReport, LeadershipFeed};
@@ -12,7 +13,7 @@ use storage::ids::NodeId;
 use storage::planted::{self, Bug};
 
 /// Publishes a range's leadership whenever it changes.
-pub(super) async fn follow(range: Range, feed: LeadershipFeed, state: Arc<ReplicaState>) {
+pub(super) async fn follow(range: Range, feed: LeadershipFeed, state: Arc<ReplicaState>, mut elections: ElectionWatch) {
     let raft = range.raft();
     let me = *raft.node_id();
     let mut server = raft.server_metrics();
@@ -32,11 +33,13 @@ pub(super) async fn follow(range: Range, feed: LeadershipFeed, state: Arc<Replic
             term: reported_term(leader, term, applied.map_or(0, |last| last.term)),
             leader: leader.filter(|leader| *leader != me || serves_here),
         });
-        range.publish(Leadership {
+        let now = Leadership {
             leader,
             term,
             serves_here,
-        });
+        };
+        elections.observe(&range, now, metrics.vote.leader_id.voted_for);
+        range.publish(now);
         let changed = tokio::select! {
             changed = server.changed() => changed,
             changed = data.changed(), if leader == Some(me) && !serves_here => changed,

@@ -59,9 +59,9 @@ impl RangeHost {
 
     /// Moves a range that this node leads to a term above `term`, by means of a new election.
     pub async fn raise_term(&self, id: RangeId, term: u64) {
-        if let Some(range) = self.range(id)
-            && let Ok(false) = elect_above(range.raft(), term).await
-        {
+        let Some(range) = self.range(id) else { return };
+        range.note_transfer(term);
+        if let Ok(false) = elect_above(range.raft(), term).await {
             self.elect(id).await;
         }
     }

@@ -17,7 +17,7 @@ use storage::wal;
 /// The node id in the vote request that this node forges to make itself step down. It must not be a real member's id,
 /// because this node's responses carry the vote to the other members. A member that found its own id in the vote would
 /// consider itself a candidate, and would not give up its leadership of an earlier term.
-const NO_MEMBER: NodeId = NodeId(0);
+pub(super) const NO_MEMBER: NodeId = NodeId(0);
 
 /// Ends the Raft leader lease on this follower, so that it grants votes to other candidates at once. `vote` identifies
 /// the leader whose lease ends.

@@ -2,6 +2,7 @@
 //! coordinators of those groups.
 
 use crate::call::KafkaPeer;
+use crate::error_counts::ResponseBody;
 use auth::Action;
 use itertools::Itertools;
 use kafka_protocol::messages::*;
@@ -18,7 +19,7 @@ type Parts<T> = Vec<(Vec<usize>, T)>;
 
 /// A group request that can be forwarded.
 pub(crate) trait GroupRequest: Decodable + Encodable + Send + Sized {
-    type Response: Decodable + Encodable + Send;
+    type Response: Decodable + ResponseBody + Send;
     /// The permission that the request needs on its groups.
     const ACTION: Action = Action::Read;
     /// Replaces the usual time limit for the response of another member.

@@ -123,6 +123,7 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
         Ok(context) => context,
         Err(error) => {
             head.error = Some(error);
+            call.count_errors(head.error.into_iter().collect());
             return write(&head, &[], Vec::new()).map(|pieces| KafkaResponse::Pieces(pieces, BytePermit::default()));
         }
     };
@@ -167,6 +168,7 @@ pub(crate) async fn fetch(call: &KafkaCall, request: FetchRequest) -> Result<Kaf
     head.endpoints = &endpoints;
     head.throttle_ms = throttle::millis(call.charge_fetch(responses.iter().map(|response| response.bytes).sum()));
     head.session = session.as_ref().map_or(0, |s| s.number);
+    call.count_errors(responses.iter().filter_map(|response| response.error).collect());
     let pieces = write(&head, &fetcher.wants.topics, responses)?;
     if let Some(session) = session {
         session.put_back(active, fetcher.idle);

@@ -21,6 +21,18 @@ pub fn update(metrics: &ClusterMetrics, broker: &Broker, host: &RangeHost) {
     metrics.replication_lag_bytes.set(most as i64);
     let elections_won = broker.routes().elections_won();
     metrics.elections_won.inner().store(elections_won, Relaxed);
+    let expired_leases = host.liveness().expired_leases();
+    metrics.leases_expired.inner().store(expired_leases, Relaxed);
+    let ended_tenures = broker.forward().leases().ended_tenures();
+    metrics.tenures_ended.inner().store(ended_tenures, Relaxed);
+    for (family, label, counts) in [
+        (&metrics.elections, "reason", host.elections()),
+        (&metrics.forwarded_requests, "kind", broker.forward().forwarded()),
+    ] {
+        for (value, count) in counts {
+            family.get_or_create(&[(label, value)]).inner().store(count, Relaxed);
+        }
+    }
 }
 
 /// Updates the metrics that are derived from the catalog and the routing table. Returns the ranges that this member

@@ -259,13 +259,12 @@ impl RaftRpc for Service {
         request: Request<proto::TransferRequest>,
     ) -> Result<Response<proto::TransferResponse>, Status> {
         let request = request.into_inner();
-        let raft = replica(&self.host, request.range)?;
-        let transfer = TransferLeaderRequest::new(
-            convert::vote_from(request.from)?,
-            proto::node_id(&request.to)?,
-            convert::log_id_from(request.last),
-        );
-        let response = raft.handle_transfer_leader(transfer).await.map_err(stopped)?;
+        let range = running(&self.host, request.range)?;
+        let from = convert::vote_from(request.from)?;
+        range.note_transfer(from.leader_id.term);
+        let transfer =
+            TransferLeaderRequest::new(from, proto::node_id(&request.to)?, convert::log_id_from(request.last));
+        let response = range.raft().handle_transfer_leader(transfer).await.map_err(stopped)?;
         Ok(Response::new(proto::TransferResponse {
             refused: response.err().map(|refused| refused.to_string()).unwrap_or_default(),
         }))
