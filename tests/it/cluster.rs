@@ -23,3 +23,4 @@ mod racks;
 mod reassignments;
 #[cfg(target_os = "linux")]
 mod stale_responses;
+mod visibility;
