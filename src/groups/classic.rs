@@ -309,7 +309,17 @@ impl ClassicGroup {
     /// Restarts the member's session.
     pub(crate) fn renew(&mut self, member_id: &str, now: Millis) {
         if let Some(member) = self.members.get_mut(member_id) {
+            member.has_inherited_session = false;
             member.deadline = now + Millis::from(member.session_timeout);
+            self.wake = self.wake.min(member.deadline);
+        }
+    }
+
+    /// Counts an inherited session from `silence` milliseconds ago, when a coordinator last served the member.
+    pub(crate) fn backdate_session(&mut self, member_id: &str, silence: Millis, now: Millis) {
+        if let Some(member) = self.members.get_mut(member_id).filter(|m| m.is_unheard()) {
+            let remaining = Millis::from(member.session_timeout).saturating_sub(silence);
+            member.deadline = member.deadline.min(now + remaining);
             self.wake = self.wake.min(member.deadline);
         }
     }

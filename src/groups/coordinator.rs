@@ -19,6 +19,7 @@ use super::config::GroupConfig;
 use super::consumer::ResolveJob;
 use super::expiry;
 use super::group::{Group, GroupLimits};
+use super::inherited_sessions::{InheritedSessions, SessionHistory};
 use super::member::{Millis, NEVER, RemovedMember, WaiterId};
 use super::placement::{CoordinatorTerm, GroupAddress, GroupPlacement};
 use super::results::{GroupEffect, GroupError, GroupState, GroupType};
@@ -33,11 +34,10 @@ use cluster::catalog::Scope;
 use cluster::catalog::{Account, Charge, Charges, Tenant, limit_for_new_groups};
 use lock::GroupsLock;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use storage::ids::RangeId;
+use storage::ids::{NodeId, RangeId};
 use storage::tasks;
 use tokio::sync::Semaphore;
 use tokio::sync::{Notify, oneshot};
@@ -89,6 +89,9 @@ pub(super) struct LiveGroups {
     /// Number of members in all groups.
     pub(super) members: usize,
     pub(super) confirmed: HashMap<RangeId, Confirmation>,
+    pub(super) history: SessionHistory,
+    /// The nodes of the store, each of which has such a history.
+    pub(super) nodes: BTreeSet<NodeId>,
     closed: bool,
     /// Removed members that are not logged yet, each with its group id. The guard of [`GroupsLock`] logs them when it
     /// is dropped.
@@ -98,6 +101,7 @@ pub(super) struct LiveGroups {
 /// A group in memory.
 pub(super) struct LiveGroup {
     pub(super) group: Group,
+    pub(super) inherited: InheritedSessions,
     /// The account that the group's memory is charged to.
     account: Account,
     /// The senders for the responses to waiting requests. Dropping a sender makes its request fail with
@@ -126,6 +130,7 @@ impl LiveGroups {
         let live = self.by_key.remove(key)?;
         self.charges.remove(live.charge(key));
         self.members -= live.group.size();
+        self.history.record(&live.group);
         Some(live)
     }
 
@@ -242,7 +247,7 @@ impl Coordinator {
     }
 
     /// Runs a task until the coordinator is dropped.
-    fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+    pub(super) fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         tasks::spawn(name, self.stop.clone().run_until_cancelled_owned(task));
     }
 
@@ -344,6 +349,7 @@ impl Coordinator {
         let is_postponed = self.postpones(live.group.wake(), now);
         if !is_postponed {
             live.group.tick(|| self.topics(), now);
+            self.watch_inherited_sessions(key, live);
         }
         if (bytes + 1..=capacity).contains(&live.charge(key).1) {
             live.account = payer;

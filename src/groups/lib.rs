@@ -17,6 +17,7 @@ pub mod consumer_protocol;
 mod coordinator;
 mod expiry;
 mod group;
+mod inherited_sessions;
 mod list;
 mod member;
 mod offsets;

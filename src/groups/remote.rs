@@ -51,6 +51,7 @@ impl Coordinator {
                             Part::Group(GroupResponse { description })
                         }
                         Request::Groups(query) => Part::Groups(groups.page(&query).await.map_err(refused)?),
+                        Request::Silence(query) => Part::Silences(groups.silences(query).map_err(refused)?),
                         _ => return Err(HandlerError("not a request about groups".into())),
                     };
                     sender.send(part).await;

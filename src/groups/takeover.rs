@@ -41,6 +41,7 @@ pub(super) async fn run(coordinator: Weak<Coordinator>) {
     drop(groups);
     let mut loaded = BTreeMap::new();
     while let Some(groups) = coordinator.upgrade() {
+        groups.note_nodes();
         let coordinated = groups.placement.coordinated_scopes();
         loaded.retain(|group_scope, term| coordinated.get(group_scope) == Some(term));
         for (&group_scope, &term) in &coordinated {

@@ -12,6 +12,7 @@ mod follower_reads;
 mod formation;
 mod forwarding;
 mod growth;
+mod inherited_sessions;
 #[cfg(target_os = "linux")]
 mod late;
 #[cfg(target_os = "linux")]

@@ -51,7 +51,7 @@ impl ForwardEndpoint {
     fn of(request: &Request) -> Self {
         match request {
             Request::Kafka(_) => Self::Kafka,
-            Request::Group(_) | Request::Groups(_) => Self::Groups,
+            Request::Group(_) | Request::Groups(_) | Request::Silence(_) => Self::Groups,
             Request::Backup(_) => Self::Backup,
             Request::QueueQuery(_) | Request::QueueChange(_) => Self::Queues,
             _ => Self::Broker,

@@ -146,6 +146,7 @@ impl MemberServer {
             Request::Kafka(_)
             | Request::Group(_)
             | Request::Groups(_)
+            | Request::Silence(_)
             | Request::Backup(_)
             | Request::QueueQuery(_)
             | Request::QueueChange(_) => return Err(unknown()),

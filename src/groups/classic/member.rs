@@ -33,6 +33,8 @@ pub(crate) struct ClassicMember {
     pub(crate) new: bool,
     /// When the member's session ends.
     pub(crate) deadline: Millis,
+    /// Whether the session began at an earlier coordinator, and this one has not renewed it.
+    pub(crate) has_inherited_session: bool,
 }
 
 impl ClassicMember {
@@ -52,6 +54,7 @@ impl ClassicMember {
             may_lack_generation: false,
             new: true,
             deadline: NEVER,
+            has_inherited_session: false,
         }
     }
 
@@ -71,8 +74,14 @@ impl ClassicMember {
             may_lack_generation: true,
             new: false,
             deadline: now + Millis::from(row.session_timeout_ms),
+            has_inherited_session: false,
             assignment: row.assignment,
         }
+    }
+
+    /// Whether the member has sent this coordinator no request that keeps a session alive.
+    pub(crate) fn is_unheard(&self) -> bool {
+        self.has_inherited_session && self.joining.is_none() && self.syncing.is_none()
     }
 
     pub(crate) fn row(&self) -> MemberRow {

@@ -4,6 +4,7 @@ use super::empty_bytes;
 use super::{Coordinator, GroupKey, LiveGroup, LiveGroups};
 use crate::consumer::as_share;
 use crate::group::Group;
+use crate::inherited_sessions::InheritedSessions;
 use crate::member::NEVER;
 use crate::placement::{CoordinatorTerm, GroupAddress, reader_name};
 use crate::results::GroupError;
@@ -87,8 +88,9 @@ impl Coordinator {
     }
 
     /// Puts a group into memory, and starts its timer.
-    fn add(&self, groups: &mut LiveGroups, key: &GroupKey, term: CoordinatorTerm, account: Account, group: Group) {
+    fn add(&self, groups: &mut LiveGroups, key: &GroupKey, term: CoordinatorTerm, account: Account, mut group: Group) {
         let live = LiveGroup {
+            inherited: InheritedSessions::mark(&mut group),
             group,
             account,
             waiting: HashMap::new(),
