@@ -102,7 +102,6 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
             .map(|certificate| ("members", certificate.expiry())),
     ];
     node.load.set_certificates(expiries.into_iter().flatten().collect());
-    node.load.set_starting(None);
     let ready = watch::Sender::new(false);
     let servers = ports.serve(config, &node, &ready)?;
     let mut tasks = JoinSet::new();
@@ -246,6 +245,8 @@ impl ClientPorts {
             collectors.push(server.collector());
             ports.push(server.port);
         }
+        // The other members now list this node as a broker, and give its leaderships back.
+        node.load.set_starting(None);
         let all = ports.iter().chain(self.http.as_ref().map(|server| &server.port));
         all.for_each(|port| node.load.add_port(port.meter()));
         if let Some(mut server) = self.http.take() {

@@ -253,8 +253,9 @@ impl Membership {
                 return;
             }
             let ready = voters.iter().filter(|(_, replica)| replica.ready());
-            // Choose the ready voter that leads the fewest ranges.
-            if let Some(to) = ready.map(|(node, _)| *node).min_by_key(|node| seen.led(*node)) {
+            // Prefer a voter that serves clients, and then the one that leads the fewest ranges.
+            let rank = |node: &NodeId| (store.host.liveness().state(*node) != LivenessState::Up, seen.led(*node));
+            if let Some(to) = ready.map(|(node, _)| *node).min_by_key(rank) {
                 let member = store.peers.name_of(to);
                 match timeout(
                     store.host.timing().synced_response(),
@@ -313,6 +314,15 @@ impl Membership {
             let is_starting = started.elapsed() < store.host.timing().response();
             let mut status = status(&state, self.me(), &seen, voters, is_starting);
             note_down(&mut status, &state, store.host.liveness().down());
+            // Without a majority, clients must keep all addresses. A member that has never reported is left out,
+            // because it may be this node that has just started.
+            if status.no_majority.is_none() {
+                let others = seen.reports.keys().copied().filter(|node| *node != self.me());
+                let liveness = store.host.liveness();
+                status
+                    .starting
+                    .extend(others.filter(|node| liveness.state(*node) == LivenessState::Starting));
+            }
             status.moved = self.inner.identity.moved.borrow().clone();
             status.stuck = self.inner.progress.stuck(&state, self.me(), &seen);
             match status.no_majority {

@@ -12,7 +12,7 @@ pub struct MemberStatus {
     /// The members that count as unreachable. A member is unreachable if its process has ended, if it is cut off from
     /// the majority, or if neither this node nor any range's leader can reach it.
     pub unreachable: BTreeSet<NodeId>,
-    /// The other members that have the current catalog, but have not opened their client ports.
+    /// The other members that run, but have not opened their client ports.
     pub starting: BTreeSet<NodeId>,
     /// The members that are [down](crate::liveness). The ranges that they led count as having no leader.
     pub down: BTreeSet<NodeId>,
