@@ -18,10 +18,12 @@ pub use members::{BrokenLink, MemberStatus, NoMajority, Operation, Reassignment}
 
 use crate::raft::{Leadership, Range};
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use storage::tasks;
 use tokio::sync::watch;
@@ -89,6 +91,8 @@ struct Inner {
     node: NodeId,
     terms: ArcSwap<LatestTerms>,
     members: ArcSwap<MemberStatus>,
+    /// When each member's stream of leadership reports last broke.
+    disconnects: Mutex<BTreeMap<NodeId, Instant>>,
     /// Incremented with every change of leaders.
     changed: watch::Sender<u64>,
     elections_won: AtomicU64,
@@ -110,6 +114,7 @@ impl Routes {
                 node,
                 terms: ArcSwap::default(),
                 members: ArcSwap::default(),
+                disconnects: Mutex::default(),
                 changed: watch::Sender::new(0),
                 elections_won: AtomicU64::new(0),
             }),
@@ -137,6 +142,25 @@ impl Routes {
         if before.down != now.down || before.no_majority != now.no_majority {
             self.inner.changed.send_modify(|version| *version += 1);
         }
+    }
+
+    /// Notes that a member's stream has broken. That is the first sign of an ended process, but no proof.
+    pub(crate) fn note_disconnect(&self, node: NodeId) {
+        self.inner.disconnects.lock().insert(node, Instant::now());
+    }
+
+    /// Forgets the disconnects of members whose processes may still run, or that have left the store.
+    pub(crate) fn retain_disconnects(&self, keep: impl Fn(NodeId) -> bool) {
+        self.inner.disconnects.lock().retain(|node, _| keep(*node));
+        self.inner.changed.send_modify(|version| *version += 1);
+    }
+
+    /// The members whose processes seem to have ended `within` the given time, and when. This is only a hint that
+    /// leaders are about to change: [`crate::liveness`] decides whether a member is down.
+    pub fn disconnects(&self, within: Duration) -> BTreeMap<NodeId, Instant> {
+        let disconnects = self.inner.disconnects.lock();
+        let recent = disconnects.iter().filter(|(_, at)| at.elapsed() < within);
+        recent.map(|(node, at)| (*node, *at)).collect()
     }
 
     /// Returns a receiver that is notified when a range's leader changes, and when this node loses or regains contact

@@ -22,6 +22,7 @@ mod dispatch;
 mod endpoints;
 mod error_counts;
 mod errors;
+mod failover;
 mod fetch_response;
 mod fetch_sessions;
 mod forwarding;

@@ -15,6 +15,7 @@ mod growth;
 mod inherited_sessions;
 #[cfg(target_os = "linux")]
 mod late;
+mod leader_discovery;
 #[cfg(target_os = "linux")]
 mod links;
 mod lost_disk;

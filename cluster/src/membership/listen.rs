@@ -6,6 +6,7 @@ use crate::liveness::Evidence;
 use crate::peer::{LeaderReport, PeerError};
 use futures::future::join;
 use futures::{FutureExt, StreamExt};
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 use storage::ids::{NodeId, SYSTEM_RANGE};
@@ -22,7 +23,9 @@ pub(super) async fn listen(store: StoreHandles, identity: Identity, dropped: wat
         let status = follow_status(store.clone(), identity.clone(), dropped.clone(), node);
         join(follow_leaders(store.clone(), node), status).map(drop)
     };
-    store.peers.for_each_member("member-reports", subscribe, |_| {}).await;
+    let retain =
+        |members: &BTreeMap<NodeId, String>| store.routes.retain_disconnects(|node| members.contains_key(&node));
+    store.peers.for_each_member("member-reports", subscribe, retain).await;
 }
 
 /// Receives a member's reports of who leads which range, and passes them to the routing table, for ever. When the
@@ -54,6 +57,9 @@ async fn follow_leaders(store: StoreHandles, node: NodeId) {
             Ok::<_, PeerError>(())
         };
         let ended = reports.await;
+        if listened {
+            routes.note_disconnect(node);
+        }
         // The liveness table warns if the member goes down. This line adds the cause, such as a refused certificate.
         if let Err(error) = ended
             && !peers.liveness().is_stopping(node)
@@ -65,6 +71,8 @@ async fn follow_leaders(store: StoreHandles, node: NodeId) {
         if listened && peers.has_ended(node).await {
             peers.liveness().observe(node, Evidence::ProcessEnded);
             leases.member_ended(node);
+        } else if listened {
+            routes.retain_disconnects(|other| other != node);
         }
         sleep(RECONNECT_DELAY).await;
     }

@@ -2,6 +2,7 @@
 
 use crate::access::Access;
 use crate::call::KafkaCall;
+use crate::failover::{departed_brokers, wait_for_leaders};
 use crate::new_topics::{NotCreated, create_missing};
 use crate::partitions::listing_bytes;
 use crate::partitions::{LeaderLookup, NO_BROKER, NO_EPOCH};
@@ -17,7 +18,9 @@ use kafka_protocol::messages::metadata_response::{
 };
 use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use storage::ids::RangeId;
 
 pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> Result<MetadataResponse, RequestError> {
     if let Some(refused) = refused_whole(call, &request) {
@@ -30,6 +33,7 @@ pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> Resu
     } else {
         NotCreated::new()
     };
+    wait_for_leaders(call, || named_ranges(call, &request)).await;
     let state = call.view();
     let access = Access::new(call, &state);
     let needs_aliases = call
@@ -48,11 +52,17 @@ pub(crate) async fn metadata(call: &KafkaCall, request: MetadataRequest) -> Resu
     let mut leaders = LeaderLookup::new(call, &state);
     let controller = leaders.controller();
     let aliases = leaders.brokers().aliases().iter().filter(|_| needs_aliases);
+    // A request that names no topics comes from an admin client, which may call any listed broker.
+    let departed = match requested.as_deref() {
+        None | Some([]) => Vec::new(),
+        Some(_) => departed_brokers(call, &state, leaders.brokers().listed()),
+    };
     let brokers = leaders
         .brokers()
         .listed()
         .iter()
         .chain(aliases)
+        .chain(&departed)
         .map(|e| {
             MetadataResponseBroker::default()
                 .with_node_id(BrokerId(e.broker))
@@ -103,6 +113,18 @@ async fn confirm_absences(call: &KafkaCall, request: &MetadataRequest) -> Result
     let is_visible = |topic: &Arc<Topic>| access.may(Action::Describe, AccessTarget::Topic(topic));
     let knows_all = named.iter().all(|topic| find(&access, topic).is_some_and(is_visible));
     Ok(!knows_all && call.catalog().confirm().await.is_err())
+}
+
+/// The ranges of the topics that the request names, and that the caller may describe.
+fn named_ranges(call: &KafkaCall, request: &MetadataRequest) -> BTreeSet<RangeId> {
+    let state = call.view();
+    let access = Access::new(call, &state);
+    let named = request.topics.iter().flatten().filter_map(|topic| find(&access, topic));
+    named
+        .unique_by(|topic| topic.id)
+        .filter(|topic| access.may(Action::Describe, AccessTarget::Topic(topic)))
+        .flat_map(|topic| topic.partitions.iter().copied())
+        .collect()
 }
 
 fn find<'s>(access: &Access<'s>, topic: &MetadataRequestTopic) -> Option<&'s Arc<Topic>> {
