@@ -68,6 +68,8 @@ services:
       # A member that lost its volume first asks these addresses for its store.
       TESSARIDB_CLUSTER_MEMBERS: one:9180,two:9180,three:9180
       TESSARIDB_PROXY_PROTOCOL_FROM: &haproxy 172.30.92.200
+      # The lease must expire before haproxy gives up on a silent member.
+      TESSARIDB_LEASE_MS: "1200"
     volumes:
       - one:/var/lib/tessaridb
       - pki:/etc/tessaridb/pki:ro

@@ -65,6 +65,8 @@ spec:
             # For clients/outside.yaml. Replace localhost by the name of its load balancer.
             - --kafka=outside=0.0.0.0:9094
             - --kafka-advertise=outside=localhost:9094
+            # The lease must expire before a Service or a load balancer gives up on a silent member.
+            - --lease-ms=1200
             - --cluster-address=0.0.0.0:9180
             - --cluster-credential=/etc/tessaridb/pki/$(POD_NAME).tessaridb-peers.pem
             - --cluster-key=/etc/tessaridb/pki/$(POD_NAME).tessaridb-peers.key

@@ -21,6 +21,8 @@ mod links;
 mod lost_disk;
 mod maintenance;
 mod opening;
+#[cfg(target_os = "linux")]
+mod paused_members;
 mod racks;
 mod reassignments;
 #[cfg(target_os = "linux")]

@@ -60,6 +60,7 @@ impl Members {
                     &advertised,
                     "--proxy-protocol-from",
                     haproxy::SOURCE,
+                    "--lease-ms=1200",
                     "--cluster-address",
                     &address,
                     "--cluster-credential",

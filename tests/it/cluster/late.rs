@@ -120,7 +120,29 @@ fn a_late_script_is_not_executed(store: Store) {
 #[test]
 #[ignore = "needs nftables"]
 fn a_forwarded_batch_is_not_stored_after_its_timeout() {
-    let mut store = Store::form(Outage::Unplugged);
+    assert_fences_forwarded_batch(Store::form(Outage::Unplugged));
+}
+
+/// A rolling upgrade has such members. In one store the leader has the longer lease, and in the other the follower.
+#[test]
+#[ignore = "needs nftables"]
+fn members_with_different_leases_fence_forwarded_batches() {
+    for leases_ms in [[1200, 5000, 1200], [5000, 1200, 5000]] {
+        let run = move || assert_fences_forwarded_batch(Store::with_leases(Outage::Unplugged, leases_ms));
+        // Each firewall needs its own thread.
+        std::thread::spawn(run).join().expect("the batch is fenced");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn members_with_different_leases_store_no_late_produce() {
+    for leases_ms in [[1200, 5000, 1200], [5000, 1200, 5000]] {
+        a_late_produce_is_not_stored(Store::with_leases(Outage::Frozen, leases_ms));
+    }
+}
+
+fn assert_fences_forwarded_batch(mut store: Store) {
     let leader = store.leader();
     let follower = store::other_than(leader);
     client::append(&store.cluster.nodes[follower], 10);

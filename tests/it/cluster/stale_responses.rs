@@ -35,7 +35,10 @@ impl Store {
         let scripts = [0, 1, 2]
             .map(Firewall::group)
             .map(|group| format!(r#"exec setpriv --regid {group} --keep-groups "$0" "$@""#));
-        let cluster = Cluster::form_by(&scripts.each_ref().map(|script| Some(script.as_str())), &[]);
+        let cluster = Cluster::form_by(
+            &scripts.each_ref().map(|script| Some(script.as_str())),
+            &["--lease-ms=1200"],
+        );
         cluster.define_topic("t", 1);
         cluster.wait_for(
             "the partition has three copies",

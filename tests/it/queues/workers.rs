@@ -188,8 +188,7 @@ fn a_job_wakes_one_blocked_worker() {
 fn a_job_wakes_one_blocked_worker_of_a_follower() {
     let _alone = alone();
     for port in Port::ALL {
-        // These workers do not retry, so no lease may expire on a busy host.
-        let cluster = Cluster::form_with_arguments(3, &["--lease-ms", "10000"]);
+        let cluster = Cluster::form(3);
         cluster.define_topic("jobs", 1);
         cluster.until_healthy(&[0, 1, 2]);
         let leader = cluster.leading_members("jobs")[0];

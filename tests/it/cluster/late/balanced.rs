@@ -21,7 +21,7 @@ fn write(producers: &[BaseProducer], number: u64) {
     }
 }
 
-/// Three members, their balancer, and its address.
+/// Three members, their balancer, and its address. This is the set-up of 0.1.0, which names no lease.
 fn balanced_cluster() -> (Cluster, Balancer, String) {
     let command = haproxy::command();
     let port = free_port();

@@ -11,6 +11,7 @@ use harness::wait::{TIMEOUT, until_some};
 use kafka_protocol::protocol::Request;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
+use std::time::Duration;
 
 const ALL: [usize; 3] = [0, 1, 2];
 
@@ -69,13 +70,25 @@ pub fn other_than(member: usize) -> usize {
 pub struct Store {
     pub cluster: Cluster,
     outage: Outage,
+    leases_ms: [u32; 3],
     firewall: Option<Firewall>,
 }
 
 impl Store {
+    /// The members have the short lease, as behind a load balancer.
     pub fn form(outage: Outage) -> Self {
+        Self::with_leases(outage, [1200; 3])
+    }
+
+    pub fn with_leases(outage: Outage, leases_ms: [u32; 3]) -> Self {
         let firewall = (outage == Outage::Unplugged).then(Firewall::enter);
-        let scripts = ALL.map(|member| firewall.is_some().then(|| Firewall::script(member)));
+        let scripts = ALL.map(|member| {
+            let script = match outage {
+                Outage::Frozen => r#"exec "$0" "$@""#.to_owned(),
+                Outage::Unplugged => Firewall::script(member),
+            };
+            Some(format!("{script} --lease-ms {}", leases_ms[member]))
+        });
         let cluster = Cluster::form_by(&scripts.each_ref().map(Option::as_deref), &[]);
         cluster.define_topic("late", 1);
         cluster.until_whole();
@@ -83,6 +96,7 @@ impl Store {
         Self {
             cluster,
             outage,
+            leases_ms,
             firewall,
         }
     }
@@ -137,6 +151,8 @@ impl Store {
         for connection in &mut connections {
             connection.write_all(&request.bytes).expect("the kernel takes it");
         }
+        // The client's timeout must outlast the lease of its own member. The others may have a shorter one.
+        std::thread::sleep(Duration::from_millis(self.leases_ms[away].into()));
         self.cluster
             .wait_for("it is missed", &[other], "INFO FOR HEALTH", |health| {
                 health.contains(&format!("m{away} does not respond"))

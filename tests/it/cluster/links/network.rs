@@ -4,6 +4,7 @@ use crate::cluster::balancer::PARTITIONS;
 use crate::cluster::balancer::haproxy::{self, Balancer, MemberPorts};
 use crate::cluster::balancer::watch::Watch;
 use crate::support::requests::elect_preferred_leaders;
+use crate::support::setting;
 use harness::cluster::Cluster;
 use harness::firewall::{Firewall, Loss};
 use harness::install;
@@ -25,7 +26,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// Each member leads some partitions of the topic.
+    /// Each member leads some partitions of the topic. The lease is the short one, or `TESSARIDB_LINKS_LEASE_MS`.
     pub fn form() -> Self {
         // Installed before the thread leaves the machine's network.
         let (haproxy, ..) = (haproxy::command(), install::python(), install::java());
@@ -36,11 +37,13 @@ impl Network {
             format!("{script} --kafka outside=127.0.0.1:{port}")
         });
         let advertised = format!("outside={BALANCER}");
+        let lease = format!("--lease-ms={}", setting("TESSARIDB_LINKS_LEASE_MS", 1200));
         let arguments = [
             "--kafka-advertise",
             &advertised,
             "--proxy-protocol-from",
             haproxy::SOURCE,
+            &lease,
         ];
         let cluster = Cluster::form_by(&scripts.each_ref().map(|script| Some(script.as_str())), &arguments);
         cluster.define_topic("balanced", PARTITIONS as usize);

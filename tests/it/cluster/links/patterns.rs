@@ -6,7 +6,6 @@
 
 use super::network::{BALANCER, LINKS_OF_FIRST, Network, clients};
 use harness::firewall::Loss::{self, Everything, LargePackets, NewConnections, OpenConnections};
-use harness::wait::until;
 use std::time::Duration;
 
 type Links = &'static [(usize, usize)];
@@ -101,12 +100,12 @@ fn open_connections_outlive_a_short_outage_while_new_ones_fail() {
     let mut network = Network::form();
     network.cut(&LINKS_OF_FIRST, NewConnections);
     let nodes = &network.cluster.nodes;
-    let outages = || [1, 2].map(|member| nodes[member].log().matches("a link is down").count());
-    let before = outages();
-    nodes[0].signal(libc::SIGSTOP);
-    until("both links are down", || {
-        outages().iter().zip(before).all(|(now, before)| *now > before)
-    });
+    nodes[0].freeze();
+    network
+        .cluster
+        .wait_for("it is missed", &[1, 2], "INFO FOR HEALTH", |health| {
+            health.contains("m0 does not respond")
+        });
     nodes[0].signal(libc::SIGCONT);
     network.cluster.until_whole();
 }

@@ -44,6 +44,7 @@ fn members_get_the_balancers_address_and_their_own_certificate() {
     for name in MEMBERS {
         let config = member(&services, name);
         super::assert_works_like_kafka(&config);
+        assert_eq!(config.limits.lease_ms, Some(1200));
         assert_eq!(config.advertised_address(None), Some((name.to_owned(), 9092)));
         assert_eq!(port(config.kafka_address(Some("outside"))), 9094);
         assert_eq!(

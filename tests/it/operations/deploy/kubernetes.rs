@@ -141,6 +141,7 @@ fn members_find_each_other_before_they_are_ready() {
     let count = members["replicas"].as_u64().expect("replicas");
     let config = member(members, 0);
     super::assert_works_like_kafka(&config);
+    assert_eq!(config.limits.lease_ms, Some(1200));
     let peers = port(config.cluster.cluster_address.as_deref());
     let addresses = (0..count).map(|n| format!("tessaridb-{n}.tessaridb-peers:{peers}"));
     assert!(addresses.eq(config.cluster.cluster_members));
