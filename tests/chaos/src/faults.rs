@@ -82,9 +82,17 @@ pub struct Step {
     pub quiet: Duration,
 }
 
+/// The members' lease in the run with this seed, in milliseconds. A longer lease than the default would need longer
+/// timeouts in all clients.
+pub fn lease_ms(seed: u64) -> u64 {
+    const LEASES: [u64; 5] = [5000, 1200, 600, 2500, 5000];
+    LEASES[(seed % LEASES.len() as u64) as usize]
+}
+
 /// An endless sequence of steps.
 pub struct Schedule {
     random: StdRng,
+    lease_ms: u64,
     members: usize,
     tools: Tools,
 }
@@ -94,6 +102,7 @@ impl Schedule {
     pub fn new(seed: u64, members: usize, tools: Tools) -> Self {
         Self {
             random: StdRng::seed_from_u64(seed),
+            lease_ms: lease_ms(seed),
             members,
             tools,
         }
@@ -158,9 +167,15 @@ impl Iterator for Schedule {
         let millis = |random: &mut StdRng, range| Duration::from_millis(random.random_range(range));
         // Members take some seconds to go around a link, and as long to return to it.
         let has_filter = faults.iter().any(|fault| matches!(fault, Fault::Filter { .. }));
+        // The members sit out a fault that is shorter than the lease, and fail over during a longer one.
+        let hold = if self.random.random_bool(0.35) {
+            100..self.lease_ms
+        } else {
+            self.lease_ms..self.lease_ms + if has_filter { 14_000 } else { 6000 }
+        };
         Some(Step {
             faults,
-            hold: millis(&mut self.random, 100..if has_filter { 15_000 } else { 6000 }),
+            hold: millis(&mut self.random, hold),
             quiet: millis(&mut self.random, 200..4000),
         })
     }

@@ -29,6 +29,8 @@ pub struct MemberSettings {
     pub disk: bool,
     /// The library that changes its clock, if available.
     pub clock: Option<PathBuf>,
+    /// The value of `--lease-ms`.
+    pub lease_ms: u64,
 }
 
 /// A member.
@@ -148,6 +150,7 @@ impl Member {
             .args(["--cluster-credential", &file(&format!("{address}.pem"))])
             .args(["--cluster-key", &file(&format!("{address}.key"))])
             .args(["--cluster-authority", &file("ca.pem")])
+            .args(["--lease-ms", &self.settings.lease_ms.to_string()])
             // Small sizes, so that faults also hit checkpoints and segment rolls.
             .args(["--checkpoint-bytes", "2097152", "--segment-bytes", "1048576"])
             .args(crate::Table::FLAGS);

@@ -1,7 +1,7 @@
 //! A chaos run: starts a cluster and clients, injects faults, and checks the history.
 
 use crate::check::{HistoryViolation, check};
-use crate::faults::{Fault, Schedule, Tools};
+use crate::faults::{Fault, Schedule, Tools, lease_ms};
 use crate::history::{self, Event, Recorder};
 use crate::member::{self, Member, MemberSettings};
 use crate::net::Net;
@@ -30,7 +30,7 @@ pub struct Plan {
     pub members: usize,
     /// Duration of the faults.
     pub length: Duration,
-    /// Seed of the random faults.
+    /// Seed of the lease and of the random faults.
     pub seed: u64,
     /// The available faults.
     pub tools: Tools,
@@ -65,6 +65,7 @@ pub fn run(plan: &Plan) -> anyhow::Result<Outcome> {
     std::fs::create_dir_all(&plan.directory)?;
     let history = plan.directory.join("history");
     let recorder = Arc::new(Recorder::create(&history)?);
+    eprintln!("the lease is {} ms", lease_ms(plan.seed));
     let mut store = Store::form(plan)?;
     let scene = Scene {
         recorder: recorder.clone(),
@@ -77,7 +78,7 @@ pub fn run(plan: &Plan) -> anyhow::Result<Outcome> {
         without_idempotence: WITHOUT_IDEMPOTENCE.into(),
         groups: vec![GROUP.into()],
     });
-    let producers = work::producers(&scene)?;
+    let producers = work::producers(&scene, lease_ms(plan.seed))?;
     let table = Table::start(&scene.bootstrap())?;
     let group = work::group(&scene, CONSUMERS);
     let askers = work::pollers(&scene);
@@ -164,6 +165,7 @@ impl Store {
             pki: pki.clone(),
             address: addresses[member].clone(),
             namespace: net.as_ref().map(|net| net.namespace(member)),
+            lease_ms: lease_ms(plan.seed),
             disk: plan.tools.disk,
             clock: plan.clock.clone().filter(|_| plan.tools.clock),
         };

@@ -23,7 +23,7 @@ pub const TOPIC: &str = "shop.orders.work";
 pub const GROUP: &str = "billing";
 /// The partitions whose producer is not idempotent.
 pub const WITHOUT_IDEMPOTENCE: [i32; 3] = [6, 7, 8];
-/// The request timeout of these producers. It is longer than the members' lease, and shorter than many faults.
+/// The shortest request timeout of these producers. It grows with the lease, but stays shorter than many faults.
 pub const RETRY_AFTER: Millis = 2500;
 /// Interval between records of a partition.
 const INTERVAL: Duration = Duration::from_millis(20);
@@ -164,13 +164,13 @@ impl ProducerContext for Stored {
 }
 
 /// Starts a producer for each partition.
-pub fn producers(scene: &Scene) -> anyhow::Result<Workers> {
+pub fn producers(scene: &Scene, lease_ms: u64) -> anyhow::Result<Workers> {
     let mut crew = Workers::new();
     for partition in 0..scene.partitions {
         let is_idempotent = !WITHOUT_IDEMPOTENCE.contains(&partition);
         let mut config = scene.client();
         if !is_idempotent {
-            config.set("socket.timeout.ms", RETRY_AFTER.to_string());
+            config.set("socket.timeout.ms", RETRY_AFTER.max(lease_ms * 3 / 2).to_string());
         }
         let producer: BaseProducer<Stored> = config
             .set("enable.idempotence", is_idempotent.to_string())
