@@ -66,6 +66,15 @@ groups:
           description: Don't stop another member. Wait if INFO FOR NODE says "catching up" and bytes_left falls.
           runbook: docs/operate/operations.md#respond-to-an-alert
 
+      - alert: TessaridbNoFaultTolerance
+        expr: max by (job) (tessaridb_ranges_at_risk) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "One more failure would leave {{ $value }} ranges without a majority."
+          description: Don't stop another member. INFO FOR HEALTH names the members that are down or behind.
+          runbook: docs/operate/operations.md#respond-to-an-alert
+
       - alert: TessaridbReplicationLagGrows
         expr: deriv(tessaridb_replication_lag_bytes[10m]) > 0 and tessaridb_replication_lag_bytes > 64 * 1024 * 1024
         for: 10m

@@ -18,9 +18,10 @@ pub const MAX_LISTENERS: usize = 16;
 pub struct Roles {
     /// Whether the member holds replicas of data ranges.
     pub serving: bool,
-    /// Accepts TessariQL statements that change data. Every member accepts records from Kafka producers.
+    /// Accepts TessariQL statements that change data. Every member accepts records from Kafka producers. See
+    /// [`CatalogState::accepts_writes`](crate::CatalogState::accepts_writes).
     pub writable: bool,
-    /// Votes on the catalog, and leads ranges.
+    /// Leads ranges, and is preferred as a voter of the catalog. A member without this role is *drained*.
     pub coordinating: bool,
 }
 
@@ -174,7 +175,7 @@ impl Member {
         self.phase == MemberPhase::Joined && self.roles.serving && self.node.is_some()
     }
 
-    /// Whether the member may lead ranges and vote on the catalog.
+    /// Whether the member should lead ranges.
     pub fn coordinates(&self) -> bool {
         self.phase != MemberPhase::Leaving && self.roles.coordinating && self.node.is_some()
     }

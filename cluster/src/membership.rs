@@ -14,6 +14,7 @@
 //! * [`Identity`]: what peers know of this node, and the addresses of the other members.
 //! * `placement`: the desired voters and leader of each range.
 //! * `redundancy`: whether a replica may be given up.
+//! * `fault_tolerance`: what one more failure would stop.
 //! * `in_sync`: whether this member has caught up, so that a rolling restart may stop the next member.
 
 mod adoption;
@@ -25,6 +26,7 @@ mod connectivity;
 mod controller;
 mod discovery;
 mod disks;
+mod fault_tolerance;
 mod gossip;
 mod hold_down;
 mod identity;
@@ -41,6 +43,7 @@ mod service;
 mod status;
 mod steps;
 
+pub use fault_tolerance::{check_roles, ranges_at_risk};
 pub use identity::{Addresses, Identity, has_declarations};
 pub use in_sync::NotInSync;
 pub use overview::{MemberState, Overview};

@@ -129,6 +129,8 @@ metrics! {
         leaderless_partitions: Gauge,
         /// Partitions that this member leads and that have an unreachable or lagging replica.
         under_replicated_partitions: Gauge,
+        /// Ranges of the store, including the catalog, that one more failure would leave without a majority.
+        ranges_at_risk: Gauge,
         /// Bytes that the slowest follower lacks in a range led by this member.
         replication_lag_bytes: Gauge,
     }

@@ -534,10 +534,9 @@ async fn audited<T>(
     result
 }
 
-/// Checks that this member has the role `writable`.
+/// Checks that this member may accept writes with its roles.
 pub fn check_writable(broker: &Broker) -> Result<(), ErrorKind> {
-    let view = broker.catalog().view();
-    if view.member(broker.node()).is_some_and(|member| !member.roles.writable) {
+    if !broker.catalog().view().accepts_writes(broker.node()) {
         return Err(ErrorKind::NotWritable);
     }
     Ok(())

@@ -13,6 +13,7 @@ tests:
       - {series: 'tessaridb_groups_left_out{job="tessaridb", instance="a"}', values: 1x500}
       - {series: 'tessaridb_broken_links{job="tessaridb", instance="a"}', values: 2x500}
       - {series: 'tessaridb_under_replicated_partitions{job="tessaridb", instance="a"}', values: 5x500}
+      - {series: 'tessaridb_ranges_at_risk{job="tessaridb", instance="a"}', values: 1x500}
       - {series: 'tessaridb_replication_lag_bytes{job="tessaridb", instance="a"}', values: 0+10000000x500}
       - {series: 'tessaridb_backup_lag_seconds{job="tessaridb", instance="a"}', values: 0+60x500}
       - {series: 'tessaridb_backup_late{job="tessaridb", instance="a"}', values: 1x500}
@@ -59,6 +60,7 @@ tests:
           - {labels: '{alertname="TessaridbMemberRestarts"}', value: 1}
           - {labels: '{alertname="TessaridbMemberUnreachable"}', value: 1}
           - {labels: '{alertname="TessaridbMetricsLeftOut"}', value: 1}
+          - {labels: '{alertname="TessaridbNoFaultTolerance"}', value: 1}
           - {labels: '{alertname="TessaridbNoMajority"}', value: 1}
           - {labels: '{alertname="TessaridbProduceSlow"}', value: 1}
           - {labels: '{alertname="TessaridbReplicationLagGrows"}', value: 1}

@@ -6,6 +6,7 @@ mod chaos;
 #[cfg(target_os = "linux")]
 mod clocks;
 mod coordinator_changes;
+mod drain;
 mod failover;
 mod first_member;
 mod follower_reads;

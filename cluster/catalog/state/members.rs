@@ -27,6 +27,14 @@ impl CatalogState {
         self.members().find(|member| member.name.as_deref() == Some(name))
     }
 
+    /// Whether `node` accepts statements and Redis commands that change something. A load balancer keeps sending writes
+    /// to a member that is drained or leaving. Such a member forwards them, unless the whole store is read-only.
+    pub fn accepts_writes(&self, node: NodeId) -> bool {
+        self.member(node).is_none_or(|member| {
+            member.roles.writable || !member.coordinates() && self.members().any(|other| other.roles.writable)
+        })
+    }
+
     /// Whether the node was dropped, and so may never join the store again.
     pub fn is_banned(&self, node: NodeId) -> bool {
         self.banned.contains(&node)

@@ -78,9 +78,9 @@ impl Controller {
     }
 }
 
-/// The desired voters and learners of the system range. Every member gets a replica, and some of those with the role
-/// `coordinating` vote. A member that has not joined yet counts only if it is in `known`: the nodes that were contacted
-/// and belong to this store.
+/// The desired voters and learners of the system range. Every member gets a replica, and up to five vote. A drained
+/// member votes only if the catalog would otherwise survive fewer failures. A member that has not joined yet counts
+/// only if it is in `known`: the nodes that were contacted and belong to this store.
 pub fn system_goal(state: &CatalogState, known: &BTreeSet<NodeId>, seen: &ClusterView) -> Goal {
     let mut goal = Goal::default();
     let mut candidates = Vec::new();
@@ -96,22 +96,27 @@ pub fn system_goal(state: &CatalogState, known: &BTreeSet<NodeId>, seen: &Cluste
         if has {
             goal.learners.insert(node);
         }
-        if has && member.coordinates() {
+        if has && member.phase != MemberPhase::Leaving {
             let is_new = seen.replica(SYSTEM_RANGE, node).is_none_or(|replica| !replica.voter);
             let is_silent = !seen.live.contains(&node);
             candidates.push(Candidate {
                 node,
                 is_last_resort: seen.absent.contains(&node) || is_new && is_silent,
-                rank: (is_new, is_silent),
+                rank: (!member.coordinates(), is_new, is_silent),
             });
         }
     }
-    let chosen = state.choose(candidates, MAX_CATALOG_VOTERS);
+    let mut chosen = state.choose(candidates, MAX_CATALOG_VOTERS);
     // Use fewer voters if that lets the catalog survive the failure of any one rack. Leave out the worst candidates
     // until no rack has half of the voters, but keep at least three. If that does not succeed, keep all candidates.
     let mut counts = (3..=chosen.len()).rev();
     let count = counts.find(|count| state.crowded_rack(&chosen[..*count]).is_none());
-    goal.voters = chosen[..count.unwrap_or(chosen.len())].iter().copied().collect();
+    chosen.truncate(count.unwrap_or(chosen.len()));
+    // An even number of voters survives no more failures than one voter fewer.
+    if chosen.len().is_multiple_of(2) {
+        chosen.pop_if(|node| state.member(*node).is_some_and(|member| !member.coordinates()));
+    }
+    goal.voters = chosen.into_iter().collect();
     goal.learners = &goal.learners - &goal.voters;
     goal
 }

@@ -75,13 +75,13 @@ pub(super) fn successor(
     }
     let preferred = state.range(range).and_then(|row| row.leader);
     let ready = voters(replicas).filter(|node| replicas[node].ready() && is_healthier(seen, *node, me));
-    let may_lead = |node: &NodeId| state.member(*node).is_some_and(|member| member.coordinates());
-    let candidates = ready.filter(may_lead);
-    let (held_down, others): (Vec<NodeId>, _) = candidates.partition(|node| replicas[node].is_held_down);
-    let candidates = if others.is_empty() { held_down } else { others };
+    let drawbacks = |node: &NodeId| (replicas[node].is_drained, replicas[node].is_held_down);
+    let mut candidates: Vec<NodeId> = ready.collect();
+    let fewest = candidates.iter().map(drawbacks).min()?;
+    candidates.retain(|node| drawbacks(node) == fewest);
     // A member with an unhealthy disk gives up all its leaderships at once. Pick the successor by range id, so that the
     // leaderships don't all go to the same member.
-    let spread = || candidates.get(range.0 as usize % candidates.len().max(1)).copied();
+    let spread = || candidates.get(range.0 as usize % candidates.len()).copied();
     preferred.filter(|node| candidates.contains(node)).or_else(spread)
 }
 

@@ -19,7 +19,7 @@ pub enum MemberState {
     /// The member is a voter in every range that it should hold. That includes the system range, if it should vote
     /// there.
     Voting,
-    /// The member holds the catalog without a vote, because it lacks the role `coordinating`.
+    /// The member leads nothing, because it lacks the role `coordinating`. It votes wherever it should.
     Following,
     /// The member has not reported recently. If another node is at its address, the value says why that node can't
     /// replace the member.
@@ -109,6 +109,7 @@ fn member_state(state: &CatalogState, member: &Member, me: NodeId, seen: &Cluste
     };
     let catalog = seen.replica(SYSTEM_RANGE, node);
     let votes = catalog.is_some_and(|replica| replica.voter);
+    let should_vote = || is_due_to_vote(state, seen, node);
     let holds = || state.ranges().any(|row| row.voters.contains(&node));
     let catching_up = || {
         let lag = |range| seen.replica(range, node).map_or(0, |replica| replica.lag_bytes);
@@ -124,19 +125,18 @@ fn member_state(state: &CatalogState, member: &Member, me: NodeId, seen: &Cluste
         MemberState::Joining(join_error())
     } else if node != me && !seen.live.contains(&node) {
         MemberState::Unreachable(join_error())
-    } else if (!member.roles.serving && holds()) || (!member.coordinates() && (votes || seen.led(node) > 0)) {
+    } else if (!member.roles.serving && holds())
+        || (!member.coordinates() && (votes && !should_vote() || seen.led(node) > 0))
+    {
         MemberState::Draining
     } else if !seen.replicas(node).all(ReplicaReport::is_caught_up)
         || !votes_wherever_given(state, seen, member, node, wanted)
+        || member.phase != MemberPhase::Joined
+        || !votes && (catalog.is_none() || should_vote())
     {
         catching_up()
-    } else if member.phase == MemberPhase::Joined
-        && (votes || member.coordinates() && catalog.is_some() && !is_due_to_vote(state, seen, node))
-    {
-        MemberState::Voting
     } else if member.coordinates() {
-        // The member has the role `coordinating`, but does not vote on the catalog yet. Show it as catching up.
-        catching_up()
+        MemberState::Voting
     } else {
         MemberState::Following
     }

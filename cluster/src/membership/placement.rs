@@ -3,7 +3,8 @@
 //! Rules, in order of priority:
 //!
 //! 1. A range has as many voters as [`CatalogState::replicas_wanted`] says, in different racks if possible.
-//! 2. A new voter must be a live member with disk space for the range. A range is never left without voters.
+//! 2. A new voter must be a live member with disk space for the range. A range is never left without voters. A
+//!    live member that is leaving keeps its replica while the members that could replace it are down or full.
 //! 3. A silent member keeps its ranges until it has been silent for `replace_after_ms`, because it may return.
 //! 4. Members store even shares of the bytes, then of the partitions, then of the ranges.
 //! 5. A member with a `LEADS` setting leads that many ranges. The others lead even shares of the partitions, and

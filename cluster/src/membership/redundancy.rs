@@ -25,6 +25,9 @@ pub struct Replica {
     /// restarting or lags, or because its election would be slow. It is then chosen only as a last resort, when the
     /// current leader must step down and no other voter is ready.
     pub is_held_down: bool,
+    /// Whether the member lacks the role `coordinating`. It may win an election, because it may have the longest log,
+    /// but it leads only until another voter is ready.
+    pub is_drained: bool,
     /// Whether the node was dropped from the store or lost its disk, and does not respond. It will never vote again.
     pub gone: bool,
     /// Whether the member has found damaged records in this range.
@@ -156,6 +159,7 @@ pub fn replicas(
             heard: report.heard,
             is_ineligible: seen.stopping(node) || has_unfit_disk(node),
             is_held_down: false,
+            is_drained: state.member(node).is_some_and(|member| !member.coordinates()),
             gone: !report.heard && state.is_banned(node),
             has_damaged_records: own.is_some_and(|own| own.damaged_ranges.contains(&range)),
             has_damaged_data_dir: own.is_some_and(|own| own.has_damaged_data_dir),

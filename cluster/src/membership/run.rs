@@ -253,8 +253,9 @@ impl Membership {
                 return;
             }
             let ready = voters.iter().filter(|(_, replica)| replica.ready());
-            // Prefer a voter that serves clients, and then the one that leads the fewest ranges.
-            let rank = |node: &NodeId| (store.host.liveness().state(*node) != LivenessState::Up, seen.led(*node));
+            // Prefer a voter that serves clients, then one that is not drained, then the one that leads fewest ranges.
+            let is_up = |node: NodeId| store.host.liveness().state(node) == LivenessState::Up;
+            let rank = |node: &NodeId| (!is_up(*node), voters[node].is_drained, seen.led(*node));
             if let Some(to) = ready.map(|(node, _)| *node).min_by_key(rank) {
                 let member = store.peers.name_of(to);
                 match timeout(

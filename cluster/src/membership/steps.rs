@@ -94,8 +94,15 @@ pub fn next_step(me: NodeId, goal: &Goal, members: &BTreeMap<NodeId, Replica>) -
     if let Some((node, _)) = members.iter().find(idle) {
         return Some(Step::RemoveLearner(*node));
     }
-    let leader = goal.leader.filter(|leader| *leader != me && voters.contains(leader))?;
-    (ready(&leader) && !members[&leader].is_held_down).then_some(Step::Transfer(leader))
+    if goal.leader == Some(me) {
+        return None;
+    }
+    // A drained leader does not wait for the preferred leader, which may be down. The system range has none.
+    let substitutes = voters.iter().filter(|_| members[&me].is_drained);
+    let mut successors = goal.leader.iter().chain(substitutes);
+    let may_lead = |replica: &Replica| replica.voter && replica.ready() && !replica.is_held_down && !replica.is_drained;
+    let successor = successors.find(|node| members.get(*node).is_some_and(may_lead))?;
+    Some(Step::Transfer(*successor))
 }
 
 #[cfg(test)]
@@ -217,6 +224,14 @@ mod tests {
             };
             assert_eq!(next_step(me, &goal, &[(me, learner), (other, voter)].into()), expected);
         }
+    }
+
+    #[test]
+    fn a_drained_leader_hands_over_while_the_preferred_one_is_down() {
+        let mut sim = Sim::of([1, 2, 3]);
+        sim.members.insert(NodeId(2), replica(true, false, false));
+        sim.members.get_mut(&NodeId(1)).unwrap().is_drained = true;
+        assert_eq!(sim.run(&goal([1, 2, 3], 2)), [Step::Transfer(NodeId(3))]);
     }
 
     #[test]

@@ -2,13 +2,14 @@
 
 use broker::Broker;
 use cluster::catalog::CatalogState;
+use cluster::membership::ranges_at_risk;
 use cluster::raft::RangeHost;
 use cluster::routes::Table;
 use metrics::ClusterMetrics;
 use std::sync::atomic::Ordering::Relaxed;
 use storage::ids::{RangeId, SYSTEM_RANGE};
 
-/// Updates all metrics of the cluster. Cheap: it looks at ranges, not at partitions.
+/// Updates all metrics of the cluster.
 pub fn update(metrics: &ClusterMetrics, broker: &Broker, host: &RangeHost) {
     let routes = broker.routes().table();
     let led = count(metrics, &broker.catalog().view(), &routes);
@@ -63,6 +64,9 @@ fn count(metrics: &ClusterMetrics, catalog: &CatalogState, routes: &Table) -> Ve
     metrics.unreachable_members.set(members.unreachable.len() as i64);
     metrics.broken_links.set(members.broken_links.len() as i64);
     metrics.no_majority.set(members.no_majority.is_some().into());
+    metrics
+        .ranges_at_risk
+        .set(ranges_at_risk(catalog, members).len() as i64);
     metrics.ranges_led.set(led.len() as i64);
     metrics.partitions_led.set(partitions_led);
     metrics.leaderless_partitions.set(leaderless);

@@ -16,8 +16,9 @@ use auth::{AccessTarget, Action, parse_hash};
 use broker::Broker;
 use cluster::catalog::identifier::Identifier;
 use cluster::catalog::{
-    self, CatalogCommand, CatalogState, MemberCommand, PasswordHash, Requester, Role, ScopeName, UserRef,
+    self, CatalogCommand, CatalogState, MemberChange, MemberCommand, PasswordHash, Requester, Role, ScopeName, UserRef,
 };
+use cluster::membership::check_roles;
 use std::sync::Arc;
 use storage::clock::own_ms;
 use uuid::Uuid;
@@ -183,6 +184,18 @@ impl StatementPermissions<'_> {
         broker: &Broker,
         auth: &Auth,
     ) -> Result<CatalogCommand, ErrorKind> {
+        let new_roles = match &change {
+            Administration::AlterReplica {
+                name,
+                change: MemberChange::Roles(roles),
+            } => self.state.member_named(name).zip(Some(*roles)),
+            Administration::NodeRoles(roles) => self.state.member(broker.node()).zip(Some(*roles)),
+            _ => None,
+        };
+        if let Some((member, roles)) = new_roles {
+            self.may(Action::Administer, AccessTarget::Store, "the store")?;
+            check_roles(self.state, &broker.routes().members(), member, roles)?;
+        }
         Ok(match change {
             Administration::DefineReplica { if_not_exists, spec } => {
                 self.member(MemberCommand::Define { spec, if_not_exists })?

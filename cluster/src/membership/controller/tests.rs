@@ -161,7 +161,7 @@ impl Cluster {
                     voter: *voter,
                     is_caught_up: heard,
                     heard,
-                    is_ineligible: false,
+                    is_drained: self.state.member(*node).is_some_and(|member| !member.coordinates()),
                     gone: !heard && self.state.is_banned(*node),
                     ..Replica::default()
                 };
@@ -391,8 +391,17 @@ fn two_members_stay_two_if_one_is_dead() {
 }
 
 #[test]
-fn a_member_without_the_coordinating_role_leads_nothing() {
-    let mut cluster = Cluster::with(3);
+fn a_drained_member_leads_nothing_and_votes_if_the_catalog_needs_it() {
+    assert_eq!(voters_after_drain(2), [2]);
+    assert_eq!(voters_after_drain(3), [1, 2, 3]);
+    assert_eq!(voters_after_drain(4), [2, 3, 4]);
+    assert_eq!(voters_after_drain(5), [1, 2, 3, 4, 5]);
+    assert_eq!(voters_after_drain(6), [2, 3, 4, 5, 6]);
+}
+
+/// Drains member 1, checks that it leads nothing, and returns the catalog's voters.
+fn voters_after_drain(members: u128) -> Vec<u128> {
+    let mut cluster = Cluster::with(members);
     let roles = Roles {
         coordinating: false,
         ..Roles::ALL
@@ -402,12 +411,11 @@ fn a_member_without_the_coordinating_role_leads_nothing() {
         roles,
     }));
     cluster.settle();
-    assert_eq!(cluster.voters(SYSTEM_RANGE), [2, 3]);
-    assert_eq!(cluster.ranges[&SYSTEM_RANGE].1.get(&NodeId(1)), Some(&false));
-    for (range, (leader, members)) in &cluster.ranges {
+    assert!(cluster.ranges[&SYSTEM_RANGE].1.contains_key(&NodeId(1)));
+    for (range, (leader, _)) in &cluster.ranges {
         assert_ne!(*leader, NodeId(1), "range {range}");
-        assert!(members.contains_key(&NodeId(1)));
     }
+    cluster.voters(SYSTEM_RANGE)
 }
 
 #[test]

@@ -284,7 +284,14 @@ impl<'s> Layout<'s> {
                 })
             };
             let candidates = self.sites.iter().enumerate().filter_map(candidate).collect();
-            let chosen = self.state.choose(candidates, wanted[&placed.row.id]);
+            let mut chosen = self.state.choose(candidates, wanted[&placed.row.id]);
+            // A running member that gives up its replicas keeps each of them until another member can take it.
+            if !chosen.is_empty() {
+                let vacancies = wanted[&placed.row.id] - chosen.len();
+                let voters = placed.voters.iter().map(|site| &self.sites[*site]);
+                let outgoing = voters.filter(|site| site.is_live && !site.row.holds_data());
+                chosen.extend(outgoing.map(|site| site.node).take(vacancies));
+            }
             let keeps = |site: &usize| match &chosen[..] {
                 [] => placed.voters.contains(site),
                 chosen => chosen.contains(&self.sites[*site].node),

@@ -180,6 +180,17 @@ fn a_dropped_member_is_replaced_by_a_living_one() {
 }
 
 #[test]
+fn a_dropped_member_keeps_its_replicas_while_its_successor_is_down() {
+    let mut state = store(4);
+    namespace(&mut state, "n", None);
+    state.apply(member(MemberCommand::Drop { name: name(2) })).unwrap();
+    place(&mut state, &nodes([1, 2, 3]));
+    assert!(state.ranges().all(|row| row.voters.len() == 3));
+    place(&mut state, &nodes([1, 2, 3, 4]));
+    assert!(state.ranges().all(|row| !row.voters.contains(&NodeId(2))));
+}
+
+#[test]
 fn a_member_without_the_coordinating_role_keeps_replicas_only() {
     let mut state = store(3);
     namespace(&mut state, "n", None);
@@ -318,7 +329,10 @@ fn check(before: &CatalogState, after: &CatalogState, live: &BTreeSet<NodeId>) -
             prop_assert!(live.contains(new) && holders.contains(new), "a new voter lives");
         }
         if voters.iter().any(|n| holders.contains(n)) {
-            prop_assert!(voters.iter().all(|n| holders.contains(n)), "who leaves holds nothing");
+            if !voters.is_subset(&holders) {
+                prop_assert!((&holders & live).is_subset(&voters), "a leaving voter has no successor");
+                prop_assert!((&voters - &holders).is_subset(live));
+            }
             prop_assert!(voters.len() <= wanted[&row.id]);
             prop_assert!(voters.len() >= wanted[&row.id].min(takers), "as many as can be had");
         }

@@ -28,6 +28,7 @@ fn for_all_states(check: impl Fn([Replica; 3], Loss, bool) -> bool) {
                 has_damaged_records: bit(4),
                 has_damaged_data_dir: bit(5),
                 is_held_down: false,
+                is_drained: false,
                 gone: false,
             }
         });

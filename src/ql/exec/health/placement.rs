@@ -1,12 +1,24 @@
-//! Problems with the placement of replicas: racks that the store depends on, and paused reassignments.
+//! Problems with the placement of replicas: members and racks that the store depends on, and paused reassignments.
 
 use super::{Problem, WARNING, counted};
 use cluster::catalog::CatalogState;
+use cluster::membership::ranges_at_risk;
 use cluster::routes::MemberStatus;
 use std::collections::{BTreeMap, BTreeSet};
+use storage::ids::{RangeId, SYSTEM_RANGE};
 
 pub(super) fn placement_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
     let mut problems = rack_problems(state, members);
+    let at_risk = ranges_at_risk(state, members);
+    if !at_risk.is_empty() && members.no_majority.is_none() {
+        let what = format!(
+            "one more failure would leave no majority for {}",
+            contents(state, &at_risk)
+        );
+        let advice = "Do not stop another member. Start those that are down, and wait for those that are catching up. \
+                      At least three members need the role serving.";
+        problems.push(Problem::new(WARNING, "store", what, advice));
+    }
     if state.reassignments().is_paused {
         let what = "reassignments are paused, so lost replicas are not replaced".to_owned();
         problems.push(Problem::new(WARNING, "store", what, "Run ALTER STORE RESUME MOVES."));
@@ -22,28 +34,19 @@ fn rack_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
     if racks.len() < 2 {
         return Vec::new();
     }
-    // For each rack: how many partitions, and how many namespaces' coordinator ranges, would lose their quorum if that
-    // rack failed.
-    let mut crowded: BTreeMap<&str, (u32, u32)> = BTreeMap::new();
+    // For each rack: the ranges that would lose their quorum if that rack failed.
+    let mut crowded: BTreeMap<&str, Vec<RangeId>> = BTreeMap::new();
     for row in state.ranges().filter(|row| !row.is_empty()) {
         let voters = members.actual_voters(row.id, &row.voters);
         if let Some(rack) = state.crowded_rack(&voters) {
-            let (partitions, namespaces) = crowded.entry(rack).or_default();
-            *partitions += row.partitions;
-            *namespaces += row.coordinated_namespaces;
+            crowded.entry(rack).or_default().push(row.id);
         }
     }
-    let catalog = state.crowded_rack(&members.catalog_voters);
-    if let Some(rack) = catalog {
-        crowded.entry(rack).or_default();
+    if let Some(rack) = state.crowded_rack(&members.catalog_voters) {
+        crowded.entry(rack).or_default().push(SYSTEM_RANGE);
     }
-    let problem = |(rack, (partitions, namespaces)): (&str, (u32, u32))| {
-        let parts = [
-            (catalog == Some(rack)).then(|| "the catalog".to_owned()),
-            counted(partitions as usize, "partition"),
-            counted(namespaces as usize, "namespace").map(|namespaces| format!("the groups of {namespaces}")),
-        ];
-        let parts = parts.into_iter().flatten().collect::<Vec<_>>().join(", ");
+    let problem = |(rack, ranges): (&str, Vec<RangeId>)| {
+        let parts = contents(state, &ranges);
         let what = format!("a failure of rack {rack} would leave no majority for {parts}");
         let advice = "Run members in three racks or more. With three, wait for reassignments, or free disk space.";
         Problem::new(WARNING, &format!("rack {rack}"), what, advice)
@@ -56,4 +59,17 @@ fn rack_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
         Problem::new(WARNING, &format!("member {name}"), what, advice)
     }));
     problems
+}
+
+/// Describes what `ranges` hold, such as `the catalog, 6 partitions`.
+fn contents(state: &CatalogState, ranges: &[RangeId]) -> String {
+    let rows = || ranges.iter().filter_map(|range| state.range(*range));
+    let partitions = rows().map(|row| row.partitions as usize).sum();
+    let namespaces = rows().map(|row| row.coordinated_namespaces as usize).sum();
+    let parts = [
+        ranges.contains(&SYSTEM_RANGE).then(|| "the catalog".to_owned()),
+        counted(partitions, "partition"),
+        counted(namespaces, "namespace").map(|namespaces| format!("the groups of {namespaces}")),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }

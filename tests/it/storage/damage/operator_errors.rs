@@ -215,18 +215,22 @@ fn one_of_two_replicas_continues_alone_only_if_the_other_is_lost() {
 #[test]
 #[ignore = "slow"]
 fn a_recovered_store_takes_back_empty_members_and_survivors_without_a_vote() {
-    let mut cluster = Cluster::form(3);
+    // With three members, the catalog could not spare a vote.
+    let mut cluster = Cluster::form(4);
+    cluster.anywhere(&[0], "ALTER REPLICA m3 ROLES writable, coordinating");
     let assert_records = with_topic(&cluster, "FACTOR 3");
     cluster.anywhere(&[0], "ALTER REPLICA m2 ROLES serving");
     cluster.until_members("it has no vote on the catalog", &[0, 2], |info| {
         info.members[2].state == "following" && info.has_no_lag()
     });
     cluster.nodes.iter_mut().for_each(Process::kill);
-    let report = recover(&cluster.nodes[0], &["--lost", "m1"]);
+    let report = recover(&cluster.nodes[0], &["--lost", "m1,m3"]);
     let (_, incarnation) = report.trim_end().rsplit_once("--incarnation ").expect("the next step");
-    recover(&cluster.nodes[2], &["--lost", "m1", "--incarnation", incarnation]);
-    cluster.nodes[1].wipe();
-    cluster.nodes[1].remove_flags("--node-id");
+    recover(&cluster.nodes[2], &["--lost", "m1,m3", "--incarnation", incarnation]);
+    for lost in [1, 3] {
+        cluster.nodes[lost].wipe();
+        cluster.nodes[lost].remove_flags("--node-id");
+    }
     cluster.nodes.iter_mut().for_each(Process::begin);
     cluster.until_healthy(&[0, 1, 2]);
     assert_records(&cluster, 1);
