@@ -20,6 +20,8 @@ mod leader_discovery;
 #[cfg(target_os = "linux")]
 mod links;
 mod lost_disk;
+#[cfg(target_os = "linux")]
+mod lost_lookups;
 mod maintenance;
 mod opening;
 #[cfg(target_os = "linux")]

@@ -42,8 +42,8 @@ pub(super) async fn record(store: &StoreHandles, candidates: &[String], peer: &s
 /// Returns the first candidate at which this node reaches itself. The call also checks that the node's certificate is
 /// valid for that address.
 async fn find(store: &StoreHandles, candidates: &[String], peer: &str) -> Option<String> {
-    let resolved = tokio::net::lookup_host(peer).await;
-    let is_peer_local = resolved.is_ok_and(|mut all| all.all(|at| at.ip().is_loopback()));
+    let resolved = store.peers.resolve(peer).await;
+    let is_peer_local = resolved.is_ok_and(|all| all.iter().all(|at| at.ip().is_loopback()));
     let mut calls = FuturesOrdered::new();
     for at in candidates {
         if is_usable(at, is_peer_local) {

@@ -259,6 +259,11 @@ impl Peers {
         address.ok_or(PeerError::NoAddress(node))
     }
 
+    /// Looks up `host:port`.
+    pub(crate) async fn resolve(&self, address: &str) -> std::io::Result<Vec<std::net::SocketAddr>> {
+        self.inner.resolver.socket_addresses(address).await
+    }
+
     pub(crate) fn addresses(&self) -> watch::Receiver<Arc<BTreeMap<NodeId, String>>> {
         self.inner.addresses.clone()
     }

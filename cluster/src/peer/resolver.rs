@@ -4,8 +4,11 @@
 //! fails, a connection to a member uses the last known addresses. An outdated address does no harm, because TLS checks
 //! the host name, and each call names its node.
 //!
-//! A lookup can't be cancelled. So only one runs for each name, and on its own thread. On the runtime's blocking pool,
-//! abandoned lookups would take the threads that reads need, and delay the end of the process.
+//! A lookup can't be cancelled. So connections to one name share a lookup, which has its own thread. On the runtime's
+//! blocking pool, abandoned lookups would take the threads that reads need, and delay the end of the process.
+//!
+//! A single lookup may hang for half a minute while later ones succeed, for example if it began before the member's
+//! container existed. A slow lookup is therefore repeated, and the first result counts.
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -19,11 +22,15 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use storage::threads;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use tonic::codegen::Service;
 
 /// How long a lookup may run before connections use the last known addresses.
 const SLOW_LOOKUP: Duration = Duration::from_millis(50);
+/// How long a lookup may run before another one starts beside it.
+const REPEAT_AFTER: Duration = Duration::from_secs(1);
+/// The maximum number of running lookups of one name.
+const MAX_LOOKUPS: usize = 16;
 /// With this many names, those without a running lookup are forgotten. A store has far fewer members.
 const MAX_NAMES: usize = 1024;
 
@@ -43,7 +50,12 @@ struct HostState {
     addresses: Vec<SocketAddr>,
     /// Set if the last lookup has failed.
     error: Option<String>,
+    /// The number of running lookups.
+    running: usize,
+    /// When the latest lookup started. `None` if a result has arrived since then.
     running_since: Option<Instant>,
+    /// The number of results so far. A lookup is outdated if another one has delivered a result while it ran.
+    results: u64,
 }
 
 impl Default for Resolver {
@@ -84,7 +96,9 @@ impl Resolver {
         if has_fallback {
             let _ = timeout_at(started + SLOW_LOOKUP, state.changed()).await;
         } else {
-            state.changed().await.map_err(io::Error::other)?;
+            while timeout(REPEAT_AFTER, state.changed()).await.is_err() {
+                self.join_lookup(host);
+            }
         }
         let state = state.borrow();
         match &state.error {
@@ -93,39 +107,54 @@ impl Resolver {
         }
     }
 
-    /// Starts a lookup, unless one is running. Returns a state that changes when the lookup ends, and its start time.
+    /// Starts a lookup, unless a recent one is running. Returns a state that changes with the next result, and the
+    /// start time of the latest lookup.
     fn join_lookup(&self, host: &str) -> (watch::Receiver<HostState>, Instant) {
         let mut hosts = self.hosts.lock();
         if hosts.len() >= MAX_NAMES {
-            hosts.retain(|_, state| state.borrow().running_since.is_some());
+            hosts.retain(|_, state| state.borrow().running > 0);
         }
         let state = hosts.entry(host.to_owned()).or_default().clone();
         let mut receiver = state.subscribe();
-        let running_since = receiver.borrow_and_update().running_since;
-        if let Some(started) = running_since {
-            return (receiver, started);
-        }
+        let HostState {
+            running,
+            running_since,
+            results,
+            ..
+        } = *receiver.borrow_and_update();
         let started = Instant::now();
-        state.send_modify(|state| state.running_since = Some(started));
-        receiver.mark_unchanged();
+        if running >= MAX_LOOKUPS || running_since.is_some_and(|since| since.elapsed() < REPEAT_AFTER) {
+            return (receiver, running_since.unwrap_or(started));
+        }
+        state.send_if_modified(|state| {
+            state.running += 1;
+            state.running_since = Some(started);
+            false
+        });
         drop(hosts);
         let look_up = self.look_up.clone();
         let host = host.to_owned();
         let result = state.clone();
-        if let Err(error) = threads::spawn("name-lookup", move || finish(&result, look_up(&host))) {
-            finish(&state, Err(error));
+        if let Err(error) = threads::spawn("name-lookup", move || finish(&result, results, look_up(&host))) {
+            finish(&state, results, Err(error));
         }
         (receiver, started)
     }
 }
 
-fn finish(state: &watch::Sender<HostState>, found: io::Result<Vec<SocketAddr>>) {
-    state.send_modify(|state| {
+fn finish(state: &watch::Sender<HostState>, results_at_start: u64, found: io::Result<Vec<SocketAddr>>) {
+    state.send_if_modified(|state| {
+        state.running -= 1;
+        if state.results != results_at_start {
+            return false;
+        }
+        state.results += 1;
         state.running_since = None;
         state.error = found.as_ref().err().map(ToString::to_string);
         if let Ok(addresses) = found {
             state.addresses = addresses;
         }
+        true
     });
 }
 
