@@ -45,6 +45,11 @@ impl NotReadyReason {
         }
     }
 
+    /// Forgets the reason, because that wait is over.
+    pub fn clear(&self) {
+        *self.0.lock() = None;
+    }
+
     /// The reason, as `/ready` reports it.
     pub fn text(&self) -> String {
         match &*self.0.lock() {

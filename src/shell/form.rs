@@ -10,7 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// The pause between two checks of the members' states.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Why the members have not all joined the store.
 #[derive(Debug, PartialEq, Eq)]
@@ -132,7 +132,7 @@ fn check_joined(members: &[(String, String)], rows: &[Value]) -> Result<(), NotF
             )));
         }
         match (text("state"), text("why")) {
-            ("voting" | "following", _) => {}
+            ("voting" | "following", "") => {}
             (state, "") => pending.push(format!("{name} is {state}")),
             (state, why) => pending.push(format!("{name} is {state} ({why})")),
         }
@@ -159,6 +159,7 @@ mod tests {
             check("[{ name: 'a', at: 'a:1', state: 'joining', why: 'no response' }]"),
             Err(NotFormed::Waiting("a is joining (no response)".into()))
         );
+        assert!(check("[{ name: 'a', at: 'a:1', state: 'voting', why: 'the node is starting' }]").is_err());
         let elsewhere = check("[{ name: 'a', at: 'b:1', state: 'voting' }]");
         assert!(matches!(elsewhere, Err(NotFormed::Refused(_))));
         assert!(check("[{ state: 'voting' }, { name: 'a', at: 'a:1', state: 'voting' }]").is_err());

@@ -30,6 +30,8 @@ use uuid::Uuid;
 
 /// The pause after contacting a member's address, before that address is contacted again.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// The same pause after a successful step of a new member's join.
+const JOIN_DELAY: Duration = Duration::from_millis(200);
 
 /// Tracks which declared members were contacted at their addresses, and why some of them can't join. Cheap to clone;
 /// all clones share their state.
@@ -226,8 +228,9 @@ impl Adoptions {
             let store = store.clone();
             tasks::spawn("adoption", async move {
                 let join_error = this.meet(&member, former.is_some(), &at, id, &store).await.err();
+                let is_joining = former.is_none() && join_error.is_none();
                 this.note(member.broker, &at, join_error);
-                tokio::time::sleep(RETRY_DELAY).await;
+                tokio::time::sleep(if is_joining { JOIN_DELAY } else { RETRY_DELAY }).await;
                 this.known.lock().busy.remove(&member.broker);
             });
         }
@@ -278,7 +281,10 @@ impl Adoptions {
                 let adopted = store.peers.adopt(at, &greeting, id).await;
                 return adopted.map_err(|error| error.to_string());
             }
-            Finding::Bind(node) => MemberCommand::Bind { broker, node },
+            Finding::Bind(node) => {
+                self.known.lock().met.insert(node);
+                MemberCommand::Bind { broker, node }
+            }
             Finding::Unbind(node) => {
                 tracing::warn!(
                     member = name, %node, at,

@@ -68,6 +68,7 @@ pub(crate) async fn settle(
         }
         () = empty => None,
     };
+    reason.clear();
     match store {
         Some(store) => {
             tracing::info!(%store, "joining a store");
