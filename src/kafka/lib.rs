@@ -54,6 +54,7 @@ pub use handlers::acls::grant_of_acl;
 pub use listener::{BoundListener, Listener};
 #[cfg(feature = "testing")]
 pub use probe::{DecodedFrame, Filling, decode_frame, largest_frames};
+pub use redirect::redirect_time;
 pub use server::KafkaServer;
 pub use table::{Api, TABLE};
 pub use topic_configs::{adopt_settings, topic_setting};

@@ -9,7 +9,8 @@
 //!   keep asking this member for leaders.
 
 use crate::call::KafkaCall;
-use cluster::catalog::MemberPhase;
+use broker::Broker;
+use cluster::catalog::{Member, MemberPhase};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::ops::Range;
@@ -29,6 +30,31 @@ const NOTICE_TIME: Duration = Duration::from_secs(1);
 /// Maximum number of redirects that a connection remembers. At this limit, the client is not redirected again until
 /// some of them have expired.
 const MAX_NOTICES: usize = 256;
+
+/// How long a stopping member should keep serving after it has transferred its leaderships, so that its clients are
+/// redirected before the port closes. Zero if they have no other address to go to.
+///
+/// librdkafka tries to reconnect to a broker that it still takes for a leader. Each refusal quadruples its backoff, up
+/// to 10 s, which it must wait out when the leaderships return.
+pub fn redirect_time(broker: &Broker) -> Duration {
+    let state = broker.catalog().view();
+    let status = broker.routes().members();
+    let Some(me) = state.member(broker.node()).filter(|_| status.no_majority.is_none()) else {
+        return Duration::ZERO;
+    };
+    let has_other_address = |member: &Member| {
+        let named = me.reported.listeners.keys().map(|name| Some(name.as_str()));
+        named.chain([None]).any(|listener| {
+            let addresses = me.kafka_address(listener).zip(member.kafka_address(listener));
+            addresses.is_some_and(|(own, other)| own != other)
+        })
+    };
+    if state.members().any(|member| has_other_address(member)) {
+        NOTICE_PERIOD.start + NOTICE_TIME
+    } else {
+        Duration::ZERO
+    }
+}
 
 /// A kind of request that is safe to refuse: the client repeats it at the leader, and its application sees no error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -316,6 +316,9 @@ impl LocalStore {
     pub async fn stop_serving(&self, reason: Option<StopReason>, ports: Vec<Port>, end_waits: impl FnOnce()) {
         if let (Some(StopReason::Signal | StopReason::Damaged), Some(links)) = (reason, &self.links) {
             links.membership.transfer_leaderships(&links.store).await;
+            if ports.iter().any(|port| port.connections() > 0) {
+                tokio::time::sleep(kafka::redirect_time(&self.broker)).await;
+            }
         }
         end_waits();
         join_all(ports.into_iter().map(Port::stop)).await;

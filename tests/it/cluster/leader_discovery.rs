@@ -1,10 +1,11 @@
-//! What Metadata responses say while a member ends or starts.
+//! How clients learn of leaders while a member ends or starts.
 
-use crate::support::requests::{elect_preferred_leaders, text, topic_name};
+use crate::support::requests::{elect_preferred_leaders, fetch_one, text, topic_name};
 use harness::cluster::{Cluster, node_id};
 use harness::process::Process;
 use harness::wait::until;
 use harness::wire::Wire;
+use kafka_protocol::ResponseError::NotLeaderOrFollower;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse, MetadataRequest, MetadataResponse};
 use std::net::TcpStream;
@@ -95,4 +96,23 @@ fn a_restarted_member_is_neither_listed_nor_given_leaderships_before_its_port_is
         &cluster.topic("t"),
         |reported| Cluster::leaders(reported) == vec![node_id(remaining); 3],
     );
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_stopping_member_redirects_its_clients_before_it_closes_their_connections() {
+    let mut cluster = form();
+    elect_preferred_leaders(&cluster.nodes[0]);
+    let leader = cluster.leading_members("t")[0];
+    let leader = &mut cluster.nodes[leader];
+    let mut wire = connect_as("librdkafka", leader);
+    let old = listed(&metadata(&mut wire), leader).expect("a listed leader");
+    leader.signal(libc::SIGTERM);
+    until("the leadership moves", || {
+        ![old, -1].contains(&metadata(&mut wire).topics[0].partitions[0].leader_id.0)
+    });
+    until("the client is redirected", || {
+        fetch_one(&mut wire, "shop.orders.t", 0).error_code == NotLeaderOrFollower.code()
+    });
+    assert!(leader.ended().success());
 }
