@@ -372,6 +372,11 @@ impl Wal {
         self.shared.timer.is_slow()
     }
 
+    /// See [`WriteTimer::note_running`].
+    pub fn note_running(&self, next: Option<Duration>) {
+        self.shared.timer.note_running(next);
+    }
+
     /// See [`WriteTimer::latency`].
     pub fn write_latency(&self) -> Duration {
         self.shared.timer.latency()

@@ -380,6 +380,8 @@ impl Membership {
             let system = store.host.range(SYSTEM_RANGE);
             let has_peers = system.is_none_or(|range| range.members().iter().any(|node| *node != self.me()));
             self.inner.clock.set_has_peers(has_peers);
+            // Among several members, a round follows at every second tick at the latest.
+            store.host.note_running((!is_alone).then_some(2 * REPORT_INTERVAL));
             if is_alone {
                 self.inner.clock.trust_own_clock();
                 for range in store.host.running_ranges() {

@@ -43,6 +43,13 @@ impl RangeHost {
         self.inner.log.wal.is_slow() || timers.lock().iter().any(|timer| timer.is_slow())
     }
 
+    /// Keeps a pause of the process from counting as a slow write. See [`WriteTimer::note_running`].
+    pub(crate) fn note_running(&self, next: Option<Duration>) {
+        self.inner.log.wal.note_running(next);
+        let timers = self.inner.write_timers.lock();
+        timers.iter().for_each(|timer| timer.note_running(next));
+    }
+
     /// The [write latency](WriteTimer::latency) of this node's slowest disk.
     pub(crate) fn write_latency(&self) -> Duration {
         let of_wal = self.inner.log.wal.write_latency();

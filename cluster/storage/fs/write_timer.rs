@@ -36,6 +36,8 @@ struct Timing {
     previous: Duration,
     /// When the last write ended, and the write latency at that time.
     latency: Option<(Instant, Duration)>,
+    /// From this time on, the process counts as paused. See [`WriteTimer::note_running`].
+    paused_from: Option<Instant>,
 }
 
 impl WriteTimer {
@@ -47,6 +49,12 @@ impl WriteTimer {
     /// Ends the timing of the write in progress, which wrote about `bytes` bytes.
     pub fn end(&self, bytes: u64) {
         self.0.lock().end(Instant::now(), bytes);
+    }
+
+    /// Notes that the process runs, and that the next call follows within `next`. If that call is late, the whole
+    /// process has paused, and the delay does not count against the disk. With `None`, all time counts.
+    pub fn note_running(&self, next: Option<Duration>) {
+        self.0.lock().note_running(Instant::now(), next);
     }
 
     /// Whether the disk hangs, or was slow a moment ago. Never waits for the disk.
@@ -64,9 +72,20 @@ impl WriteTimer {
 }
 
 impl Timing {
+    fn note_running(&mut self, now: Instant, next: Option<Duration>) {
+        self.begun = self.elapsed(now).and_then(|elapsed| now.checked_sub(elapsed));
+        self.paused_from = next.map(|next| now + next);
+    }
+
+    /// How long the write in progress has taken, without the pauses of the process.
+    fn elapsed(&self, now: Instant) -> Option<Duration> {
+        let until = self.paused_from.map_or(now, |paused| paused.min(now));
+        Some(until.saturating_duration_since(self.begun?))
+    }
+
     fn end(&mut self, now: Instant, bytes: u64) {
-        let Some(begun) = self.begun.take() else { return };
-        let took = now.saturating_duration_since(begun);
+        let Some(took) = self.elapsed(now) else { return };
+        self.begun = None;
         let delay = took.saturating_sub(Duration::from_secs_f64(bytes as f64 / MIN_BYTES_PER_SECOND));
         self.latency = Some((now, self.latency_with(now, delay)));
         self.previous = delay;
@@ -81,7 +100,7 @@ impl Timing {
     }
 
     fn latency(&self, now: Instant) -> Duration {
-        self.latency_with(now, now.saturating_duration_since(self.begun.unwrap_or(now)))
+        self.latency_with(now, self.elapsed(now).unwrap_or_default())
     }
 
     /// The write latency if the latest write has taken `delay`.
@@ -95,8 +114,7 @@ impl Timing {
 
     fn is_slow(&self, now: Instant) -> bool {
         let since = |then| now.saturating_duration_since(then);
-        self.begun.is_some_and(|begun| since(begun) >= SLOW_RUN)
-            || self.slow_at.is_some_and(|at| since(at) < SLOW_PERIOD)
+        self.elapsed(now) >= Some(SLOW_RUN) || self.slow_at.is_some_and(|at| since(at) < SLOW_PERIOD)
     }
 }
 
@@ -135,6 +153,19 @@ mod tests {
         assert_eq!(timing.latency(now + HALF_LIFE).as_millis(), 250);
         timing.begun = Some(now);
         assert_eq!(timing.latency(now + SLOW_RUN).as_secs(), 3);
+    }
+
+    #[test]
+    fn a_pause_of_the_process_makes_no_disk_slow() {
+        let second = Duration::from_secs(1);
+        let (mut timing, now) = after(&[(1, 100)]);
+        timing.note_running(now, Some(second));
+        timing.begun = Some(now);
+        for seconds in 12..15 {
+            assert!(!timing.is_slow(now + seconds * second));
+            timing.note_running(now + seconds * second, Some(second));
+        }
+        assert!(timing.is_slow(now + 15 * second), "the write still hangs");
     }
 
     #[test]
