@@ -229,19 +229,20 @@ impl Adoptions {
             tasks::spawn("adoption", async move {
                 let join_error = this.meet(&member, former.is_some(), &at, id, &store).await.err();
                 let is_joining = former.is_none() && join_error.is_none();
-                this.note(member.broker, &at, join_error);
+                this.note(&member, &at, join_error);
                 tokio::time::sleep(if is_joining { JOIN_DELAY } else { RETRY_DELAY }).await;
                 this.known.lock().busy.remove(&member.broker);
             });
         }
     }
 
-    fn note(&self, broker: BrokerId, at: &str, join_error: Option<String>) {
+    fn note(&self, member: &Member, at: &str, join_error: Option<String>) {
+        let broker = member.broker;
         let join_errors = &mut self.known.lock().join_errors;
         let before = join_errors.remove(&broker);
         if let Some(why) = join_error {
             if before.as_ref() != Some(&why) {
-                tracing::warn!(%broker, at, why, "a member cannot join");
+                tracing::warn!(member = member.name.as_deref(), at, why, "a member cannot join");
             }
             join_errors.insert(broker, why);
         }
@@ -260,6 +261,10 @@ impl Adoptions {
             Err(_) if was_member => return Ok(()),
             Err(error) => return Err(error.to_string()),
         };
+        // A member that restarts checks its data directory first. It does not need to join.
+        if was_member && member.node == Some(greeting.node) && matches!(greeting.data_dir, DataDirState::Unchecked) {
+            return Ok(());
+        }
         let broker = member.broker;
         let state = store.catalog.view();
         let may_replace = |node, loss| redundancy::check_node(&state, &self.gossip.seen(), node, loss);
