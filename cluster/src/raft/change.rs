@@ -177,6 +177,11 @@ impl RangeHost {
         if !receives_entry(&local, to, progress.last).await {
             return Err(ChangeError::Behind(to));
         }
+        // The target would refuse a second transfer, and this node would then resign during the first one's election.
+        if let Some(running) = local.transfer_end() {
+            running.cancelled().await;
+            return Err(ChangeError::Busy);
+        }
         let _transfer = local.begin_transfer().await;
         // The term rose while this node waited for its pending commands, so an unrelated election has taken place. Give
         // up. Otherwise that election would be mistaken for the result of this transfer.
