@@ -58,14 +58,14 @@ fn send<Q: Request + 'static>(mut wire: Wire, request: &Q, code: fn(Q::Response)
 }
 
 /// Sends the records `numbers`, all but the last with acks=0, and one request of several other kinds.
-fn send_all(node: &Process, numbers: Range<u64>) -> Vec<Check> {
+fn send_all(node: &Process, numbers: Range<u64>, timeout_ms: i32) -> Vec<Check> {
     let connect = || Wire::connect(node.kafka);
     let last = numbers.end - 1;
     let mut producer = connect();
     for number in numbers.start..last {
         producer.send(ApiKey::Produce, 9, &client::append_request(number).with_acks(0));
     }
-    let produce = client::append_request(last).with_timeout_ms(10_000);
+    let produce = client::append_request(last).with_timeout_ms(timeout_ms);
     let fetch = fetch_request(vec![fetch_topic(TOPIC, vec![fetch_partition(0, 0, 1 << 20)])]);
     let end = ListOffsetsTopic::default()
         .with_name(topic_name(TOPIC))
@@ -103,10 +103,14 @@ fn join_request(group: &str) -> JoinGroupRequest {
 }
 
 /// Asserts that the pauses cause no error, no closed connection and no election, and lose or reorder no record.
-fn assert_only_delays(cluster: &Cluster, pauses: &[(&[usize], u64)]) {
+fn assert_only_delays(cluster: &Cluster, timeout_ms: i32, pauses: &[(&[usize], u64)]) {
     let mut wires = ALL.map(|member| Wire::connect(cluster.nodes[member].kafka));
     let leaders = led(&mut wires[0], TOPIC);
     for (round, &(members, ms)) in pauses.iter().enumerate() {
+        if round > 0 {
+            // Two pauses count as one unless the leases are renewed twice between them.
+            sleep(Duration::from_secs(2));
+        }
         println!("members {members:?} pause for {ms} ms");
         let numbers = |member: usize| {
             let first = (1 + round * ALL.len() + member) as u64 * RECORDS;
@@ -117,7 +121,7 @@ fn assert_only_delays(cluster: &Cluster, pauses: &[(&[usize], u64)]) {
                 ALL.map(|member| {
                     let node = &cluster.nodes[member];
                     scope.spawn(move || node.script("USE NAMESPACE shop DATABASE orders; CREATE other = { id: 1 }"));
-                    send_all(node, numbers(member))
+                    send_all(node, numbers(member), timeout_ms)
                 })
             });
             checks.into_iter().flatten().for_each(|check| check());
@@ -137,7 +141,11 @@ fn a_pause_of_one_or_all_members_only_delays_clients() {
     let cluster = form(&[]);
     let leader = cluster.leading_members("late")[0];
     let follower = (leader + 1) % 3;
-    assert_only_delays(&cluster, &[(&[follower], 1500), (&[leader], 3000), (&ALL, 3000)]);
+    assert_only_delays(
+        &cluster,
+        10_000,
+        &[(&[follower], 1500), (&[leader], 3000), (&ALL, 3000)],
+    );
 }
 
 #[test]
@@ -146,7 +154,7 @@ fn a_long_lease_allows_a_long_pause_of_both_followers_or_the_leader() {
     let cluster = form(&["--lease-ms", "10000"]);
     let leader = cluster.leading_members("late")[0];
     let followers = [(leader + 1) % 3, (leader + 2) % 3];
-    assert_only_delays(&cluster, &[(&followers, 5000), (&[leader], 6000)]);
+    assert_only_delays(&cluster, 30_000, &[(&followers, 5000), (&[leader], 6000)]);
 }
 
 /// The pause is longer than the session, so the session's deadline passes while a heartbeat is waiting.
