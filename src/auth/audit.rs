@@ -12,6 +12,19 @@ const MAX_REFUSALS_PER_SECOND: u32 = 100;
 /// Maximum number of characters in the description of a change or of a denied request.
 const MAX_CHARACTERS: usize = 4096;
 
+/// Too many changes wait to be written to standard error.
+#[derive(Debug, thiserror::Error)]
+#[error("the audit log is full, because the node's standard error is not being read")]
+pub struct AuditLogFull;
+
+/// Call this before each audited change of a client. The log queues every change, so only this check bounds its memory.
+///
+/// # Errors
+/// The log is too far behind. Refuse the change with a retriable error.
+pub fn check_audit_capacity() -> Result<(), AuditLogFull> {
+    log_queue::has_audit_capacity().then_some(()).ok_or(AuditLogFull)
+}
+
 /// Writes the audit log.
 #[derive(Default)]
 pub struct Audit {
@@ -93,7 +106,7 @@ fn outcome<T, E>(result: &Result<T, E>, is_unknown: impl FnOnce(&E) -> bool) -> 
     }
 }
 
-/// Whether a log event comes from an [`AuditEntry`]. A log that falls behind keeps these events longest, so that a
+/// Whether a log event comes from an [`AuditEntry`]. A log that falls behind keeps all these events, so that a
 /// client can't hide a change behind a flood of authentications or denied requests.
 pub fn is_audited_change(event: &tracing::Metadata<'_>) -> bool {
     let has = |name: &str| event.fields().field(name).is_some();
@@ -137,6 +150,7 @@ impl Audit {
     }
 
     /// Begins the entry for a change that is about to be proposed. `what` describes the change, without passwords.
+    /// The change may run only if [`check_audit_capacity`] allows it.
     pub fn begin(&self, subject: &Subject, origin: Origin, what: String) -> AuditEntry {
         AuditEntry {
             subject: subject.clone(),

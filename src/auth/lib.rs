@@ -27,7 +27,7 @@ pub mod topic_names;
 mod verified;
 
 pub use access::{AccessTarget, Action, NotAuthenticated, Permissions, permissions_of};
-pub use audit::{Audit, AuditEntry, is_audited_change};
+pub use audit::{Audit, AuditEntry, AuditLogFull, check_audit_capacity, is_audited_change};
 pub use authentication::{Auth, AuthConfig, AuthenticationError, FirstUserError, WallClock};
 pub use password::{HashError, InvalidHash, MAX_PASSWORD, parse_hash};
 pub use principal::{Caller, Origin, Principal, Subject, Surface};

@@ -19,6 +19,13 @@ impl<const CAPACITY: usize> RepeatFilter<CAPACITY> {
         }
         seen.insert(hash)
     }
+
+    /// Forgets an event that could not be logged, so that its retry counts as new.
+    pub fn forget(&self, event: impl Hash) {
+        let mut seen = self.0.lock();
+        let hash = seen.hasher().hash_one(event);
+        seen.remove(&hash);
+    }
 }
 
 #[cfg(test)]

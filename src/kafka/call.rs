@@ -273,6 +273,7 @@ impl KafkaCall {
         what: String,
         change: impl Future<Output = Result<T, E>>,
     ) -> Result<T, AdminError> {
+        auth::check_audit_capacity()?;
         let entry = self.begin_audit(what);
         let result = change.await.map_err(Into::into);
         entry.finish(&result, AdminError::is_unknown);

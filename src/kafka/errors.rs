@@ -64,6 +64,12 @@ impl From<ResponseError> for AdminError {
     }
 }
 
+impl From<auth::AuditLogFull> for AdminError {
+    fn from(error: auth::AuditLogFull) -> Self {
+        Self::new(ResponseError::RequestTimedOut, error.to_string())
+    }
+}
+
 impl From<CatalogFailure> for AdminError {
     fn from(error: CatalogFailure) -> Self {
         Self::new(catalog(&error), error.to_string())

@@ -107,6 +107,10 @@ pub(super) async fn create_missing(call: &KafkaCall, mut names: BTreeSet<&TopicN
     if created.is_empty() {
         return not_created;
     }
+    if let Err(full) = auth::check_audit_capacity() {
+        log(call, created[0], &full.to_string());
+        return not_created;
+    }
     let command = Box::new(CatalogCommand::Batch(commands));
     let declared = call
         .broker()

@@ -50,6 +50,11 @@ pub fn dropped_lines() -> u64 {
     QUEUE.get().map_or(0, |queue| queue.dropped())
 }
 
+/// Whether work may begin that logs an event which [`LogOutput::is_important`] selects.
+pub fn has_audit_capacity() -> bool {
+    QUEUE.get().is_none_or(|queue| queue.has_audit_capacity())
+}
+
 /// Logs why the process exits. The text is queued even if the queue is full.
 pub fn write_last(text: &str) {
     submit(format!("{text}\n"), Priority::Required);
@@ -83,7 +88,7 @@ pub fn single_line(text: &str) -> String {
 
 /// The output of a `tracing` subscriber. It writes each event as a single line.
 pub struct LogOutput {
-    /// Selects the events that may use the queue's reserve, as errors do.
+    /// Selects the events that are always queued. Their source must bound them with [`has_audit_capacity`].
     pub is_important: fn(&Metadata<'_>) -> bool,
 }
 
@@ -97,7 +102,9 @@ impl MakeWriter<'_> for LogOutput {
     fn make_writer_for(&self, event: &Metadata<'_>) -> EventWriter {
         EventWriter(if event.target() == module_path!() {
             Priority::Required
-        } else if *event.level() == Level::ERROR || (self.is_important)(event) {
+        } else if (self.is_important)(event) {
+            Priority::Audit
+        } else if *event.level() == Level::ERROR {
             Priority::Important
         } else {
             Priority::Ordinary

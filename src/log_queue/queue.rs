@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 
 /// The time between two reports of dropped lines, while the output stays behind.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+/// The size of the queued audit lines from which no new change may begin.
+const MAX_AUDIT_BYTES: usize = 4 << 20;
 
 /// Decides which lines are dropped first. It does not change the order of the lines.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -14,6 +16,8 @@ pub(crate) enum Priority {
     Ordinary,
     /// May use a reserve, which a flood of ordinary lines can't fill.
     Important,
+    /// Always queued, and takes no room from other lines. The source asks [`LogQueue::has_audit_capacity`] beforehand.
+    Audit,
     /// Always queued: the reason for an exit, or a report of dropped lines, which takes the place of a written line.
     Required,
 }
@@ -24,7 +28,7 @@ impl Priority {
         match self {
             Self::Ordinary => 1 << 20,
             Self::Important => 8 << 20,
-            Self::Required => usize::MAX,
+            Self::Audit | Self::Required => usize::MAX,
         }
     }
 }
@@ -41,6 +45,8 @@ pub(crate) struct LogQueue {
 struct QueuedLines {
     lines: VecDeque<(Box<str>, Priority)>,
     bytes: usize,
+    /// The part of `bytes` that has [`Priority::Audit`].
+    audit_bytes: usize,
     is_writing: bool,
     dropped: u64,
     /// The value of `dropped` at the last report.
@@ -57,13 +63,20 @@ impl QueuedLines {
 impl LogQueue {
     pub fn push(&self, line: Box<str>, priority: Priority) {
         let mut state = self.state.lock();
-        if state.bytes + line.len() > priority.max_bytes() {
+        if state.bytes - state.audit_bytes + line.len() > priority.max_bytes() {
             state.dropped += 1;
             return;
         }
         state.bytes += line.len();
+        if priority == Priority::Audit {
+            state.audit_bytes += line.len();
+        }
         state.lines.push_back((line, priority));
         self.queued.notify_one();
+    }
+
+    pub fn has_audit_capacity(&self) -> bool {
+        self.state.lock().audit_bytes < MAX_AUDIT_BYTES
     }
 
     pub fn dropped(&self) -> u64 {
@@ -73,13 +86,16 @@ impl LogQueue {
     /// Waits for a line, and writes it. `report` gets the number of newly dropped lines, and may push a line.
     pub fn write_next(&self, output: &mut impl Write, report: impl FnOnce(u64)) {
         let mut state = self.state.lock();
-        let line = loop {
+        let (line, priority) = loop {
             match state.lines.pop_front() {
-                Some((line, _)) => break line,
+                Some(next) => break next,
                 None => self.queued.wait(&mut state),
             }
         };
         state.bytes -= line.len();
+        if priority == Priority::Audit {
+            state.audit_bytes -= line.len();
+        }
         state.is_writing = true;
         if MutexGuard::unlocked(&mut state, || output.write_all(line.as_bytes())).is_err() {
             // Report nothing now. The report would fail too, and cause the next one.
@@ -127,6 +143,17 @@ mod tests {
             });
         }
         String::from_utf8(output).unwrap()
+    }
+
+    #[test]
+    fn audit_lines_are_never_dropped_and_displace_no_error() {
+        let queue = LogQueue::default();
+        queue.push(" ".repeat(8 << 20).into(), Priority::Audit);
+        assert!(!queue.has_audit_capacity());
+        queue.push("change;".into(), Priority::Audit);
+        queue.push("error;".into(), Priority::Important);
+        assert_eq!(&drain(&queue)[8 << 20..], "change;error;");
+        assert!(queue.has_audit_capacity());
     }
 
     #[test]

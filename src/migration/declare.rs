@@ -170,6 +170,7 @@ impl MigrationService {
             return Ok(());
         }
         let command = CatalogCommand::Batch(commands).on_behalf_of(Some(self.requester(caller)?));
+        auth::check_audit_capacity().map_err(unavailable)?;
         let begin = |line| self.auth.audit().begin(&caller.subject, caller.origin, line);
         let entries: Vec<_> = audit_lines.into_iter().map(begin).collect();
         let result = self.broker.declarations.declare(command).boxed().await;

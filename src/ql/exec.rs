@@ -522,12 +522,21 @@ impl ScriptSession {
     }
 }
 
-/// Awaits a change, and finishes its audit log entries with the result.
+/// Awaits a change, and finishes its audit log entries with the result. Refuses it if the audit log is full.
 async fn audited<T>(
     entries: impl IntoIterator<Item = AuditEntry>,
     change: BoxFuture<'_, Result<T, ErrorKind>>,
 ) -> Result<T, ErrorKind> {
-    let result = change.await;
+    let entries: Vec<AuditEntry> = entries.into_iter().collect();
+    let capacity = if entries.is_empty() {
+        Ok(())
+    } else {
+        auth::check_audit_capacity()
+    };
+    let result = match capacity {
+        Ok(()) => change.await,
+        Err(full) => Err(ErrorKind::Retry(full.to_string())),
+    };
     for entry in entries {
         entry.finish(&result, |error| matches!(error, ErrorKind::OutcomeUnknown(_)));
     }

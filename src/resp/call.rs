@@ -131,9 +131,10 @@ impl RespPeer {
         *self.reservation.lock() = self.shared.new_reservation(&self.subject(), self.remote);
     }
 
-    /// Begins an audit log entry for a change.
-    pub fn begin_audit(&self, what: String) -> AuditEntry {
-        self.shared.auth.audit().begin(&self.subject(), self.origin(), what)
+    /// Begins an audit log entry for a change. Fails if the audit log is full.
+    pub fn begin_audit(&self, what: String) -> Result<AuditEntry, RespError> {
+        auth::check_audit_capacity().map_err(RespError::try_again)?;
+        Ok(self.shared.auth.audit().begin(&self.subject(), self.origin(), what))
     }
 
     pub fn origin(&self) -> Origin {

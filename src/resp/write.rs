@@ -112,7 +112,11 @@ async fn prepare(call: &RespCall<'_>, command: &Command) -> Result<Option<Prepar
     let stream = StreamPartition { topic, index };
     let audit = trim
         .filter(|trim| peer.logged.is_new((stream.partition(), trim.max_length())))
-        .map(|trim| peer.begin_audit(audit_line("xadd", &stream, &trim)));
+        .map(|trim| {
+            peer.begin_audit(audit_line("xadd", &stream, &trim))
+                .inspect_err(|_| peer.logged.forget((stream.partition(), trim.max_length())))
+        })
+        .transpose()?;
     Ok(Some(PreparedEntry {
         stream,
         batch,
@@ -250,7 +254,7 @@ pub(crate) async fn xtrim(call: &RespCall<'_>, command: &Command) -> Result<Repl
         return Ok(Reply::Int(0));
     };
     let deleter = &call.shared.broker.deleter;
-    let entry = call.peer.begin_audit(audit_line("xtrim", &stream, &trim));
+    let entry = call.peer.begin_audit(audit_line("xtrim", &stream, &trim))?;
     let deleted = deleter.delete_below(stream.partition(), to).await;
     entry.finish(&deleted, |error| {
         matches!(error, DeleteError::Propose(ProposeError::Unknown(_)))

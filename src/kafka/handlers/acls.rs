@@ -233,6 +233,7 @@ async fn declare(
     if changes.is_empty() {
         return Ok(());
     }
+    auth::check_audit_capacity()?;
     let (entries, commands): (Vec<_>, _) = changes
         .into_iter()
         .map(|(line, command)| (call.begin_audit(line), command))

@@ -50,7 +50,7 @@ async fn create_consumer(group: &StreamGroup<'_>, command: &Command) -> Result<R
 async fn delete_consumer(group: &StreamGroup<'_>, command: &Command) -> Result<Reply, RespError> {
     group.check_may_move(command.argument(2))?;
     let worker = consumer(command.argument(4))?;
-    let entry = group.call.peer.begin_audit(audit_line(command, &group.stream));
+    let entry = group.call.peer.begin_audit(audit_line(command, &group.stream))?;
     let removed = group
         .retry(|| group.queues().remove_worker(&worker, group.target()))
         .await;
@@ -205,7 +205,7 @@ async fn set_id(group: &StreamGroup<'_>, command: &Command) -> Result<Reply, Res
     let call = group.call;
     group.check_may_move(command.argument(2))?;
     let (to, cursor) = GroupStart::parse(command)?.resolve(call, &group.stream).await?;
-    let entry = call.peer.begin_audit(audit_line(command, &group.stream));
+    let entry = call.peer.begin_audit(audit_line(command, &group.stream))?;
     let reset = Reset {
         to,
         cursor: Some(cursor),

@@ -146,7 +146,7 @@ pub(crate) async fn xclaim(call: &RespCall<'_>, command: &Command) -> Result<Rep
             group.stream.index,
             shown(command.argument(2)),
             claim.ids.len()
-        )));
+        ))?);
     }
     let claimed = group.claim(&worker, claim).await;
     if let Some(audit) = audit {

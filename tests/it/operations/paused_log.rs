@@ -18,6 +18,17 @@ fn start(arguments: &[&str]) -> (Process, FullPipe) {
     (node, pipe)
 }
 
+fn post(node: &Process, script: &str) -> Option<(u16, String)> {
+    let headers = format!(
+        "Host: localhost\r\nContent-Length: {}\r\nConnection: close",
+        script.len()
+    );
+    http(
+        node.http,
+        &format!("POST /script HTTP/1.1\r\n{headers}\r\n\r\n{script}"),
+    )
+}
+
 fn dropped_lines(node: &Process) -> u64 {
     let basic = BASE64_STANDARD.encode(format!("owner:{PASSWORD}"));
     let headers = format!("Host: localhost\r\nAuthorization: Basic {basic}\r\nConnection: close");
@@ -52,4 +63,40 @@ fn no_request_waits_for_the_log_and_a_flood_hides_no_change() {
 fn a_node_stops_although_its_log_is_not_read() {
     let (mut node, _pipe) = start(&[]);
     assert!(node.terminate().success());
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_change_is_refused_while_the_audit_log_is_full() {
+    let (node, mut pipe) = start(&[]);
+    node.script(
+        "DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders; USE DATABASE orders; DEFINE TOPIC t",
+    );
+    let name = "n".repeat(60);
+    let flood = format!(
+        "BEGIN; {} COMMIT",
+        format!("DEFINE NAMESPACE IF NOT EXISTS {name};").repeat(200)
+    );
+    until("changes are refused", || {
+        (0..20).any(|_| {
+            let (status, body) = post(&node, &flood).expect("a response");
+            assert!(status == 200 || body.contains("the audit log is full"), "{body}");
+            status != 200
+        })
+    });
+    let mut wire = Wire::connect(node.resp);
+    // The retry must not pass as a repeat of a logged trim.
+    for _ in 0..2 {
+        let reply = wire.run("XADD shop.orders.t MAXLEN 0 * n 1");
+        assert!(reply.contains("TRYAGAIN"), "{reply}");
+    }
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            pipe.read_until("DEFINE NAMESPACE later");
+        });
+        until("changes are accepted", || {
+            let response = post(&node, "DEFINE NAMESPACE later");
+            response.is_some_and(|(status, _)| status == 200)
+        });
+    });
 }

@@ -130,10 +130,16 @@ pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest
             let is_reset = generation < 0
                 && (call.shared.committers.is_new((&address.name, call.peer.remote))
                     || call.shared.groups.is_reset(address, &commits));
+            let is_refused = is_reset && auth::check_audit_capacity().is_err();
             let topics = || topic_list(&state, commits.iter().map(|commit| commit.partition));
-            let entry =
-                is_reset.then(|| call.begin_audit(format_args!("{} in {}, without a member", address.name, topics())));
-            let outcome = call.shared.groups.commit(address, &claim, commits).await;
+            let entry = (is_reset && !is_refused)
+                .then(|| call.begin_audit(format_args!("{} in {}, without a member", address.name, topics())));
+            let outcome = if is_refused {
+                call.shared.committers.forget((&address.name, call.peer.remote));
+                Err(GroupError::CoordinatorNotAvailable)
+            } else {
+                call.shared.groups.commit(address, &claim, commits).await
+            };
             if let Some(entry) = entry {
                 entry.finish(&outcome, |error| *error == GroupError::CoordinatorNotAvailable);
             }
