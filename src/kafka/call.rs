@@ -179,6 +179,8 @@ pub(crate) struct KafkaCall {
     pub api: &'static Api,
     pub version: i16,
     pub correlation: i32,
+    /// When this node had read the request.
+    pub arrived: tokio::time::Instant,
     pub client_id: Option<StrBytes>,
     /// How long the connection reads nothing after this request, because of a quota.
     pub throttle: Duration,

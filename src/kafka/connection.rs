@@ -260,6 +260,7 @@ fn decode_header(
     let bare_token = peer.authentication.awaits_token();
     let request = |api, version, correlation, client_id, body, hold| {
         let call = KafkaCall {
+            arrived: tokio::time::Instant::now(),
             shared: shared.clone(),
             peer: peer.clone(),
             subject: Subject::Anonymous,

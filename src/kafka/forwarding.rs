@@ -254,6 +254,7 @@ fn accept(shared: Arc<KafkaContext>, request: KafkaRequest) -> Option<(KafkaCall
     let local = request.local.parse().ok()?;
     let subject = user.map_or(Subject::Anonymous, Subject::User);
     let call = KafkaCall {
+        arrived: tokio::time::Instant::now(),
         peer: Arc::new(KafkaPeer::new(remote, local, None)),
         reservation: shared.new_reservation(&subject, remote),
         shared,

@@ -75,18 +75,22 @@ pub(crate) async fn submit(
     let state = call.view();
     let mut response = ProduceResponse::default().with_throttle_time_ms(throttle::millis(call.throttle));
     let received = resolve(&call, &state, request, &mut response);
-    let wait = proposal_wait(timeout, fence_time(&call, &received));
+    let is_local = leads_all(&call, &received);
     barrier::after(&call).await?;
     let validated = validate(&call, received).await;
     let (batches, submitted) = admit(&call, &state, acks, validated, &mut response).await;
     let begun = Instant::now();
-    let deadline = begun + wait;
+    // The producer's timeout has run since the arrival. A request that has spent it behind earlier ones still gets a
+    // moment, so that a busy connection makes progress. Local batches need this too, because leadership may move.
+    let wait = proposal_wait(timeout, call.broker().timing().ticket_validity());
+    let renewed_until = (call.arrived + wait).max(begun + MIN_WAIT);
+    let deadline = if is_local { begun + timeout } else { renewed_until };
     // Submit the batches, which returns a future for their results. `pending` is `None` if there are no batches, or if
     // they could not be submitted before the deadline.
     let pending = if batches.is_empty() {
         None
     } else {
-        let appended = renew_tickets_until(deadline, call.broker().appender.append(batches));
+        let appended = renew_tickets_until(renewed_until, call.broker().appender.append(batches));
         timeout_at(deadline, appended).await.ok()
     };
     let completion = async move {
@@ -108,17 +112,11 @@ pub(crate) async fn submit(
     Ok(completion.boxed())
 }
 
-/// The longest time that it takes to revoke forwarded batches, so that their leaders are certain to refuse them. If the
-/// produce times out, its response must wait for that revocation. Zero if this member leads the partitions of all
-/// `batches`, and so forwards nothing.
-fn fence_time(call: &KafkaCall, batches: &[ReceivedBatch]) -> Duration {
+/// Whether this member leads the partitions of all `batches` now.
+fn leads_all(call: &KafkaCall, batches: &[ReceivedBatch]) -> bool {
     let ranges = &call.broker().ranges;
     let mut targets = batches.iter().map(|batch| &batch.target);
-    if targets.all(|target| ranges.led_term(&target.topic, target.partition.index).is_some()) {
-        Duration::ZERO
-    } else {
-        call.broker().timing().ticket_validity()
-    }
+    targets.all(|target| ranges.led_term(&target.topic, target.partition.index).is_some())
 }
 
 /// How long a batch may take to be proposed by its leader. A batch that was proposed has all of `timeout` to commit.

@@ -20,6 +20,7 @@ const TOPIC: &str = "shop.orders.orders";
 fn anonymous_call(server: &KafkaServer, key: ApiKey) -> KafkaCall {
     let address = server.port.local_addr();
     KafkaCall {
+        arrived: tokio::time::Instant::now(),
         shared: server.shared.clone(),
         peer: Arc::new(KafkaPeer::new(address, address, None)),
         subject: Subject::Anonymous,
