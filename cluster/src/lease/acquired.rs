@@ -48,6 +48,22 @@ struct AcquiredLeaseState {
     open: BTreeMap<u64, OpenTicket>,
 }
 
+impl AcquiredLeaseState {
+    /// Passes each missed deadline on to the later tickets of the same origin, whose changes could otherwise overtake.
+    fn spread_missed_deadlines(&mut self) {
+        let Some(last) = self.last else { return };
+        let mut missed: BTreeMap<usize, Instant> = BTreeMap::new();
+        for open in self.open.values_mut() {
+            let Some(origin) = open.origin.id() else { continue };
+            if let Some(&deadline) = missed.get(&origin) {
+                open.renewed_until = Some(deadline);
+            } else if let Some(deadline) = open.renewed_until.filter(|deadline| *deadline < last.received) {
+                missed.insert(origin, deadline);
+            }
+        }
+    }
+}
+
 struct OpenTicket {
     origin: Origin,
     renewed_until: Option<Instant>,
@@ -120,6 +136,7 @@ impl AcquiredLease {
     pub fn next_request(&self, run: u64) -> RenewRequest {
         let mut state = self.state.lock();
         state.sequence += 1;
+        state.spread_missed_deadlines();
         let mut open_tickets = Vec::new();
         for (&number, _) in state.open.iter().filter(|(_, open)| open.is_renewed_after(state.last)) {
             match open_tickets.last_mut() {

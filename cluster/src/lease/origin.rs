@@ -73,6 +73,11 @@ impl Origin {
         })
     }
 
+    /// Identifies the requester while this value lives. `None` for the node itself.
+    pub(super) fn id(&self) -> Option<usize> {
+        self.0.as_ref().map(|state| Arc::as_ptr(state).addr())
+    }
+
     fn tenure(&self) -> Option<&Tenure> {
         match &self.0.as_ref()?.source {
             RequestSource::Client(tenure) => Some(tenure),

@@ -203,3 +203,22 @@ async fn a_ticket_with_a_deadline_is_fenced_whenever_the_renewals_stop() {
         assert_ne!(pair.state(ticket.id()), TicketState::Open, "{renewals}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_missed_deadline_revokes_the_later_tickets_of_its_connection() {
+    let pair = Pair::new();
+    let client = pair.connect();
+    let earlier = pair.ticket(&client).unwrap();
+    let missed = renew_tickets_until(Instant::now(), async { pair.ticket(&client).unwrap() }).await;
+    let later = pair.ticket(&client).unwrap();
+    let other = pair.ticket(&pair.connect()).unwrap();
+    advance(TIMING.renewal_interval()).await;
+    pair.renew();
+    pair.renew();
+    let states = || [&earlier, &later, &other].map(|ticket| pair.state(ticket.id()));
+    let expected = [TicketState::Open, TicketState::Revoked, TicketState::Open];
+    assert_eq!(states(), expected);
+    missed.close();
+    pair.renew();
+    assert_eq!(states(), expected);
+}
