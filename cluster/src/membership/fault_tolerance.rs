@@ -48,11 +48,16 @@ pub fn check_roles(
     if roles.serving || !member.holds_data() || !is_reachable || serving < MIN_TOLERANT_VOTERS {
         return Ok(());
     }
-    if state.replicas_wanted().values().all(|wanted| *wanted < serving) {
+    let reachable = state
+        .data_members()
+        .filter(|node| !members.unreachable.contains(node))
+        .count();
+    let wanted = state.replicas_wanted().values().copied().max().unwrap_or(0);
+    if wanted < reachable {
         return Ok(());
     }
     Err(CatalogError::InvalidValue(format!(
-        "{} must keep the role serving, because some ranges need {serving} replicas and no other member can take one. \
+        "{} must keep the role serving, because some ranges need {wanted} replicas and no other member can take one. \
          Drain it with ROLES serving, or add a member first",
         member.label().unwrap_or("this member")
     )))
