@@ -89,6 +89,8 @@ struct HttpContext {
     /// Lets one request to `/metrics` collect at a time. Many at once would take the blocking threads and the locks
     /// that reads and writes need.
     scrape_permit: Arc<Semaphore>,
+    /// The same for callers who may read the whole store, so that tenants can't delay them.
+    operator_scrape_permit: Arc<Semaphore>,
     /// Host names of this node.
     names: Vec<String>,
     /// Decodes records for `POST /decode`. `None` without `--registry`.
@@ -139,6 +141,7 @@ impl Server {
             names: console.names,
             metrics_bytes: AtomicUsize::new(0),
             scrape_permit: Arc::new(Semaphore::new(1)),
+            operator_scrape_permit: Arc::new(Semaphore::new(1)),
             decoder: console.decoder.map(Arc::new),
             ready,
             metrics,
@@ -177,12 +180,17 @@ async fn read_metrics(
     let caller = authentication::caller(&shared, &request).await?;
     let sees_names = permissions_of(&shared.auth.view(), &caller.subject)
         .is_ok_and(|permissions| permissions.may(Action::Read, AccessTarget::Store));
-    // Reserve memory first: with many partitions, the metrics take several MiB.
+    let permits = if sees_names {
+        &shared.operator_scrape_permit
+    } else {
+        &shared.scrape_permit
+    };
+    let permit = permits.clone().acquire_owned().await;
+    // Reserve memory before collecting: with many partitions, the metrics take several MiB.
     let memory = script::new_reservation(&shared, &client, &caller);
     let reserved = memory.reserve(shared.metrics_bytes.load(Relaxed)).await;
     reserved.map_err(|error| response::refusal(ql::Code::Unavailable, &error.to_string()))?;
     let context = shared.clone();
-    let permit = shared.scrape_permit.clone().acquire_owned().await;
     // Format the metrics on a blocking thread: with many partitions, that takes several milliseconds.
     let printed = storage::threads::blocking(move || {
         let _permit = permit;
