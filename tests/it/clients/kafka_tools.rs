@@ -13,8 +13,8 @@ use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse, TopicN
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// Deadline for a dead member to disappear from the metadata, like with Apache Kafka.
-const GONE: Duration = Duration::from_secs(15);
+/// Deadline for a dead member to disappear from the metadata: Apache Kafka's 15 s, plus the lease.
+const GONE: Duration = Duration::from_secs(15 + 5);
 const PARTITIONS: usize = 6;
 const TOPIC: &str = "shop.orders.t";
 

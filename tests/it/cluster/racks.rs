@@ -70,7 +70,7 @@ fn consumers_read_in_their_rack_and_the_store_survives_the_loss_of_one() {
         of_members(reported, "replicas")[..2] == [0, 0] && reported.contains("ranges: 0")
     });
     cluster.wait_for("health names a rack", &[2], "INFO FOR HEALTH", |health| {
-        health.contains("would leave no majority") && !health.contains("with a replica that is unreachable")
+        health.contains("a failure of rack") && !health.contains("with a replica that is unreachable")
     });
 
     let sent = load.finish();

@@ -138,7 +138,8 @@ fn members_rise_and_fall_while_the_coordinator_moves() {
 #[test]
 #[ignore = "slow"]
 fn no_session_ends_while_the_coordinator_has_no_majority() {
-    let cluster = Cluster::form(3);
+    // The lease must end well before the session does.
+    let cluster = Cluster::form_with_arguments(3, &["--lease-ms=1200"]);
     cluster.define_topic("events", 1);
     let join = ConsumerGroupHeartbeatRequest::default()
         .with_group_id(GroupId("billing".into()))

@@ -101,7 +101,7 @@ fn payment_events_is_a_topic_on_every_port() {
 /// Most clients show their users only INVALID_TOPIC_EXCEPTION, so the log explains the fix.
 #[test]
 fn the_log_says_once_how_to_allow_short_names() {
-    let node = Process::start(&[]);
+    let mut node = Process::start(&[]);
     let admin: AdminClient<DefaultClientContext> = ClientConfig::new()
         .set("bootstrap.servers", node.bootstrap())
         .create()
@@ -112,6 +112,7 @@ fn the_log_says_once_how_to_allow_short_names() {
         let refused = (name.to_owned(), rdkafka::types::RDKafkaErrorCode::InvalidTopic);
         assert_eq!(created, [Err(refused)]);
     }
+    node.terminate();
     let log = node.until_logged("invalid topic name");
     let reported: Vec<&str> = log.lines().filter(|line| line.contains("invalid topic name")).collect();
     let [reported] = reported[..] else { panic!("{log}") };

@@ -56,6 +56,9 @@ fn a_trim_by_time_keeps_the_newer_entries() {
         redis.run(&format!("XADD t MINID ~ {} * n 1", now_ms() - HOUR_MS));
     }
     assert_eq!(redis.run("XLEN t"), ":250");
+    // Lines are written in order, so this one follows those of the trims.
+    node.script("DEFINE NAMESPACE marker");
+    node.until_logged("DEFINE NAMESPACE marker");
     assert!(node.log().matches("MINID").count() <= 2, "one entry in the audit log");
     assert_eq!(
         redis.run(&format!("XTRIM t MINID ~ {} LIMIT 7", now_ms() + HOUR_MS)),

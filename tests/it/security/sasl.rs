@@ -109,7 +109,7 @@ fn another_mechanism_is_refused_with_a_list_and_closed() {
 
 #[test]
 fn a_refused_token_gets_a_response_before_the_connection_closes() {
-    let node = node(&[]);
+    let mut node = node(&[]);
     let mut said = Vec::new();
     for wrong in [
         token("", "billing", "wrong"),
@@ -134,6 +134,7 @@ fn a_refused_token_gets_a_response_before_the_connection_closes() {
             assert!(wire.is_closed(), "{wrong:?}");
         }
     }
+    node.terminate();
     let log = node.log();
     assert!(!log.contains(PASSWORD), "{log}");
 }

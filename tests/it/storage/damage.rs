@@ -29,7 +29,7 @@ fn a_flipped_bit_in_one_checkpoint_deletes_nothing() {
     let names = bytes.windows(8).enumerate().filter(|(_, found)| found == b"\"events\"");
     assert!(names.map(|(at, _)| flip(&meta, at as u64 + 1)).count() > 0);
     store.restart(leader);
-    assert!(store.nodes()[leader].log().contains(REJOINS));
+    store.nodes()[leader].until_logged(REJOINS);
     store.assert_whole(leader);
 }
 
@@ -106,7 +106,7 @@ fn the_last_intact_batches_are_read_from_a_data_dir_that_does_not_open() {
     }
     store.nodes_mut()[2].begin();
     store.nodes_mut()[2].until_ready();
-    assert!(store.nodes()[2].log().contains(REJOINS));
+    store.nodes()[2].until_logged(REJOINS);
     store.until_in_sync();
     store.assert_records(0);
 }
@@ -138,7 +138,7 @@ fn a_follower_whose_last_write_is_damaged_gets_it_again() {
     let (status, _, error) = run(&["unsafe-recover", ".", "--accept-files"], &data_dir);
     assert!(status == Some(2) && error.contains("not the last replica"), "{error}");
     store.restart(follower);
-    assert!(store.nodes()[follower].log().contains(REJOINS));
+    store.nodes()[follower].until_logged(REJOINS);
     store.assert_whole(follower);
 }
 
@@ -312,7 +312,7 @@ fn a_follower_whose_data_dir_went_back_in_time_returns_as_a_new_node() {
     store.kill(follower);
     restore(&backup, &data_dir);
     store.restart(follower);
-    assert!(store.nodes()[follower].log().contains("it is an old copy"));
+    store.nodes()[follower].until_logged("it is an old copy");
     store.assert_whole(follower);
 }
 

@@ -35,16 +35,18 @@ fn files(node: &Process) -> usize {
 #[test]
 fn leaked_connections_leave_descriptors_for_files() {
     node::descriptors::raise().expect("more descriptors");
-    let (node, mut wire) = limited_node(20, &[]);
+    let (mut node, mut wire) = limited_node(20, &[]);
     let ports = [node.kafka, node.resp, node.http].repeat(200);
     let connect = |port| TcpStream::connect(("127.0.0.1", port)).expect("the node listens");
-    let _leaked: Vec<_> = ports.into_iter().map(connect).collect();
+    let leaked: Vec<_> = ports.into_iter().map(connect).collect();
     until("the node refuses or fails", || {
         let log = node.log();
         log.contains("too many connections") || log.contains("Too many open files")
     });
     assert_eq!(node.get("/ready").expect("a response").0, 200);
     fill(&node, &mut wire, 20);
+    drop(leaked);
+    node.terminate();
     assert!(!node.log().contains("Too many open files"), "{}", node.log());
 }
 

@@ -86,7 +86,7 @@ fn an_old_data_dir_is_noticed_although_no_member_responds_at_its_start() {
     store.nodes()[0].until_refuses("no catalog received yet");
     store.nodes()[1..].iter().for_each(|node| node.signal(libc::SIGCONT));
     store.assert_whole(0);
-    assert!(store.nodes()[0].log().contains("it is an old copy"));
+    store.nodes()[0].until_logged("it is an old copy");
 }
 
 #[test]
@@ -192,11 +192,11 @@ fn one_of_two_replicas_continues_alone_only_if_the_other_is_lost() {
         }
     };
     recover_both(&mut cluster);
-    assert!(
+    until("the recovery is cancelled", || {
         cluster
             .logs()
             .contains("the forced recovery is cancelled: m2 is not lost")
-    );
+    });
     cluster.until_healthy(&[0, 1, 2]);
 
     cluster.nodes[2].kill();

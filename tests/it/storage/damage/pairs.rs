@@ -68,7 +68,7 @@ fn a_leader_that_reads_a_damaged_entry_sends_a_snapshot() {
     }
     store.restart(2);
     store.assert_whole(2);
-    assert!(store.nodes()[2].log().contains("received a snapshot"));
+    store.nodes()[2].until_logged("received a snapshot");
 }
 
 #[test]
