@@ -108,22 +108,15 @@ impl Peers {
     /// Runs while a link does not respond. Moves its calls to a detour whenever there is one that works.
     async fn bypass(&self, node: NodeId) -> Infallible {
         sleep(Timing::BYPASS_AFTER - REQUIRED_ADVANTAGE).await;
+        let mut detour = self.find_detour(node).await;
+        sleep(REQUIRED_ADVANTAGE).await;
         loop {
-            let detour = self.find_detour(node).await;
-            if !self.links().is_down(node) {
-                sleep(REQUIRED_ADVANTAGE).await;
-            }
+            let member = self.name_of(node);
             let relay = self.name_of(detour.path[0]);
+            tracing::warn!(member, relay, "a link is down: another member relays its calls");
             let ended = self.change_links(|links| links.bypass(node, detour));
-            // A member that has just started may respond on a detour first, although its link works.
-            if timeout(REQUIRED_ADVANTAGE, ended.cancelled()).await.is_err() {
-                tracing::warn!(
-                    member = self.name_of(node),
-                    relay,
-                    "a link is down: another member relays its calls"
-                );
-            }
             ended.cancelled().await;
+            detour = self.find_detour(node).await;
         }
     }
 
