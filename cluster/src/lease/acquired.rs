@@ -175,6 +175,8 @@ impl AcquiredLease {
         let received = Instant::now();
         if self.is_delayed(&state) {
             state.resumed = Some(received);
+            // The grantor still counts from its response before the pause, so a second pause would add to the first.
+            self.hurry();
         }
         state.last = Some(Renewal { sent, received, reply });
         state.is_valid = true;

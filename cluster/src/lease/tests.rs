@@ -222,3 +222,12 @@ async fn a_missed_deadline_revokes_the_later_tickets_of_its_connection() {
     pair.renew();
     assert_eq!(states(), expected);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_lease_is_renewed_at_once_after_a_pause() {
+    let pair = Pair::new();
+    assert!(pair.lease.until_hurried().now_or_never().is_none());
+    advance(LEASE * 3 / 5).await;
+    pair.renew();
+    assert!(pair.lease.until_hurried().now_or_never().is_some());
+}
