@@ -213,6 +213,7 @@ impl LinkTable {
     /// Gives up the direct link to `to`, and sends the calls along `offer`. If they already take a detour, they keep
     /// that one, because a switch would end them. Returns a token that is cancelled when the detour ends.
     pub fn bypass(&mut self, to: NodeId, offer: CallRoute) -> CancellationToken {
+        self.end_outdated_detours();
         let detour = self.links.entry(to).or_default().detour.get_or_insert(Detour {
             path: offer.path,
             since: Instant::now(),

@@ -107,17 +107,46 @@ impl Peers {
 
     /// Runs while a link does not respond. Moves its calls to a detour whenever there is one that works.
     async fn bypass(&self, node: NodeId) -> Infallible {
-        sleep(Timing::BYPASS_AFTER - REQUIRED_ADVANTAGE).await;
-        let mut detour = self.find_detour(node).await;
-        sleep(REQUIRED_ADVANTAGE).await;
+        let mut detour = self.find_better_path(node).await;
         loop {
             let member = self.name_of(node);
             let relay = self.name_of(detour.path[0]);
             tracing::warn!(member, relay, "a link is down: another member relays its calls");
             let ended = self.change_links(|links| links.bypass(node, detour));
-            ended.cancelled().await;
-            detour = self.find_detour(node).await;
+            detour = match ended.run_until_cancelled(self.watch_detour(node)).await {
+                Some(better) => better,
+                None => self.find_detour(node).await,
+            };
+            ended.cancel();
         }
+    }
+
+    /// Probes the current detour to `node`. Returns another one that responds while the current one does not.
+    async fn watch_detour(&self, node: NodeId) -> CallRoute {
+        loop {
+            sleep_until(next_tick(INTERVAL)).await;
+            let Some(current) = self.links().route(node, Class::Urgent) else {
+                continue;
+            };
+            let responds = async {
+                while self.probe_detour(current.clone()).await.is_none() {
+                    sleep_until(next_tick(SHORT_INTERVAL)).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                () = responds => {}
+                better = self.find_better_path(node) => return better,
+            }
+        }
+    }
+
+    /// Finds a detour that should replace the current path. Drop the future as soon as the current path responds.
+    async fn find_better_path(&self, node: NodeId) -> CallRoute {
+        sleep(Timing::BYPASS_AFTER - REQUIRED_ADVANTAGE).await;
+        let detour = self.find_detour(node).await;
+        sleep(REQUIRED_ADVANTAGE).await;
+        detour
     }
 
     /// Probes the offered detours to `node` in turns, until one of them responds.
