@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// Delay before the first follower stands for election. It gives the other followers time to notice that the leader is
 /// down.
@@ -85,6 +85,7 @@ impl Range {
         // This call waits while Raft syncs a vote, so pre-votes don't pile up behind a slow disk.
         let current_vote = || raft.with_raft_state(|state| *state.vote_ref());
         let mut last_vote = current_vote().await?;
+        let began = Instant::now();
         let mut pause = 2 * TURN_TIME;
         let candidates = &BTreeSet::from_iter(self.voters()) - &self.liveness().down();
         // An uncommitted vote may belong to an election in progress.
@@ -92,6 +93,11 @@ impl Range {
         sleep(delay + TURN_TIME * turn(self.id(), candidates, *raft.node_id())).await;
         while !self.trusts_leader() {
             let vote = current_vote().await?;
+            // A leader whose heartbeats continue has not resigned. Its pre-vote was delayed from before its election.
+            let contact = raft.metrics().borrow_watched().last_leader_contact;
+            if contact.is_some_and(|at| at.into_inner().elapsed() + MAX_PAUSE < began.elapsed()) {
+                self.state().vacated_term.send_replace(None);
+            }
             // After a new vote, skip one attempt to give the candidate time to win.
             if vote == last_vote && self.leader_silence().is_none() && raft.runtime_config().is_elect_enabled() {
                 self.end_leader_lease(vote).await?;

@@ -174,3 +174,14 @@ fn followers_campaign_in_turns() {
     let turns = |range| [5, 9].map(|me| turn(RangeId(range), [5, 9].map(NodeId).into(), NodeId(me)));
     assert_eq!([turns(0), turns(1)], [[0, 1], [1, 0]]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_delayed_pre_vote_of_the_leader_is_forgotten() {
+    let cluster = slow_cluster().await;
+    let (_, term) = cluster.led().await;
+    let follower = cluster.range(2);
+    let delayed = VoteRequest::new(Vote::new(term + 1, NodeId(1)), None);
+    follower.pre_vote(delayed).await.unwrap();
+    until("the follower trusts its leader again", || follower.trusts_leader()).await;
+    assert_eq!(cluster.led().await, (1, term));
+}
