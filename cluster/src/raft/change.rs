@@ -174,7 +174,7 @@ impl RangeHost {
             return Err(ChangeError::Behind(to));
         }
         // A target with a slow link or a hung disk shows itself here, while the range still accepts commands.
-        if !receives_entry(&local, to, progress.last).await {
+        if !syncs_next_entry(&local, to, progress.last).await {
             return Err(ChangeError::Behind(to));
         }
         // The target would refuse a second transfer, and this node would then resign during the first one's election.
@@ -263,18 +263,20 @@ impl Range {
     }
 }
 
-/// Waits until the follower `node` has synced the log up to `index`, or this node no longer leads. Returns `false` if
-/// the follower goes down or takes too long.
-async fn receives_entry(range: &Range, node: NodeId, index: Option<u64>) -> bool {
+/// Waits until the follower `node` has synced an entry after the index `last`, or this node no longer leads. Returns
+/// `false` if the follower goes down or takes too long.
+async fn syncs_next_entry(range: &Range, node: NodeId, last: Option<u64>) -> bool {
     let wait = range.raft().wait(Some(range.timing().synced_response()));
     let has_entry = |now: &openraft::RaftMetrics<Types>| {
         let matched = now.replication.as_ref().and_then(|followers| followers.get(&node));
-        matched.is_none_or(|matched| matched.map(|last| last.index) >= index)
+        matched.is_none_or(|matched| matched.map(|entry| entry.index) > last)
     };
     tokio::select! {
         biased;
         () = range.liveness().until_down(node) => false,
         received = wait.metrics(has_entry, "the successor has the log") => received.is_ok(),
+        // An idle range would not test the follower's disk. The write fails if this node has stopped leading.
+        Err(_) = range.raft().write_blank() => true,
     }
 }
 

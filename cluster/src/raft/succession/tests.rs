@@ -113,20 +113,17 @@ async fn followers_campaign_again_after_a_split_vote() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hand_over_to_a_member_that_ends_costs_no_election_timeout() {
-    let mut cluster = slow_cluster().await;
-    until("member 3 has acknowledged the log", || {
-        let progress = cluster.host(1).progress(RANGE).unwrap();
-        progress.members[&NodeId(3)].matched == progress.last
-    })
-    .await;
-    cluster.kill(3).await;
-    assert!(cluster.host(1).transfer_leader(RANGE, NodeId(3)).await.is_err());
-    until("there is a leader of a later term", || {
-        cluster.leader().is_some_and(|(_, term)| term > 1)
-    })
-    .await;
-    takes(&cluster, cluster.led().await.0).await;
+async fn a_transfer_to_a_member_that_syncs_nothing_holds_up_no_write() {
+    let cluster = slow_cluster().await;
+    let led = cluster.led().await;
+    cluster.around(3, Way::Cut);
+    let write = async {
+        takes(&cluster, 1).await;
+        report_ended(&cluster, 3, &[1]);
+    };
+    let (transferred, ()) = futures::join!(cluster.host(1).transfer_leader(RANGE, NodeId(3)), write);
+    assert!(transferred.is_err());
+    assert_eq!(cluster.led().await, led);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

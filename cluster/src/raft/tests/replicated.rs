@@ -280,14 +280,17 @@ async fn leadership_is_transferred_and_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_continue_after_a_failed_leader_transfer() {
-    let mut cluster = RaftCluster::formed(3, config(), None).await;
+    // Raft's own timer would end the transfer only after minutes.
+    let lease = Duration::from_secs(200);
+    let mut cluster = RaftCluster::formed(3, HostConfig { lease, ..config() }, None).await;
     cluster.write(10, 10).await;
-    let (leader, _) = cluster.led().await;
+    let (leader, term) = cluster.led().await;
     let successor = leader % 3 + 1;
     // The successor is up to date but becomes unreachable. A leader that has begun a transfer accepts no commands.
     cluster.around(successor, Way::Cut);
-    let outcome = cluster.host(leader).transfer_leader(RANGE, NodeId(successor)).await;
-    assert!(matches!(outcome, Err(ChangeError::Unknown(_))), "{outcome:?}");
+    let raft = cluster.range(leader).raft().clone();
+    raft.trigger().transfer_leader(NodeId(successor)).await.unwrap();
+    crate::raft::synthetic::resign(&raft, term).await.unwrap();
     cluster.write(10, 10).await;
     cluster.around(successor, Way::Open);
     cluster.agree().await;
