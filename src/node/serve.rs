@@ -318,6 +318,8 @@ impl LocalStore {
             links.membership.transfer_leaderships(&links.store).await;
             if ports.iter().any(|port| port.connections() > 0) {
                 tokio::time::sleep(kafka::redirect_time(&self.broker)).await;
+                // A leadership may have been on its way to this member when the stop began.
+                links.membership.transfer_leaderships(&links.store).await;
             }
         }
         end_waits();

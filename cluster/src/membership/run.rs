@@ -253,9 +253,16 @@ impl Membership {
                 return;
             }
             let ready = voters.iter().filter(|(_, replica)| replica.ready());
-            // Prefer a voter that serves clients, then one that is not drained, then the one that leads fewest ranges.
+            // Prefer a voter that serves clients and keeps up, then one that is not drained, then the one that leads
+            // fewest ranges.
             let is_up = |node: NodeId| store.host.liveness().state(node) == LivenessState::Up;
-            let rank = |node: &NodeId| (!is_up(*node), voters[node].is_drained, seen.led(*node));
+            let rank = |node: &NodeId| {
+                (
+                    !is_up(*node) || congestion::falls_behind(&seen, *node),
+                    voters[node].is_drained,
+                    seen.led(*node),
+                )
+            };
             if let Some(to) = ready.map(|(node, _)| *node).min_by_key(rank) {
                 let member = store.peers.name_of(to);
                 match timeout(
