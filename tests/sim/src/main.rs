@@ -21,7 +21,7 @@
 //! process. `--twice` runs a seed twice and compares.
 //!
 //! ```text
-//!   cargo test --test sim                                     5 seeds; one twice
+//!   cargo test --test sim                                     6 seeds; one twice
 //!   cargo test --test sim -- --ignored                        11 more seeds; every planted bug
 //!   cargo test --test sim -- --seeds 1000 [--from 1] [--nodes 5]
 //!   cargo test --test sim -- --seeds 192 --from 1000000       all patterns of broken links, for each kind of loss
@@ -171,7 +171,14 @@ fn serve(requested: &Options) -> anyhow::Result<ExitCode> {
     }
     let mut well = true;
     if requested.wants("seeds") {
-        let (hold, coverage) = many(vec![job(11, 5), job(1, 3), job(2, 3), job(3, 3), job(15, 3)])?;
+        let (hold, coverage) = many(vec![
+            job(11, 5),
+            job(1, 3),
+            job(3, 3),
+            job(13, 3),
+            job(15, 3),
+            job(22, 3),
+        ])?;
         well &= hold && coverage.is_complete();
     }
     if requested.wants("twice") {
