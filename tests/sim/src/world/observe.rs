@@ -40,6 +40,13 @@ impl World {
                 self.kill(number, false, false);
             } else if let Some(why) = fatal {
                 self.history.note(format_args!("node {number} writes no more: {why}"));
+                // No plan makes a majority forget, and the restart below would hide the divergence.
+                if why.contains("contradicts the committed entries") {
+                    self.history.violate(Violation {
+                        invariant: "offsets",
+                        what: format!("the log of node {number} differs from its leader's: {why}"),
+                    });
+                }
                 // A power cut would make damage to the last writes look like an interrupted write.
                 self.kill(number, !self.plan.is_pair, false);
             } else if let Some(Ok(StopReason::Damaged)) = node.stop_reason.get() {
