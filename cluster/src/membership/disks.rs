@@ -26,7 +26,7 @@ fn latency(report: &StatusReport) -> Duration {
 }
 
 /// Whether a member's disk is neither full nor hung.
-fn is_writable(report: &StatusReport) -> bool {
+pub(super) fn is_writable(report: &StatusReport) -> bool {
     report.disk != DiskState::Full && latency(report) < HUNG_LATENCY
 }
 

@@ -372,6 +372,7 @@ impl Membership {
         let mut tick = clock::ticks(REPORT_INTERVAL);
         let mut work = LoopState {
             started,
+            compares_disks_from: started,
             cadence: Cadence::new(),
             changes: Changes::default(),
             hold_downs: HoldDowns::default(),
@@ -459,6 +460,12 @@ impl Membership {
                 range.abandon_commands();
             }
         }
+        // A paused member's disk may have become slow unnoticed. Its reports show that only after two more syncs.
+        if store.leases.shows_pause() {
+            work.compares_disks_from = Instant::now() + 3 * Timing::SLOWEST_SYNC;
+        }
+        let is_writable = seen.recent(me).is_some_and(disks::is_writable);
+        let compares_disks = !is_writable || Instant::now() >= work.compares_disks_from;
         let slow_commits = work.slow_commits.observe(&led);
         let behind = BTreeSet::from_iter(
             seen.live
@@ -487,7 +494,7 @@ impl Membership {
                     work.hold_downs.expect(&seen, *range, to, progress.term + 1);
                 }
             };
-            if let Some(successor) = disks::successor(&state, &seen, me, *range, &replicas) {
+            if compares_disks && let Some(successor) = disks::successor(&state, &seen, me, *range, &replicas) {
                 start(Step::Transfer(successor));
                 continue;
             }
@@ -535,6 +542,8 @@ impl Membership {
 /// What the control loop keeps between its rounds.
 struct LoopState {
     started: Instant,
+    /// Until this time, a disk that is only slow is no reason to transfer a leadership.
+    compares_disks_from: Instant,
     cadence: Cadence,
     changes: Changes,
     hold_downs: HoldDowns,

@@ -22,7 +22,7 @@
 //!
 //! ```text
 //!   cargo test --test sim                                     6 seeds; one twice
-//!   cargo test --test sim -- --ignored                        11 more seeds; every planted bug
+//!   cargo test --test sim -- --ignored                        12 more seeds; every planted bug
 //!   cargo test --test sim -- --seeds 1000 [--from 1] [--nodes 5]
 //!   cargo test --test sim -- --seeds 192 --from 1000000       all patterns of broken links, for each kind of loss
 //!   cargo test --test sim -- --seed 17 --nodes 3 [--plant RepeatsStored] [--only INVARIANT] [--trace]
@@ -185,7 +185,8 @@ fn serve(requested: &Options) -> anyhow::Result<ExitCode> {
         well &= twice(&job(21, 3))?;
     }
     if requested.wants("more_seeds") {
-        let three = (4..=9).map(|seed| job(seed, 3));
+        // In seed 456, both followers pause just as all disks become slow, and their disks must not seem healthier.
+        let three = (4..=9).chain([456]).map(|seed| job(seed, 3));
         // Node 0 is isolated; sends no large packets; can't be called. And two random patterns among five. In the
         // second, leaderships return after a hold-down.
         let links = [(3, 3), (64 + 3, 3), (128 + 20, 3), (1, 5), (30_196, 5)]
