@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use tokio::net::{TcpListener, TcpSocket, lookup_host};
 
-/// Maximal number of connections that wait to be accepted. Further clients retry only after a second or more. It
+/// Maximum number of connections that wait to be accepted. Further clients retry only after a second or more. It
 /// must stay below `MAX_QUEUED` in `src/connections/port.rs`.
 const BACKLOG: u32 = 4000;
 

@@ -222,7 +222,7 @@ impl Membership {
     }
 
     /// Transfers all leaderships of this node if possible, and accepts no new leaderships. Call this when the node
-    /// stops. It takes a few seconds at most.
+    /// stops. The time limit is `SUCCESSOR_TIMEOUT` plus `Timing::synced_response`.
     pub async fn transfer_leaderships(&self, store: &StoreHandles) {
         self.inner.stopping.store(true, Ordering::Relaxed);
         let led = led(store, self.me());

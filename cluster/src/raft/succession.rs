@@ -5,7 +5,7 @@
 //! election begins only once a quorum lacks a leader, and one member's mistake deposes no leader.
 //!
 //! Pre-votes write nothing, and follow each other quickly. An election takes several syncs, however long they are.
-//! [`Range::pre_vote`] keeps the former from interrupting the latter.
+//! [`Range::pre_vote`] keeps new pre-votes from interrupting an election.
 
 #[cfg(test)]
 mod tests;
