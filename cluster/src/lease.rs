@@ -123,7 +123,7 @@ impl Leases {
     /// - This node stops waiting for the fences of revoked tickets that it sent to `node`, which can't execute them any
     ///   more.
     /// - The tickets that `node` has issued become invalid, because its clients continue at other members.
-    pub(crate) fn member_ended(&self, node: NodeId) {
+    pub fn member_ended(&self, node: NodeId) {
         self.granted.end_tickets(node);
         if let Some(lease) = self.lease_from(node) {
             lease.grantor_ended();

@@ -103,7 +103,12 @@ impl ReplicatedCluster {
         leading.max().map(|(_, id)| id)
     }
 
+    /// Stops a member, and reports its end to the others, as a node's membership task would. They would otherwise wait
+    /// a whole lease before they fail a request that they have forwarded to it.
     pub async fn stop(&mut self, id: u128) {
         self.members[id as usize - 1].stop().await;
+        for member in &self.members {
+            member.broker.forward().leases().member_ended(NodeId(id));
+        }
     }
 }
