@@ -35,7 +35,7 @@ pub use requests::{ForwardEndpoint, ForwardError, HandlerError, ResponseSender, 
 pub use salvage::{SalvageSource, serve_salvage};
 
 use crate::counters::{Counters, Counts};
-use crate::lease::{Leases, Origin, Tenures};
+use crate::lease::{Leases, Origin, Tenures, TicketRefusal};
 use crate::peer::{PeerServer, Peers};
 use crate::raft::{Applied, MAX_COMMAND, ProposeError, Range, RangeHost};
 use crate::routes::Routes;
@@ -247,7 +247,11 @@ impl Forward {
             acquired.borrow_and_update();
             let remote = match self.route(range)? {
                 Some(CommandRoute::Local(local)) => return self.submit_local(local, command).await,
-                Some(CommandRoute::Remote(stream)) => self.inner.leases.ticket(stream.leader).zip(Some(stream)),
+                Some(CommandRoute::Remote(stream)) => match self.inner.leases.ticket(stream.leader) {
+                    Ok(ticket) => Some((ticket, stream)),
+                    Err(TicketRefusal::Late) => return Err(ProposeError::Late),
+                    Err(TicketRefusal::NoLease) => None,
+                },
                 None => None,
             };
             let refused = ProposeError::NotLeader { range, leader: None };

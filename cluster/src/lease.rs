@@ -27,8 +27,8 @@ mod tenure;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use acquired::Ticket;
 pub use acquired::renew_tickets_until;
+pub(crate) use acquired::{Ticket, TicketRefusal};
 pub(crate) use granted::TicketState;
 pub use origin::Origin;
 pub use tenure::{Tenure, Tenures};
@@ -100,16 +100,16 @@ impl Leases {
         self.keeper.lock().ended_tenures
     }
 
-    /// A channel that signals when this node has acquired a lease. A caller for which [`Self::ticket`] returned `None`
+    /// A channel that signals when this node has acquired a lease. A caller that got [`TicketRefusal::NoLease`]
     /// should then try again.
     pub(crate) fn acquired(&self) -> watch::Receiver<()> {
         self.acquired.subscribe()
     }
 
-    /// Issues a ticket for a change that the current task forwards to `to`. Returns `None` if this node has no valid
-    /// lease from `to`, or if the client that requested the change may have given up (`Origin::is_late`).
-    pub(crate) fn ticket(&self, to: NodeId) -> Option<Ticket> {
-        self.lease_from(to)?.ticket(Origin::current())
+    /// Issues a ticket for a change that the current task forwards to `to`.
+    pub(crate) fn ticket(&self, to: NodeId) -> Result<Ticket, TicketRefusal> {
+        let lease = self.lease_from(to).ok_or(TicketRefusal::NoLease)?;
+        lease.ticket(Origin::current())
     }
 
     /// Returns a token that is cancelled the next time that this node's lease at the member `node` expires.

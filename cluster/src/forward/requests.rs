@@ -11,7 +11,7 @@
 //! up.
 
 use super::{Forward, MAX_MESSAGE};
-use crate::lease::{Origin, Ticket};
+use crate::lease::{Origin, Ticket, TicketRefusal};
 use crate::peer::{Class, PeerError};
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt};
@@ -246,11 +246,10 @@ impl Forward {
         let deadline = Instant::now() + LEASE_WAIT_RENEWALS * self.timing().renewal_interval();
         let mut acquired = leases.acquired();
         loop {
-            if let Some(ticket) = leases.ticket(to) {
-                return Ok(ticket);
-            }
-            if Origin::current().is_late() {
-                return Err(ForwardError::NotSent("its client may have timed out".into()));
+            match leases.ticket(to) {
+                Ok(ticket) => return Ok(ticket),
+                Err(TicketRefusal::Late) => return Err(ForwardError::NotSent("its client may have timed out".into())),
+                Err(TicketRefusal::NoLease) => {}
             }
             if timeout_at(deadline, acquired.changed()).await.is_err() {
                 return Err(ForwardError::NotSent(format!("node {to} is silent")));

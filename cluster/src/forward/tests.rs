@@ -264,7 +264,7 @@ async fn a_later_stream_ends_the_previous_one() {
     let peers = forward(&cluster, 2).inner.parts.peers.clone().unwrap();
     let leaders = forward(&cluster, 2).inner.parts.leaders.clone();
     let leases = forward(&cluster, 2).leases();
-    until("member 2 has a lease", || leases.ticket(NodeId(1)).is_some()).await;
+    until("member 2 has a lease", || leases.ticket(NodeId(1)).is_ok()).await;
     let ticket = || leases.ticket(NodeId(1)).unwrap();
     let stream = |number| {
         let range = RANGE.0;

@@ -17,7 +17,7 @@ tokio::task_local! {
     static RENEWED_UNTIL: Instant;
 }
 
-/// Runs `work`, and lets its tickets be renewed only until `deadline`. A change that `work` forwards by then is
+/// Runs `work`, and lets its tickets be renewed only until `deadline`. A change that `work` forwards is
 /// proposed within [`Timing::ticket_validity`] after `deadline`, or never. The caller can keep waiting for the outcome.
 pub fn renew_tickets_until<F: Future>(deadline: Instant, work: F) -> impl Future<Output = F::Output> {
     RENEWED_UNTIL.scope(deadline, work)
@@ -46,6 +46,15 @@ struct AcquiredLeaseState {
     /// The forwarded changes that have no outcome yet, by ticket number. The limits on requests in flight bound the
     /// size of this map.
     open: BTreeMap<u64, OpenTicket>,
+}
+
+/// Why a change gets no ticket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TicketRefusal {
+    /// Rejected: this node has no valid lease from the receiver. It may get one later.
+    NoLease,
+    /// Rejected: the client may give up before the ticket could be revoked.
+    Late,
 }
 
 impl AcquiredLeaseState {
@@ -113,24 +122,25 @@ impl AcquiredLease {
         }
     }
 
-    pub fn ticket(self: Arc<Self>, origin: Origin) -> Option<Ticket> {
+    pub fn ticket(self: Arc<Self>, origin: Origin) -> Result<Ticket, TicketRefusal> {
         origin.note_receiver(&self, None);
+        let renewed_until = RENEWED_UNTIL.try_with(|deadline| *deadline).ok();
+        let open = OpenTicket { origin, renewed_until };
         let mut state = self.state.lock();
-        let last = state.last.filter(|last| last.sent.elapsed() < self.timing.lease())?;
         // Issue no ticket if the client may have given up. Hold the lease's lock during this check. Otherwise the
         // thread could stall after the check, and later issue a valid ticket for a client that has given up meanwhile.
-        if origin.is_late() {
-            return None;
+        if !open.is_renewed_after(state.last) {
+            return Err(TicketRefusal::Late);
         }
+        let last = state.last.filter(|last| last.sent.elapsed() < self.timing.lease());
         let id = proto::Ticket {
-            lease: last.reply.lease,
+            lease: last.ok_or(TicketRefusal::NoLease)?.reply.lease,
             number: state.next_ticket,
         };
         state.next_ticket += 1;
-        let renewed_until = RENEWED_UNTIL.try_with(|deadline| *deadline).ok();
-        state.open.insert(id.number, OpenTicket { origin, renewed_until });
+        state.open.insert(id.number, open);
         drop(state);
-        Some(Ticket { id, lease: self })
+        Ok(Ticket { id, lease: self })
     }
 
     pub fn next_request(&self, run: u64) -> RenewRequest {

@@ -49,7 +49,7 @@ impl Pair {
     }
 
     fn ticket(&self, client: &Origin) -> Option<Ticket> {
-        self.lease.clone().ticket(client.clone())
+        self.lease.clone().ticket(client.clone()).ok()
     }
 
     fn state(&self, ticket: proto::Ticket) -> TicketState {
@@ -230,4 +230,15 @@ async fn a_lease_is_renewed_at_once_after_a_pause() {
     advance(LEASE * 3 / 5).await;
     pair.renew();
     assert!(pair.lease.until_hurried().now_or_never().is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_gets_no_ticket_that_could_outlast_its_fence() {
+    let pair = Pair::new();
+    let deadline = Instant::now();
+    let issue = || renew_tickets_until(deadline, async { pair.ticket(&pair.connect()) });
+    advance(TIMING.renewal_interval()).await;
+    assert!(issue().await.is_some(), "the lease itself ends in time");
+    pair.renew();
+    assert!(issue().await.is_none());
 }

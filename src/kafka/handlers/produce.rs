@@ -80,10 +80,13 @@ pub(crate) async fn submit(
     let validated = validate(&call, received).await;
     let (batches, submitted) = admit(&call, &state, acks, validated, &mut response).await;
     let begun = Instant::now();
-    // The producer's timeout has run since the arrival. A request that has spent it behind earlier ones still gets a
-    // moment, so that a busy connection makes progress. Local batches need this too, because leadership may move.
-    let wait = proposal_wait(timeout, call.broker().timing().ticket_validity());
-    let renewed_until = (call.arrived + wait).max(begun + MIN_WAIT);
+    let fence = call.broker().timing().ticket_validity();
+    // Local batches need this limit too, because the leadership may move.
+    let renewed_until = match acks {
+        // Such a producer never retries, so its batches need no fence.
+        0 => begun + timeout,
+        _ => call.arrived + proposal_wait(timeout, fence, begun - call.arrived),
+    };
     let deadline = if is_local { begun + timeout } else { renewed_until };
     // Submit the batches, which returns a future for their results. `pending` is `None` if there are no batches, or if
     // they could not be submitted before the deadline.
@@ -119,17 +122,18 @@ fn leads_all(call: &KafkaCall, batches: &[ReceivedBatch]) -> bool {
     targets.all(|target| ranges.led_term(&target.topic, target.partition.index).is_some())
 }
 
-/// How long a batch may take to be proposed by its leader. A batch that was proposed has all of `timeout` to commit.
+/// How long after its arrival a batch may be proposed by its leader. It has spent `queued` behind earlier requests. A
+/// batch that was proposed has all of `timeout` to commit.
 ///
 /// After `timeout` without a response, a producer retries at another member. By then, the leader must no longer accept
 /// the batch that this member forwarded. Revoking that batch takes up to `fence`, so it begins that much earlier. If
 /// the timeout is too short for that, the batch gets half of it, and is revoked in time only if the leader responds.
-fn proposal_wait(timeout: Duration, fence: Duration) -> Duration {
+fn proposal_wait(timeout: Duration, fence: Duration, queued: Duration) -> Duration {
     let fenced = timeout.saturating_sub(fence);
-    if timeout >= FENCED_TIMEOUT && fenced >= MIN_WAIT {
+    if fenced >= MIN_WAIT && (timeout >= FENCED_TIMEOUT || fenced >= timeout / 2) {
         fenced
     } else {
-        fenced.max(timeout / 2).max(MIN_WAIT)
+        (timeout / 2).max(queued + MIN_WAIT)
     }
 }
 
@@ -213,11 +217,20 @@ mod tests {
     #[test]
     fn a_forwarded_batch_is_fenced_before_its_producer_gives_up() {
         let waits = |fence_ms| {
-            let wait = |ms| proposal_wait(Duration::from_millis(ms), Duration::from_millis(fence_ms)).as_millis();
+            let fence = Duration::from_millis(fence_ms);
+            let wait = |ms| proposal_wait(Duration::from_millis(ms), fence, Duration::ZERO).as_millis();
             [30_000, 10_000, 5000, 3000, 1000].map(wait)
         };
         assert_eq!(waits(1500), [28_500, 8500, 3500, 1500, 1000]);
         assert_eq!(waits(6000), [24_000, 4000, 2500, 1500, 1000]);
         assert_eq!(waits(21_000), [9000, 5000, 2500, 1500, 1000]);
+    }
+
+    #[test]
+    fn time_in_the_queue_does_not_postpone_a_fence() {
+        let seconds = Duration::from_secs;
+        assert_eq!(proposal_wait(seconds(10), seconds(6), seconds(8)), seconds(4));
+        // This timeout is too short for a fence anyway, so the batch still gets its chance.
+        assert_eq!(proposal_wait(seconds(2), seconds(6), seconds(8)), seconds(9));
     }
 }
