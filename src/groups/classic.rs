@@ -175,7 +175,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Checks whether an OffsetCommit is allowed. The commit also counts as a heartbeat.
+    /// Checks whether an OffsetCommit is allowed. The commit also extends the session.
     pub(crate) fn check_commit(&mut self, claim: &MemberClaim, now: Millis) -> Result<(), GroupError> {
         if claim.generation < 0 && self.state == GroupState::Empty {
             // A commit without a generation to an empty group is allowed. It comes from an administrator, or from a
@@ -192,7 +192,8 @@ impl ClassicGroup {
         if self.state == GroupState::CompletingRebalance {
             return Err(GroupError::RebalanceInProgress);
         }
-        self.renew(&claim.member_id, now);
+        // An inherited session stays in doubt, because librdkafka retries a commit even after it has given up its id.
+        self.extend_session(&claim.member_id, now);
         Ok(())
     }
 
@@ -306,10 +307,16 @@ impl ClassicGroup {
         self.leader.as_deref() == Some(member_id)
     }
 
-    /// Restarts the member's session.
+    /// Restarts the session of a member that has shown that it still uses its id.
     pub(crate) fn renew(&mut self, member_id: &str, now: Millis) {
         if let Some(member) = self.members.get_mut(member_id) {
             member.has_inherited_session = false;
+        }
+        self.extend_session(member_id, now);
+    }
+
+    fn extend_session(&mut self, member_id: &str, now: Millis) {
+        if let Some(member) = self.members.get_mut(member_id) {
             member.deadline = now + Millis::from(member.session_timeout);
             self.wake = self.wake.min(member.deadline);
         }

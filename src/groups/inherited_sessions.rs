@@ -6,8 +6,8 @@
 //!
 //! The coordinator can't judge by its own outage, because other nodes may have served the group meanwhile. So each node
 //! remembers until when it served a member, and the coordinator asks all of them. It then counts the session from the
-//! latest of these times. No session ends earlier than it would have at a coordinator that never moved. If a node does
-//! not respond, the members keep their full timeouts.
+//! latest of these times. A member that sends heartbeats thus loses its session no earlier than at a coordinator that
+//! never moved. If a node does not respond, the members keep their full timeouts.
 
 use super::coordinator::{Coordinator, GroupKey, LiveGroup, LiveGroups};
 use super::group::Group;
@@ -94,8 +94,8 @@ impl InheritedSessions {
     }
 }
 
-/// The members that have sent nothing since the group was loaded at `loaded_at`. `None` if there are none, or if the
-/// group was unloaded since.
+/// The members that have sent no heartbeat since the group was loaded at `loaded_at`. `None` if there are none, or if
+/// the group was unloaded since.
 fn unheard_members(groups: &LiveGroups, key: &GroupKey, loaded_at: Instant) -> Option<Vec<String>> {
     let live = groups.by_key.get(key)?;
     let Group::Classic(group) = &live.group else {

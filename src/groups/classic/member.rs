@@ -79,7 +79,7 @@ impl ClassicMember {
         }
     }
 
-    /// Whether the member has sent this coordinator no request that keeps a session alive.
+    /// Whether the member has sent this coordinator no Heartbeat, JoinGroup or SyncGroup.
     pub(crate) fn is_unheard(&self) -> bool {
         self.has_inherited_session && self.joining.is_none() && self.syncing.is_none()
     }

@@ -7,8 +7,10 @@ use harness::wait::{until, until_some};
 use harness::wire::Wire;
 use kafka_protocol::ResponseError::UnknownMemberId;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka_protocol::messages::{
-    ApiKey, GroupId, JoinGroupRequest, JoinGroupResponse, SyncGroupRequest, SyncGroupResponse,
+    ApiKey, GroupId, JoinGroupRequest, JoinGroupResponse, OffsetCommitRequest, OffsetCommitResponse, SyncGroupRequest,
+    SyncGroupResponse,
 };
 use std::time::{Duration, Instant};
 
@@ -52,6 +54,20 @@ fn renew(node: &Process, member: &SyncGroupRequest) -> Option<i16> {
     Some(response.error_code)
 }
 
+/// Commits an offset as a member, and returns the error code.
+fn commit(node: &Process, member: &SyncGroupRequest) -> Option<i16> {
+    let topic = OffsetCommitRequestTopic::default()
+        .with_name(text("t").into())
+        .with_partitions(vec![OffsetCommitRequestPartition::default()]);
+    let request = OffsetCommitRequest::default()
+        .with_group_id(member.group_id.clone())
+        .with_member_id(member.member_id.clone())
+        .with_generation_id_or_member_epoch(member.generation_id)
+        .with_topics(vec![topic]);
+    let response: OffsetCommitResponse = Wire::connect(node.kafka).ask(ApiKey::OffsetCommit, 7, &request)?;
+    Some(response.topics[0].partitions[0].error_code)
+}
+
 fn coordinates(node: &Process) -> bool {
     node.try_metric(r#"tessaridb_groups{type="classic",state="Stable"}"#) > Some(0)
 }
@@ -68,13 +84,15 @@ fn roles(cluster: &Cluster) -> (&Process, [&Process; 2]) {
 fn an_outage_counts_towards_a_session_only_if_a_rebalance_waits() {
     let cluster = form();
     let bystander = join(&cluster.nodes[0], "calm");
-    join(&cluster.nodes[0], "rebalancing");
+    let abandoned = join(&cluster.nodes[0], "rebalancing");
     let (coordinator, others) = roles(&cluster);
     others.iter().for_each(|node| node.freeze());
     until("the coordinator resigns", || !coordinates(coordinator));
     std::thread::sleep(REST_OF_SESSION);
     others.iter().for_each(|node| node.signal(libc::SIGCONT));
 
+    // librdkafka first retries the commit that the outage has interrupted, with the id that it has given up.
+    until("the commit is stored", || commit(coordinator, &abandoned) == Some(0));
     join(coordinator, "rebalancing");
     // The bystander's session restarted with the other one, so the rebalance has not waited for a full session.
     let code = until_some("a final response", || {
