@@ -177,6 +177,13 @@ fn a_leader_with_space_does_not_use_up_the_headroom_of_its_followers() {
         let node = &cluster.nodes[0];
         let full = &cluster.nodes[3 - scripts.iter().flatten().count()..];
         let mut wire = prepare(node);
+        if full.len() == 2 {
+            // Without a healthier majority, a full member would keep its leaderships.
+            cluster.anywhere(&[0], "ALTER REPLICA m1 ROLES serving; ALTER REPLICA m2 ROLES serving");
+            until("they are drained", || {
+                full.iter().all(|member| member.metric("tessaridb_ranges_led") == 0)
+            });
+        }
         for member in full {
             fill(member, 200 * MIB);
             until("it leads nothing", || member.metric("tessaridb_ranges_led") == 0);
