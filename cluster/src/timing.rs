@@ -38,6 +38,9 @@ impl Timing {
     pub const SLOWEST_SYNC: Duration = Duration::from_secs(2);
     /// A write may have to wait for the sync in progress, and then for its own.
     const SLOWEST_WRITE: Duration = Self::SLOWEST_SYNC.saturating_mul(2);
+    /// How long a stopping member may take to transfer its leaderships. A transfer takes four writes in a row: a test
+    /// of the successor's disk, and the election. The rest allows for a successor that fails the test.
+    pub const HAND_OVER: Duration = Self::SLOWEST_WRITE.saturating_mul(6);
     /// How long a link may fail before its calls take another path that works. This limit does not follow the lease,
     /// because it judges a link and not a member.
     pub(crate) const BYPASS_AFTER: Duration = Duration::from_secs(2);

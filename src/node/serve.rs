@@ -11,6 +11,7 @@ use crate::monitoring::series::SeriesConfig;
 use anyhow::Context;
 use cluster::membership::has_declarations;
 use cluster::raft::DiskState;
+use cluster::timing::Timing;
 use connections::{Port, PortLimits};
 use futures::future::{OptionFuture, join_all, try_join_all};
 use http_api::{NotReadyReason, Readiness};
@@ -315,11 +316,16 @@ impl LocalStore {
     /// has failed. `end_waits` must end the requests that would keep their connections open.
     pub async fn stop_serving(&self, reason: Option<StopReason>, ports: Vec<Port>, end_waits: impl FnOnce()) {
         if let (Some(StopReason::Signal | StopReason::Damaged), Some(links)) = (reason, &self.links) {
-            links.membership.transfer_leaderships(&links.store).await;
-            if ports.iter().any(|port| port.connections() > 0) {
-                tokio::time::sleep(kafka::redirect_time(&self.broker)).await;
-                // A leadership may have been on its way to this member when the stop began.
+            let hand_over = async {
                 links.membership.transfer_leaderships(&links.store).await;
+                if ports.iter().any(|port| port.connections() > 0) {
+                    tokio::time::sleep(kafka::redirect_time(&self.broker)).await;
+                    // A leadership may have been on its way to this member when the stop began.
+                    links.membership.transfer_leaderships(&links.store).await;
+                }
+            };
+            if tokio::time::timeout(Timing::HAND_OVER, hand_over).await.is_err() {
+                tracing::warn!("the leaderships were not transferred in time");
             }
         }
         end_waits();

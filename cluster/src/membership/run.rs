@@ -39,7 +39,7 @@ use storage::tasks;
 use storage::version::SUPPORTED_STORE_VERSION;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, Interval, timeout};
+use tokio::time::{Instant, Interval};
 use uuid::Uuid;
 
 /// How long a stopping leader waits for another voter to catch up, so that it can transfer the leadership to that
@@ -222,7 +222,7 @@ impl Membership {
     }
 
     /// Transfers all leaderships of this node if possible, and accepts no new leaderships. Call this when the node
-    /// stops. The time limit is `SUCCESSOR_TIMEOUT` plus `Timing::synced_response`.
+    /// stops. The caller must limit the time, because this node's own disk may hang.
     pub async fn transfer_leaderships(&self, store: &StoreHandles) {
         self.inner.stopping.store(true, Ordering::Relaxed);
         let led = led(store, self.me());
@@ -235,6 +235,7 @@ impl Membership {
     /// nothing if this node does not lead the range, or if no other voter is reachable.
     async fn transfer_leadership_of(&self, store: &StoreHandles, range: RangeId) {
         let deadline = Instant::now() + SUCCESSOR_TIMEOUT;
+        let mut lagging = Vec::new();
         while let Some(progress) = store.host.progress(range) {
             let seen = self.inner.gossip.seen();
             let mut voters = replicas(
@@ -247,7 +248,7 @@ impl Membership {
             );
             voters.retain(|node, replica| {
                 let is_there = replica.heard && !replica.is_ineligible && seen.live.contains(node);
-                *node != self.me() && replica.voter && is_there
+                *node != self.me() && replica.voter && is_there && !lagging.contains(node)
             });
             if voters.is_empty() {
                 return;
@@ -265,17 +266,15 @@ impl Membership {
             };
             if let Some(to) = ready.map(|(node, _)| *node).min_by_key(rank) {
                 let member = store.peers.name_of(to);
-                match timeout(
-                    store.host.timing().synced_response(),
-                    store.host.transfer_leader(range, to),
-                )
-                .await
-                {
-                    Ok(Ok(())) => tracing::info!(%range, member, "leadership transferred"),
+                match store.host.transfer_leader(range, to).await {
+                    Ok(()) => tracing::info!(%range, member, "leadership transferred"),
                     // The control loop has transferred the leadership meanwhile.
-                    Ok(Err(ChangeError::NotLeader { .. } | ChangeError::Busy)) => {}
-                    Ok(Err(error)) => tracing::warn!(%range, member, %error, "leadership not transferred"),
-                    Err(_) => tracing::warn!(%range, member, "leadership not transferred in time"),
+                    Err(ChangeError::NotLeader { .. } | ChangeError::Busy) => {}
+                    Err(ChangeError::Behind(_)) if voters.len() > 1 => {
+                        lagging.push(to);
+                        continue;
+                    }
+                    Err(error) => tracing::warn!(%range, member, %error, "leadership not transferred"),
                 }
                 return;
             }

@@ -252,3 +252,21 @@ fn an_election_finishes_although_each_sync_outlasts_the_lease() {
     assert!(elections.iter().all(|count| *count <= 3), "{elections:?}");
     until("all partitions accept writes", || store.write().is_empty());
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_stopping_member_passes_over_a_successor_whose_disk_has_just_hung() {
+    // The stopping member may prefer either of the others.
+    for hung in [0, 1] {
+        let mut store = SlowDisks::form(&[]);
+        store.until_balanced();
+        store.delay_syncs(&[hung], Duration::from_secs(600));
+        let node = &mut store.cluster.nodes[2];
+        assert!(node.terminate().success());
+        let log = node.log();
+        assert!(
+            log.contains("leadership transferred") && !log.contains("not transferred"),
+            "{log}"
+        );
+    }
+}
