@@ -185,11 +185,12 @@ async fn read_metrics(
     } else {
         &shared.scrape_permit
     };
-    let permit = permits.clone().acquire_owned().await;
-    // Reserve memory before collecting: with many partitions, the metrics take several MiB.
+    // With many partitions, the metrics take several MiB. Reserve them before taking the permit, because the caller
+    // may have to wait for its own share of the memory.
     let memory = script::new_reservation(&shared, &client, &caller);
     let reserved = memory.reserve(shared.metrics_bytes.load(Relaxed)).await;
     reserved.map_err(|error| response::refusal(ql::Code::Unavailable, &error.to_string()))?;
+    let permit = permits.clone().acquire_owned().await;
     let context = shared.clone();
     // Format the metrics on a blocking thread: with many partitions, that takes several milliseconds.
     let printed = storage::threads::blocking(move || {
