@@ -6,7 +6,8 @@
 //! - Members with the same address, such as that of a load balancer, appear as one broker while any of them is alive.
 //! - A single member without a configured address is reported at the address that the client connected to.
 //! - A member without an address (`KAFKA NONE`) still leads and coordinates. Clients see another member as its
-//!   stand-in, which forwards their requests. The same holds for a member that waits to open its client ports.
+//!   stand-in, which forwards their requests. The same holds for a member that waits long to open its ports.
+//! - A member that is only starting gets no stand-in, because it will soon lead in the same epoch at its own address.
 //!
 //! These rules apply to each [`Listener`] separately.
 
@@ -103,11 +104,12 @@ impl Brokers {
             } else {
                 self.listed.push(own);
             }
-            if self.members.starting.contains(&node) {
+            if self.members.waiting.contains(&node) {
                 continue;
             }
             self.at_address.insert(node, broker);
-            if self.members.no_majority.is_some() || !self.members.unreachable.contains(&node) {
+            let may_be_alive = self.members.no_majority.is_some() || !self.members.unreachable.contains(&node);
+            if may_be_alive && !self.members.starting.contains(&node) {
                 alive.push(broker);
             }
         }
@@ -145,7 +147,7 @@ impl Brokers {
 
     /// The broker to report to clients as the leader of `range`, whose real leader is `node`. Normally that is the
     /// broker at the node's address. If the node has no Kafka address, it is another broker (a stand-in), which
-    /// forwards the requests. `None` if the node is unreachable.
+    /// forwards the requests. `None` if the node is unreachable, or its address is not listed yet.
     ///
     /// The stand-in depends only on the range and the listed brokers, so all members report the same one. Clients
     /// expect one leader for each leader epoch.
@@ -153,9 +155,10 @@ impl Brokers {
         if self.members.unreachable.contains(&node) {
             return None;
         }
-        let at_address = self.at_address.get(&node);
-        let own = at_address.and_then(|broker| self.listed.iter().find(|e| e.broker == *broker));
-        own.or_else(|| self.listed.iter().max_by_key(|e| weight(range, e.broker)))
+        match self.at_address.get(&node) {
+            Some(broker) => self.listed.iter().find(|e| e.broker == *broker),
+            None => self.listed.iter().max_by_key(|e| weight(range, e.broker)),
+        }
     }
 }
 
@@ -358,6 +361,24 @@ mod tests {
         let brokers = without(&state, &[2], false);
         assert_eq!(hosts(&brokers), [(1, "a.example"), (3, "c.example")]);
         assert_eq!(brokers.shown(NodeId(2), RangeId(1)), None, "it leads nothing");
+    }
+
+    /// Regression: after a restart, members reported different leaders for one epoch.
+    #[test]
+    fn a_starting_leader_gets_a_stand_in_only_if_it_waits_long() {
+        let shown = |state: &CatalogState, waits: bool| {
+            let members = MemberStatus {
+                starting: [NodeId(2)].into(),
+                waiting: waits.then_some(NodeId(2)).into_iter().collect(),
+                ..MemberStatus::default()
+            };
+            let brokers = Brokers::new(state, NodeId(1), Arc::new(members), &Listener::default(), reached());
+            brokers.shown(NodeId(2), RangeId(1)).map(|e| e.broker)
+        };
+        assert_eq!(shown(&cluster(2, 0), false), None);
+        assert_eq!(shown(&cluster(2, 0), true), Some(1));
+        let balanced = members(2, 0, |_| Some("balancer.example:9092".into()));
+        assert_eq!(shown(&balanced, false), Some(1));
     }
 
     /// A client connects only to the brokers of the last response. If it knew only a cut-off member, it would never

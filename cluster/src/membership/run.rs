@@ -329,6 +329,12 @@ impl Membership {
                 status
                     .starting
                     .extend(others.filter(|node| liveness.state(*node) == LivenessState::Starting));
+                let long_ms = store.host.timing().response().as_millis() as u64;
+                let waits = |node: &NodeId| {
+                    seen.load(*node)
+                        .is_some_and(|load| load.starting.is_some() && load.uptime_ms > long_ms)
+                };
+                status.waiting = status.starting.iter().copied().filter(waits).collect();
             }
             status.moved = self.inner.identity.moved.borrow().clone();
             status.stuck = self.inner.progress.stuck(&state, self.me(), &seen);

@@ -57,6 +57,7 @@ pub(super) fn status(
     MemberStatus {
         unreachable: state.members().filter_map(|m| m.node).filter(is_unreachable).collect(),
         starting: seen.live.iter().copied().filter(is_starting).collect(),
+        waiting: Default::default(),
         in_sync: Some(in_sync.collect()),
         no_majority: no_majority(state, &catalog_voters, is_connected),
         down: Default::default(),

@@ -14,6 +14,8 @@ pub struct MemberStatus {
     pub unreachable: BTreeSet<NodeId>,
     /// The other members that run, but have not opened their client ports.
     pub starting: BTreeSet<NodeId>,
+    /// Those of `starting` that report a long wait, such as for the store's first user.
+    pub waiting: BTreeSet<NodeId>,
     /// The members that are [down](crate::liveness). The ranges that they led count as having no leader.
     pub down: BTreeSet<NodeId>,
     /// The links between live members on which direct calls fail. A third member relays the calls instead.
