@@ -10,7 +10,11 @@
 //! in sync.
 //!
 //! A range never has two leaders in the same term, because Raft elects at most one candidate per term. Any member's
-//! report of a leader can therefore be trusted, and a later term always replaces an earlier one.
+//! report of a leader can therefore be trusted, and the leader of a later term always replaces an earlier one.
+//!
+//! A later term without a leader usually means an election, so it hides the last leader. But a candidate may die, or
+//! leave the range, before any voter hears of its term. The last leader then continues, and its next status report
+//! makes it visible again.
 
 mod members;
 
@@ -19,7 +23,6 @@ pub use members::{BrokenLink, MemberStatus, NoMajority, Operation, Reassignment}
 use crate::raft::{Leadership, Range};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -39,11 +42,15 @@ pub struct Leader {
     pub serves_here: bool,
 }
 
-/// The latest known Raft term of a range, and what is known about its leader in that term.
+/// The latest Raft term of a range that is known to have a leader, and what is known about that leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct LatestTerm {
     term: u64,
     leader: Option<NodeId>,
+    /// The highest term that a member has reported without a leader.
+    election_term: u64,
+    /// Whether the leader's last status report lists the range as led, and came after the news of `election_term`.
+    is_confirmed: bool,
     /// Whether this node leads the range, and is ready to serve requests.
     serves_here: bool,
     /// When this node last stopped serving the range.
@@ -54,18 +61,28 @@ impl LatestTerm {
     /// Merges a report that `leader` leads the range in `term`. The result does not depend on the order in which
     /// reports arrive.
     fn merge(&mut self, term: u64, leader: Option<NodeId>) {
-        match term.cmp(&self.term) {
-            Ordering::Less => {}
-            Ordering::Equal => self.leader = self.leader.or(leader),
-            Ordering::Greater => {
-                *self = Self {
-                    term,
-                    leader,
-                    served_until: self.serves_here.then(Instant::now).or(self.served_until),
-                    ..Self::default()
-                }
+        if leader.is_some() && term > self.term {
+            *self = Self {
+                term,
+                leader,
+                election_term: self.election_term,
+                served_until: self.serves_here.then(Instant::now).or(self.served_until),
+                ..Self::default()
             }
+        } else if leader.is_none() && term > self.election_term {
+            self.election_term = term;
+            self.is_confirmed = false;
         }
+    }
+
+    fn is_challenged(&self) -> bool {
+        self.election_term > self.term
+    }
+
+    /// The leader, unless an election seems to be in progress.
+    fn current_leader(&self) -> Option<NodeId> {
+        self.leader
+            .filter(|_| !self.is_challenged() || self.is_confirmed || self.serves_here)
     }
 
     /// Merges the leadership that this node's own replica of the range reports.
@@ -202,6 +219,19 @@ impl Routes {
         self.change(|terms| terms.entry(range).or_default().merge(term, leader));
     }
 
+    /// Handles a status report of the member `node`. `led_term` returns the term in which that member leads a range.
+    pub(crate) fn hear_status(&self, node: NodeId, led_term: impl Fn(RangeId) -> Option<u64>) {
+        let is_in_doubt = |known: &LatestTerm| known.leader == Some(node) && known.is_challenged();
+        if !self.inner.terms.load().values().any(is_in_doubt) {
+            return;
+        }
+        self.change(|terms| {
+            for (range, known) in terms.iter_mut().filter(|(_, known)| is_in_doubt(known)) {
+                known.is_confirmed = led_term(*range) == Some(known.term);
+            }
+        });
+    }
+
     fn change(&self, change: impl Fn(&mut LatestTerms)) {
         let before = self.inner.terms.rcu(|terms| {
             let mut terms = LatestTerms::clone(terms);
@@ -230,7 +260,7 @@ impl Table {
         let led = self
             .terms
             .iter()
-            .filter(|(range, known)| **range != SYSTEM_RANGE && known.leader == Some(leader));
+            .filter(|(range, known)| **range != SYSTEM_RANGE && known.current_leader() == Some(leader));
         led.filter_map(|(_, known)| known.served_until).max()
     }
 
@@ -238,7 +268,9 @@ impl Table {
     pub fn range(&self, range: RangeId) -> Option<Leader> {
         let known = self.terms.get(&range)?;
         Some(Leader {
-            node: known.leader.filter(|node| !self.members.down.contains(node))?,
+            node: known
+                .current_leader()
+                .filter(|node| !self.members.down.contains(node))?,
             epoch: known.term,
             serves_here: known.serves_here,
         })
@@ -287,8 +319,25 @@ mod tests {
         // This node led once and has not noticed the new leader yet.
         assert_eq!(known(lead, (6, Some(2))), Some((2, 6, false)));
         // No leader is known during an election.
-        assert_eq!(known(lead, (6, None)), None);
+        assert_eq!(known(local(5, Some(2), false), (6, None)), None);
         assert_eq!(known(local(7, None, false), (6, Some(2))), None);
+    }
+
+    /// Regression test: a member was removed from a range just as it stood for election. Its term reached no voter, but
+    /// hid the leader from all routing tables for ever.
+    #[test]
+    fn a_lone_candidate_does_not_hide_a_leader_that_continues() {
+        assert_eq!(known(local(5, Some(1), true), (6, None)), Some((1, 5, true)));
+        let routes = Routes::new(NodeId(1));
+        routes.hear(RangeId(1), 5, Some(NodeId(2)));
+        routes.hear(RangeId(1), 6, None);
+        let after_status = |node, led_term| {
+            routes.hear_status(NodeId(node), |_| led_term);
+            leader(&routes, 1)
+        };
+        assert_eq!(after_status(3, Some(4)), None);
+        assert_eq!(after_status(2, Some(5)), Some((2, 5, false)));
+        assert_eq!(after_status(2, None), None);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use anyhow::Context;
 use broker::{Broker, forget_range, given_up};
 use cluster::catalog::RangeRow;
 use cluster::membership::Membership;
-use cluster::raft::{HostError, RangeHost, Start};
+use cluster::raft::{HostError, Leadership, RangeHost, Start};
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -119,6 +119,15 @@ async fn start_and_remove(host: &RangeHost, broker: &Arc<Broker>, node: NodeId, 
 /// Term and index of a range's last local entry.
 type LastEntry = Option<(u64, u64)>;
 
+/// The latest term that a replica knows to have had a leader. A removed replica may be a candidate in a later term,
+/// which the range never reaches.
+fn last_led_term(now: Leadership, last: LastEntry) -> u64 {
+    match now.leader {
+        Some(_) => now.term,
+        None => last.map_or(0, |(term, _)| term),
+    }
+}
+
 /// Ranges that are being reassigned from this node to other members.
 #[derive(Default)]
 struct ReassignedRanges {
@@ -149,7 +158,8 @@ impl ReassignedRanges {
     ) -> anyhow::Result<()> {
         let state = broker.catalog().view();
         let given_up = |id: &RangeId| {
-            let term = host.range(*id).map(|range| range.leadership().borrow().term);
+            let leadership = host.range(*id).map(|range| *range.leadership().borrow());
+            let term = leadership.map(|now| last_led_term(now, host.last(*id)));
             state.was_removed(*id) || term.is_some_and(|term| membership.has_settled_without_me(&state, *id, term))
         };
         let given_up: BTreeSet<RangeId> = local_ranges(host, broker)?.into_iter().filter(given_up).collect();
@@ -295,6 +305,18 @@ mod tests {
         leaving.stop(&host, due.into()).await;
         assert_eq!(leaving.stopped(), [RangeId(2)].into());
         assert!(host.range(RangeId(1)).is_some(), "it goes on until it can be stopped");
+    }
+
+    /// Regression: a removed candidate kept its replica for ever, which kept a child range from starting.
+    #[test]
+    fn a_removed_candidate_does_not_wait_for_a_leader_of_its_own_term() {
+        let mut now = Leadership {
+            term: 7,
+            ..Leadership::default()
+        };
+        assert_eq!(last_led_term(now, Some((6, 100))), 6);
+        now.leader = Some(NodeId(2));
+        assert_eq!(last_led_term(now, Some((6, 100))), 7);
     }
 
     #[test]

@@ -97,6 +97,9 @@ async fn follow_status(store: StoreHandles, identity: Identity, dropped: watch::
                     peer.process = Some(report.process);
                     peer.log_end = peer.log_end.max(report.log_end);
                 });
+                store
+                    .routes
+                    .hear_status(node, |range| Some(report.led.get(&range)?.term));
                 let serves_clients = report.serves_clients();
                 identity.gossip.put(node, report);
                 store

@@ -52,8 +52,8 @@ pub(super) async fn follow(range: Range, feed: LeadershipFeed, state: Arc<Replic
     state.fail("a range stopped unexpectedly");
 }
 
-/// The term that this node reports to other members for their routing tables. A member that receives the report ignores
-/// the leaders of all earlier terms.
+/// The term that this node reports to other members for their routing tables. A member that receives the report doubts
+/// the leaders of all earlier terms, and a member of 0.1.0 ignores them.
 ///
 /// If no leader is known, this node may be the only one that has reached `term`. If it reported that term and then
 /// stopped, the others could keep ignoring a valid leader of a lower term. So in this case the result is at most one

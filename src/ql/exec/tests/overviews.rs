@@ -95,8 +95,12 @@ async fn health_names_partitions_without_a_leader_to_those_who_see_them() {
     assert_eq!(store.as_user("root", "INFO FOR HEALTH").await, well);
     store.as_user("root", "USE NAMESPACE shop; DEFINE DATABASE hr").await;
     store.define("ada", "ON shop.hr", "viewer").await;
-    // Report a later term without a known leader, so that the topic's partitions are leaderless.
+    // Report another leader and then an election, so that the topic's partitions are leaderless.
     for range in &store.topic("plain").partitions {
+        store
+            .broker
+            .routes()
+            .hear(*range, 999_999, Some(storage::ids::NodeId(99)));
         store.broker.routes().hear(*range, 1_000_000, None);
     }
     let reported = store.as_user("root", "INFO FOR HEALTH").await;
