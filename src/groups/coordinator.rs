@@ -272,7 +272,8 @@ impl Coordinator {
     }
 
     /// Runs the closure `step` on the group, and waits until the changes are stored. If the group has no members and is
-    /// not in memory, returns its stored metadata instead. Fails if this node does not coordinate the group.
+    /// not in memory, returns its stored metadata instead. Call [`Self::coordinated`] or [`Self::coordinated_now`]
+    /// directly before.
     ///
     /// If the group grows, all of its memory is charged to `payer`. With `None`, the charged account stays the same.
     pub(super) async fn step<R>(
@@ -282,7 +283,6 @@ impl Coordinator {
         step: impl FnOnce(&mut LiveGroup, Millis) -> R,
     ) -> Result<GroupLookup<R>, GroupError> {
         let group_scope = address.group_scope;
-        self.coordinated(group_scope).await?;
         let stepped = {
             let mut groups = self.groups.lock();
             let key = (group_scope, address.group.clone());

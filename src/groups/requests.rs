@@ -135,6 +135,7 @@ impl Coordinator {
         step: impl Fn(&mut LiveGroup, Millis) -> Result<R, GroupError>,
     ) -> Result<R, GroupError> {
         loop {
+            self.coordinated_now(address.group_scope).await?;
             match self.step(address, Some(address.account), &step).await? {
                 GroupLookup::Live(result) => return result,
                 GroupLookup::Stored(_) => self.create(address, new.clone())?,
@@ -152,12 +153,11 @@ impl Coordinator {
         if address.group.is_empty() {
             return Err(GroupError::InvalidGroupId);
         }
+        // A successful response lets the member keep its partitions for another session. A recent confirmation does not
+        // justify that: if this machine was suspended since then, its clock may have stopped too.
+        self.coordinated_now(address.group_scope).await?;
         match self.step(address, Some(address.account), step).await? {
-            GroupLookup::Live(result) => {
-                self.confirm_refusal(address.group_scope, result.as_ref().err().copied())
-                    .await?;
-                result
-            }
+            GroupLookup::Live(result) => result,
             GroupLookup::Stored(_) => Err(GroupError::UnknownMember),
         }
     }

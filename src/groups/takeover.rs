@@ -1,8 +1,8 @@
 //! Takes over the groups of a group scope, and makes sure that this node still coordinates them.
 //!
 //! A node that is cut off does not learn that it was replaced as coordinator. It would keep serving members that the
-//! new coordinator has removed. So before it responds, it confirms its leadership with a majority, unless it has done
-//! so recently.
+//! new coordinator has removed. So before it responds, it confirms its leadership with a majority. A recent
+//! confirmation is enough only for a request that goes on to write, because Raft refuses a former leader's writes.
 
 use super::coordinator::Coordinator;
 use super::coordinator::LiveGroups;
@@ -107,8 +107,7 @@ impl Coordinator {
             .placement
             .coordinator_range(group_scope)
             .ok_or(GroupError::NotCoordinator)?;
-        // The future is boxed, because a read barrier is rarely needed and would otherwise enlarge the future of every
-        // request.
+        // The future is boxed, because it would otherwise enlarge the future of every request.
         if let Err(error) = Box::pin(self.broker.committed_offsets.read_barrier(group_scope.key())).await {
             let last = self.confirmation(&self.groups.lock(), group_scope);
             if last.is_some_and(|last| self.clock.now() > last.at + MAX_UNCONFIRMED_MS) {

@@ -1,7 +1,7 @@
 //! Kafka's protocol and semantics.
 
 mod differential;
-mod groups;
+pub(crate) mod groups;
 mod listeners;
 mod names;
 mod plain_names;

@@ -1,6 +1,7 @@
 //! A pause of up to 60 % of the lease only delays clients. These clients never retry or reconnect.
 
 use super::late::client::{self, TOPIC};
+use crate::kafka::groups::coordinator;
 use crate::resp::wire::Wire as RespWire;
 use crate::support::requests::{
     elect_preferred_leaders, fetch_partition, fetch_request, fetch_topic, text, topic_name,
@@ -157,12 +158,9 @@ fn a_long_lease_allows_a_long_pause_of_both_followers_or_the_leader() {
     assert_only_delays(&cluster, 30_000, &[(&followers, 5000), (&[leader], 6000)]);
 }
 
-/// The pause is longer than the session, so the session's deadline passes while a heartbeat is waiting.
-#[test]
-#[ignore = "slow"]
-fn a_pause_ends_no_session_whose_heartbeat_it_delays() {
-    let cluster = form(&["--lease-ms", "12000"]);
-    let mut wire = Wire::connect(cluster.nodes[0].kafka);
+/// Joins the group `paused` as its only member. Returns that member's heartbeat.
+fn join_and_sync(node: &Process) -> HeartbeatRequest {
+    let mut wire = Wire::connect(node.kafka);
     let joined = until_some("the consumer has joined", || {
         let response: JoinGroupResponse = wire.call(ApiKey::JoinGroup, 1, &join_request("paused"));
         (response.error_code == 0).then_some(response)
@@ -171,11 +169,20 @@ fn a_pause_ends_no_session_whose_heartbeat_it_delays() {
         .with_group_id(text("paused").into())
         .with_generation_id(joined.generation_id)
         .with_member_id(joined.member_id.clone());
-    send(Wire::connect(cluster.nodes[0].kafka), &sync, |r| r.error_code)();
-    let heartbeat = HeartbeatRequest::default()
+    send(Wire::connect(node.kafka), &sync, |r| r.error_code)();
+    HeartbeatRequest::default()
         .with_group_id(text("paused").into())
         .with_generation_id(joined.generation_id)
-        .with_member_id(joined.member_id);
+        .with_member_id(joined.member_id)
+}
+
+/// The pause is longer than the session, so the session's deadline passes while a heartbeat is waiting.
+#[test]
+#[ignore = "slow"]
+fn a_pause_ends_no_session_whose_heartbeat_it_delays() {
+    let cluster = form(&["--lease-ms", "12000"]);
+    let heartbeat = join_and_sync(&cluster.nodes[0]);
+    let wire = Wire::connect(cluster.nodes[0].kafka);
     let check = pause(&cluster, &ALL, Duration::from_secs(7), || {
         send(wire, &heartbeat, |r| r.error_code)
     });
@@ -183,4 +190,21 @@ fn a_pause_ends_no_session_whose_heartbeat_it_delays() {
     until("the session ends without heartbeats", || {
         cluster.logs().contains("its session timed out")
     });
+}
+
+/// Regression: the coordinator trusted its last confirmation for a second, by a clock that a suspension stops.
+#[test]
+#[ignore = "slow"]
+fn no_heartbeat_succeeds_without_a_majority() {
+    let cluster = form(&[]);
+    let heartbeat = join_and_sync(&cluster.nodes[0]);
+    let leader = coordinator(&cluster, "paused");
+    let mut wire = Wire::connect(cluster.nodes[leader].kafka);
+    let mut succeeds = || {
+        let response: Option<HeartbeatResponse> = wire.ask(ApiKey::Heartbeat, 1, &heartbeat);
+        response.is_some_and(|response| response.error_code == 0)
+    };
+    assert!(succeeds());
+    let followers: Vec<usize> = ALL.into_iter().filter(|member| *member != leader).collect();
+    assert!(!pause(&cluster, &followers, Duration::ZERO, succeeds));
 }

@@ -97,7 +97,7 @@ fn members_of_the_consumer_protocol_rise_to_four_and_fall_to_one() {
     scale_at_one_node(CONSUMER_PROTOCOL);
 }
 
-fn coordinator(cluster: &Cluster, group: &str) -> usize {
+pub(crate) fn coordinator(cluster: &Cluster, group: &str) -> usize {
     let request = FindCoordinatorRequest::default().with_key(StrBytes::from_string(group.to_owned()));
     let start = Instant::now();
     loop {
