@@ -219,7 +219,8 @@ impl Cluster {
         Self::declare_members(Self::start_with(count, ClusterFlags::IdAndMembers, arguments))
     }
 
-    fn declare_members(cluster: Self) -> Self {
+    /// Makes the running nodes members of the first one's store, and waits until all vote.
+    pub fn declare_members(cluster: Self) -> Self {
         let count = cluster.nodes.len();
         for number in 0..count {
             cluster.anywhere(&[0], &cluster.row(number));

@@ -6,6 +6,8 @@ mod compaction;
 mod damage;
 #[cfg(target_os = "linux")]
 mod descriptors;
+#[cfg(target_os = "linux")]
+mod file_systems;
 mod files;
 pub(crate) mod full_disk;
 mod headroom;

@@ -2,7 +2,7 @@
 
 mod operator_errors;
 mod pairs;
-mod store;
+pub(super) mod store;
 mod sweep;
 
 use crate::support::requests::{batches, create, fetch_from, produce, records};

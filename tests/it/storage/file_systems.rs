@@ -1,0 +1,35 @@
+//! Nodes on real ext4 and XFS, each with a journal and a loop device of its own.
+
+mod device_requests;
+mod extent_files;
+mod load;
+mod power_cuts;
+mod volume;
+
+use crate::support::requests::{batch, produce_one};
+use harness::process::Process;
+use harness::wait::until;
+use harness::wire::Wire;
+use volume::Volume;
+
+/// Starts a new node on a volume. Its default database is `shop.orders`.
+fn start_on(volume: &Volume, arguments: &[&str]) -> Process {
+    let mut node = Process::stopped(&[&["--kafka-database=shop.orders"], arguments].concat());
+    volume.assign_to(&node);
+    node.restart();
+    node.script("DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders;");
+    node
+}
+
+/// Stops a node once a checkpoint covers its records, so that its next start does not replay them. Appends a few small
+/// records to `topic`, because an idle node takes no checkpoint.
+fn stop_after_checkpoint(node: &mut Process, topic: &str) {
+    let anchor = || std::fs::read(node.data().join("meta.anchor")).ok();
+    // The first checkpoints may have begun earlier, or be those of the catalog.
+    for _ in 0..3 {
+        let before = anchor();
+        assert_eq!(produce_one(&mut Wire::connect(node.kafka), topic, batch(1)).0, 0);
+        until("a checkpoint is durable", || anchor() != before);
+    }
+    assert!(node.terminate().success());
+}
