@@ -2,7 +2,7 @@
 
     encrypted.py CLIENT produce|consume BOOTSTRAP AUTHORITY TOPIC COUNT
 
-The records are COUNT values of 100,000 bytes, each the repeated number of the record; what is consumed is checked.
+The records are COUNT values of SIZE bytes, each the repeated number of the record; what is consumed is checked.
 """
 
 import asyncio
@@ -11,7 +11,8 @@ import sys
 import time
 
 TIMEOUT = 60
-SIZE = 100_000
+# Each batch is large enough to become an extent.
+SIZE = 300_000
 
 
 def value(number):

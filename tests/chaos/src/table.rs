@@ -37,8 +37,15 @@ fn record(offset: i64) -> (String, Option<Vec<u8>>) {
 }
 
 impl Table {
-    /// Flags with which a node compacts soon.
-    pub const FLAGS: [&str; 4] = ["--checkpoint-seconds", "2", "--retention-check-seconds", "1"];
+    /// Flags with which a node compacts soon, and stores the large values as extents.
+    pub const FLAGS: [&str; 6] = [
+        "--extent-bytes",
+        "32768",
+        "--checkpoint-seconds",
+        "2",
+        "--retention-check-seconds",
+        "1",
+    ];
 
     /// Creates the topic in the database `shop.orders`, and starts the producer.
     ///

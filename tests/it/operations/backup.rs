@@ -124,7 +124,7 @@ fn a_dropped_topic_returns_with_its_bytes_times_id_and_committed_offsets() {
     };
     // Only the round that the drop asks for saves these.
     assert_eq!(
-        produce_one(&mut Wire::connect(node.kafka), "paid", large(100_000)),
+        produce_one(&mut Wire::connect(node.kafka), "paid", large(300_000)),
         (0, 3)
     );
     node.script("READ FROM paid FOR CONSUMER 'kafka:billing' LIMIT 2; READ FROM paid FOR CONSUMER 'reports' LIMIT 1");

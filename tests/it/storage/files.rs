@@ -59,7 +59,7 @@ fn allocated(node: &Process, directory: &str) -> usize {
 #[test]
 #[ignore = "slow"]
 fn large_batches_are_stored_once_and_their_space_returns() {
-    let mut node = Process::start(&chaos::Table::FLAGS);
+    let mut node = Process::start(&["--checkpoint-seconds=2", "--retention-check-seconds=1"]);
     node.script(
         "DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders; USE DATABASE orders; \
          DEFINE TOPIC kept; DEFINE TOPIC dropped; DEFINE TOPIC expired;",

@@ -323,7 +323,9 @@ fn stored_bytes_come_back_from_files() {
     node.script("DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders;");
     let mut wire = Wire::connect(node.kafka);
     create(&mut wire, "t", 1, &[]);
-    let sent: Vec<Bytes> = (0..40).map(|n| large(100_000 + n)).collect();
+    // Extents alternate with batches that are copied.
+    let sizes = [300_000, 20_000];
+    let sent: Vec<Bytes> = (0..40).map(|n| large(sizes[n % 2] + n)).collect();
     for (batch, offset) in sent.iter().zip(0..) {
         assert_eq!(produce_one(&mut wire, "t", batch.clone()), (0, offset));
     }

@@ -62,6 +62,9 @@ fn pack(directory: &Path, release: &Path, name: &str) {
     fs::write(release.join(format!("{name}.tar.gz")), archive).expect("a file");
 }
 
+/// Makes extents of the batches of 20,000 bytes in write.txt.
+const SMALL_EXTENTS: &str = "--extent-bytes=16384";
+
 fn has_extent_file(node: &Process) -> bool {
     let files = node.data().join("wal/extents").read_dir().expect("a directory");
     files
@@ -76,6 +79,7 @@ fn write_node(release: &Path) -> String {
     let url = bucket_url(&bucket);
     let mut node = Process::start(&[
         KEEP_OFFSETS,
+        SMALL_EXTENTS,
         "--retention-check-seconds=1",
         "--checkpoint-seconds",
         "1",
@@ -126,7 +130,7 @@ fn write_cluster(release: &Path) {
     let mut cluster = Cluster::stopped(
         peers.take(4).collect(),
         ClusterFlags::IdAndMembers,
-        &["--checkpoint-seconds=3600"],
+        &["--checkpoint-seconds=3600", SMALL_EXTENTS],
     );
     cluster.start_all();
     define_root(&cluster.nodes[0]);

@@ -119,7 +119,8 @@ fn a_full_database_refuses_writes_on_all_ports_until_it_has_capacity() {
 #[test]
 #[ignore = "slow"]
 fn each_member_counts_the_partitions_of_all_leaders() {
-    let cluster = Cluster::form(3);
+    // Extents count too, although they are not in the files of their partitions.
+    let cluster = Cluster::form_with_arguments(3, &["--extent-bytes=65536"]);
     cluster.define_topic("t", 6);
     cluster.anywhere(&[0], "ALTER QUOTA FOR DATABASE shop.orders STORAGE 590000");
     for index in 0..6 {

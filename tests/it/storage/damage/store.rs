@@ -19,7 +19,9 @@ pub const TOPIC: &str = "shop.orders.events";
 /// A read as a named reader, whose committed offset the store must keep.
 const READ: &str = "READ FROM shop.orders.events FOR CONSUMER 'reader' LIMIT 1";
 
-const FLAGS: [&str; 12] = [
+const FLAGS: [&str; 14] = [
+    "--extent-bytes",
+    "131072",
     "--scrub-pause-seconds",
     "2",
     "--scrub-bytes-per-second",
