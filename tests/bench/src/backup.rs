@@ -2,10 +2,9 @@
 
 use crate::compare::subject::run_load;
 use crate::meter::{Meter, round};
-use crate::peer::{Brokers, declare_database, script, tessaridb_command};
+use crate::peer::{Brokers, declare_database, metric, script, tessaridb_command};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use harness::process::http_get;
 use harness::seaweedfs::SeaweedFs;
 use harness::slow_bucket::SlowBucket;
 use serde_json::{Map, Value, json};
@@ -104,7 +103,7 @@ impl Backup {
             let producer = scope.spawn(|| load(node, &options));
             let mut lag = 0;
             while !producer.is_finished() {
-                lag = lag.max(metric("tessaridb_backup_lag_seconds"));
+                lag = lag.max(metric(HTTP, "tessaridb_backup_lag_seconds"));
                 sleep(SAMPLE);
             }
             let mut result = producer.join().ok().context("the producer panicked")??;
@@ -182,7 +181,7 @@ impl Backup {
             "seconds": round(seconds, 2),
             "objects": bucket.path().join("data").read_dir()?.count(),
             "gets_of_objects": bucket.requests("GET", "data/") - before,
-            "all_requests": metric("tessaridb_bucket_requests_total"),
+            "all_requests": metric(HTTP, "tessaridb_bucket_requests_total"),
         });
         println!("a restore of {QUIET_PARTITIONS} quiet partitions: {result}");
         Ok(())
@@ -195,12 +194,12 @@ impl Backup {
             node,
             &format!("--partitions={partitions} --size=100 --records={partitions}"),
         )?;
-        let before = metric("tessaridb_bucket_requests_total");
+        let before = metric(HTTP, "tessaridb_bucket_requests_total");
         let start = Instant::now();
         self.script("BACKUP STORE")?;
         let result = json!({
             "seconds": round(start.elapsed().as_secs_f64(), 2),
-            "requests": metric("tessaridb_bucket_requests_total") - before,
+            "requests": metric(HTTP, "tessaridb_bucket_requests_total") - before,
         });
         println!("a round with {partitions} quiet partitions: {result}");
         Ok(())
@@ -214,13 +213,4 @@ fn load(node: &Brokers, options: &str) -> Result<Value> {
         node.pids()[0]
     );
     run_load(format!("--mode=produce --spread=round-robin --seconds=600 {target} {options}").split(' '))
-}
-
-/// The sum of a metric's series.
-fn metric(name: &str) -> u64 {
-    let (_, text) = http_get(HTTP, "/metrics").unwrap_or_default();
-    let series = text.lines().filter(|line| line.starts_with(name));
-    series
-        .filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok())
-        .sum()
 }

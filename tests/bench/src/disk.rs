@@ -1,4 +1,4 @@
-//! What the disk itself can do, and what it has written.
+//! What the disk itself can do, and what it has read and written.
 
 use crate::client::now_ns;
 use crate::meter::percentiles;
@@ -54,13 +54,15 @@ pub fn synced_mb_s(dir: &Path) -> anyhow::Result<f64> {
     Ok((WRITES * block.len() as u64) as f64 * 1e3 / (now_ns() - start) as f64)
 }
 
-/// What the block device of a directory has written since the machine started.
-pub struct DeviceWrites {
-    pub requests: f64,
-    pub bytes: f64,
+/// What the block device of a directory has read and written since the machine started.
+pub struct DeviceCounters {
+    pub reads: f64,
+    pub read_bytes: f64,
+    pub writes: f64,
+    pub written_bytes: f64,
 }
 
-impl DeviceWrites {
+impl DeviceCounters {
     /// `None` if the directory is on no block device.
     pub fn of(dir: &Path) -> Option<Self> {
         const SECTOR_BYTES: f64 = 512.0;
@@ -73,8 +75,10 @@ impl DeviceWrites {
         .ok()?;
         let field = |number| stat.split_whitespace().nth(number)?.parse::<f64>().ok();
         Some(Self {
-            requests: field(4)?,
-            bytes: field(6)? * SECTOR_BYTES,
+            reads: field(0)?,
+            read_bytes: field(2)? * SECTOR_BYTES,
+            writes: field(4)?,
+            written_bytes: field(6)? * SECTOR_BYTES,
         })
     }
 }

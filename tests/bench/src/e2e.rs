@@ -5,6 +5,7 @@ use crate::meter::{Meter, percentiles, round};
 use crate::workload::{Load, topic_name};
 use anyhow::{Result, anyhow, ensure};
 use serde_json::{Map, Value, json};
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -13,6 +14,8 @@ pub struct Probe<'a> {
     load: &'a Load,
     sender: Client,
     topic: TopicHandle,
+    /// The number of records, once all are sent.
+    total: Arc<OnceLock<u64>>,
     /// Returns the time of each record in nanoseconds.
     received: JoinHandle<Vec<u64>>,
 }
@@ -24,17 +27,21 @@ impl<'a> Probe<'a> {
         let topic = load.open_topics(sender)?[0];
         let reader = consumer(&load.bootstrap, &[])?;
         reader.assign(&load.topic, load.partitions, true)?;
-        let wanted = load.records as usize;
+        let total = Arc::new(OnceLock::new());
+        let wanted = total.clone();
         let received = std::thread::spawn(move || {
-            let mut times = Vec::with_capacity(wanted);
+            let mut times = Vec::new();
             let mut idle = 0;
-            while times.len() < wanted && idle < 100 {
-                let n = reader.receive(100, 1, |value| {
+            while wanted
+                .get()
+                .is_none_or(|wanted| (times.len() as u64) < *wanted && idle < 1000)
+            {
+                let n = reader.receive(10, 1, |value| {
                     if let Some(sent) = value.first_chunk::<8>() {
                         times.push(now_ns().saturating_sub(u64::from_le_bytes(*sent)));
                     }
                 });
-                idle = if n == 0 { idle + 1 } else { 0 };
+                idle = if n == 0 && wanted.get().is_some() { idle + 1 } else { 0 };
             }
             times
         });
@@ -44,28 +51,37 @@ impl<'a> Probe<'a> {
             load,
             sender,
             topic,
+            total,
             received,
         })
     }
 
     /// Sends all records, and reports their times.
     pub fn measure(self) -> Result<Map<String, Value>> {
+        self.measure_until(|| false)
+    }
+
+    /// Like [`Self::measure`], but sends no more records once `is_over`.
+    pub fn measure_until(self, is_over: impl Fn() -> bool) -> Result<Map<String, Value>> {
         let Self { load, sender, .. } = self;
         let mut body = vec![b' '; load.size.max(16)];
         let meter = Meter::start(&load.pid);
         let start = Instant::now();
-        for i in 0..load.records {
-            let due = Duration::from_nanos(i * 1_000_000_000 / load.rate);
+        let mut sent = 0;
+        while sent < load.records && !is_over() {
+            let due = Duration::from_nanos(sent * 1_000_000_000 / load.rate);
             while let Some(wait) = due.checked_sub(start.elapsed()) {
                 std::thread::sleep(wait);
             }
             body[..8].copy_from_slice(&now_ns().to_le_bytes());
-            let partition = Route::Partition((i % u64::from(load.partitions)) as u32);
+            let partition = Route::Partition((sent % u64::from(load.partitions)) as u32);
             ensure!(sender.send(self.topic, partition, &body, true)?, "the queue is full");
             sender.poll(0);
+            sent += 1;
         }
+        self.total.get_or_init(|| sent);
         let limit = Duration::from_secs(load.seconds);
-        while sender.completed() < load.records && start.elapsed() < limit {
+        while sender.completed() < sent && start.elapsed() < limit {
             sender.poll(10);
         }
         let seconds = start.elapsed().as_secs_f64();
@@ -73,7 +89,7 @@ impl<'a> Probe<'a> {
         let mut out = Map::new();
         out.insert("mode".into(), json!("e2e"));
         out.insert("records".into(), json!(times.len()));
-        out.insert("failed".into(), json!(load.records - times.len() as u64));
+        out.insert("failed".into(), json!(sent.abs_diff(times.len() as u64)));
         out.insert("seconds".into(), json!(round(seconds, 3)));
         out.insert("rate".into(), json!(load.rate));
         out.insert("size".into(), json!(body.len()));

@@ -17,10 +17,8 @@ pub fn java() -> Result<Command> {
     Ok(command)
 }
 
-pub fn run(load: &Load) -> Result<Value> {
-    if load.create {
-        producer(&load.bootstrap, "0", &[])?.create_topic(&load.topic, load.partitions)?;
-    }
+/// The command line of the load's producer.
+pub fn producer_command(load: &Load) -> Result<Command> {
     let mut command = java()?;
     command.args(["org.apache.kafka.tools.ProducerPerformance", "--throughput=-1"]);
     command.args([
@@ -33,6 +31,14 @@ pub fn run(load: &Load) -> Result<Value> {
     ]);
     command.args(["--command-property", &format!("bootstrap.servers={}", load.bootstrap)]);
     command.args(load.java_config.iter().map(|file| format!("--command-config={file}")));
+    Ok(command)
+}
+
+pub fn run(load: &Load) -> Result<Value> {
+    if load.create {
+        producer(&load.bootstrap, "0", &[])?.create_topic(&load.topic, load.partitions)?;
+    }
+    let mut command = producer_command(load)?;
     let meter = Meter::start(&load.pid);
     let output = command.output()?;
     let printed = String::from_utf8_lossy(&output.stdout);
@@ -49,7 +55,7 @@ pub fn run(load: &Load) -> Result<Value> {
 }
 
 /// Reads `500000 records sent, 81234.5 records/sec ..`.
-fn parse_summary(line: &str) -> Option<(u64, f64)> {
+pub fn parse_summary(line: &str) -> Option<(u64, f64)> {
     let (records, rest) = line.split_once(" records sent, ")?;
     Some((records.parse().ok()?, rest.split(' ').next()?.parse().ok()?))
 }

@@ -54,7 +54,7 @@ pub fn run(load: &Load) -> Result<Value> {
 
 /// Sends records to a partition one at a time, each after the previous response. Returns their latencies in
 /// nanoseconds.
-fn send(
+pub fn send(
     load: &Load,
     client: Client,
     topic: TopicHandle,

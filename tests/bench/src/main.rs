@@ -6,6 +6,7 @@
 //! * `bench partitions ..`: the cost of many partitions on three members.
 //! * `bench backup ..`: what the backup costs producers, and how fast a restore is.
 //! * `bench hop ..`: the cost of a request to a member that does not lead.
+//! * `bench volume ..`: brokers on a model of a cloud volume, and their requests to the device.
 //! * `bench compare ..`: tessaridb and Apache Kafka side by side in one run; ratios are what counts, absolute times are
 //!   noise.
 
@@ -31,6 +32,7 @@ mod produce;
 mod queue;
 mod session;
 mod startup;
+mod volume;
 mod workload;
 
 use clap::{Parser, Subcommand};
@@ -58,6 +60,8 @@ enum Command {
     Backup(backup::Backup),
     /// Writes and reads at the leader and at another member, with a delay between the members.
     Hop(hop::Hop),
+    /// Brokers on a model of a cloud volume, with ext4 or XFS. Needs root.
+    Volume(volume::Volume),
     /// One appended 4 KiB pwrite + fdatasync at a time on the same disk.
     Disk(disk::DiskProbe),
 }
@@ -71,6 +75,7 @@ fn main() -> anyhow::Result<()> {
         Command::Partitions(partitions) => partitions.run()?,
         Command::Backup(backup) => backup.run()?,
         Command::Hop(hop) => hop.run()?,
+        Command::Volume(volume) => volume.run()?,
         Command::Disk(probe) => println!("{}", probe.run()?),
     }
     Ok(())

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use harness::daemon::{Daemon, add_node_arguments};
+use harness::process::http_get;
 use std::fs;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
@@ -82,6 +83,27 @@ pub fn tessaridb_command(binary: &Path, dir: &Path, kafka: u16, http: u16) -> Co
 
 /// Starts `nodes` of tessaridb, the first on the ports given. Each has a store of its own.
 pub fn start_nodes(binary: &Path, dir: &Path, nodes: u16, kafka: u16, http: u16) -> Result<Brokers> {
+    start_nodes_with(binary, dir, nodes, kafka, http, |_| ())
+}
+
+/// The directory with the log and the data directory of the node started as number `n` of `nodes`.
+pub fn node_dir(dir: &Path, nodes: u16, n: u16) -> PathBuf {
+    if nodes > 1 {
+        dir.join(n.to_string())
+    } else {
+        dir.to_path_buf()
+    }
+}
+
+/// Like [`start_nodes`], with a function that completes each node's command.
+pub fn start_nodes_with(
+    binary: &Path,
+    dir: &Path,
+    nodes: u16,
+    kafka: u16,
+    http: u16,
+    configure: impl Fn(&mut Command),
+) -> Result<Brokers> {
     fs::create_dir_all(dir)?;
     if nodes > 1 {
         let mut command = Command::new(binary);
@@ -90,11 +112,7 @@ pub fn start_nodes(binary: &Path, dir: &Path, nodes: u16, kafka: u16, http: u16)
     }
     let mut brokers = Brokers::default();
     for n in 0..nodes {
-        let own = if nodes > 1 {
-            dir.join(n.to_string())
-        } else {
-            dir.to_path_buf()
-        };
+        let own = node_dir(dir, nodes, n);
         fs::create_dir_all(&own)?;
         let mut command = tessaridb_command(binary, &own, kafka + n, http + n);
         if nodes > 1 {
@@ -103,6 +121,7 @@ pub fn start_nodes(binary: &Path, dir: &Path, nodes: u16, kafka: u16, http: u16)
             command.arg("--cluster-key").arg(dir.join("node.key"));
             command.arg("--cluster-authority").arg(dir.join("ca.pem"));
         }
+        configure(&mut command);
         brokers.start(command, &own.join("log"), kafka + n)?;
     }
     brokers.wait()?;
@@ -170,4 +189,13 @@ pub fn script(binary: &Path, http: u16, text: &str) -> Result<String> {
         String::from_utf8_lossy(&done.stderr)
     );
     Ok(String::from_utf8_lossy(&done.stdout).into_owned())
+}
+
+/// The sum of a metric's series, on the node whose HTTP port is given.
+pub fn metric(http: u16, name: &str) -> u64 {
+    let (_, text) = http_get(http, "/metrics").unwrap_or_default();
+    let series = text.lines().filter(|line| line.starts_with(name));
+    series
+        .filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok())
+        .sum()
 }

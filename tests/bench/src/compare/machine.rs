@@ -35,15 +35,20 @@ pub fn settle(pids: &[u32]) {
 }
 
 /// Drops the clean pages of the files with at least `min_bytes` from the page cache.
-#[allow(unsafe_code)]
 pub fn evict(dir: &Path, min_bytes: u64) {
     for (path, bytes) in files(dir) {
-        if bytes >= min_bytes
-            && let Ok(file) = File::open(path)
-        {
-            // SAFETY: the descriptor is open, and the call only gives advice.
-            unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
+        if bytes >= min_bytes {
+            evict_file(&path);
         }
+    }
+}
+
+/// Drops a file's clean pages from the page cache, and starts to write its dirty pages.
+#[allow(unsafe_code)]
+pub fn evict_file(path: &Path) {
+    if let Ok(file) = File::open(path) {
+        // SAFETY: the descriptor is open, and the call only gives advice.
+        unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
     }
 }
 
@@ -71,7 +76,7 @@ pub fn await_deletions(dir: &Path) {
 }
 
 /// All files below `dir`, with their allocated bytes. Files that vanish meanwhile are left out.
-fn files(dir: &Path) -> Vec<(PathBuf, u64)> {
+pub fn files(dir: &Path) -> Vec<(PathBuf, u64)> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         match entry.metadata() {

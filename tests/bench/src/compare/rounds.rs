@@ -7,7 +7,7 @@ use super::report::{OTHERS, Series};
 use super::subject::{Kind, Subject};
 use super::warm_up::is_warm;
 use super::workloads::{DISK_SHARE, Workload};
-use crate::disk::{DeviceWrites, synced_mb_s};
+use crate::disk::{DeviceCounters, synced_mb_s};
 use crate::meter::round;
 use crate::workload::Mode;
 use anyhow::{Result, ensure};
@@ -133,7 +133,7 @@ impl Rounds<'_> {
         }
         let wants_disk = workload.figures.iter().any(|figure| figure.key == DISK_SHARE.key) && phase == "measured";
         let disk_mb_s = wants_disk.then(|| synced_mb_s(&self.options.dir)).transpose()?;
-        let device_before = DeviceWrites::of(&self.options.dir);
+        let device_before = DeviceCounters::of(&self.options.dir);
         touch(self.options.touch_mib << 20);
         let start = Instant::now();
         let cpu_before = total_cpu(&others);
@@ -143,7 +143,7 @@ impl Rounds<'_> {
             self.subjects[index].recover(workload)?;
         }
         settle(&self.pids(|_| true));
-        let device = device_before.zip(DeviceWrites::of(&self.options.dir));
+        let device = device_before.zip(DeviceCounters::of(&self.options.dir));
         if workload.deletes_each_round() {
             self.subjects[index].delete(workload)?;
             settle(&self.pids(|_| true));
@@ -157,9 +157,10 @@ impl Rounds<'_> {
         let [records, seconds, mb_s] = ["records", "seconds", "mb_s"].map(|key| result[key].as_f64());
         if let Some((before, after)) = device {
             let bytes = records.map(|records| records * f64::from(workload.size));
-            result["device_per_byte"] = json!(bytes.map(|bytes| round((after.bytes - before.bytes) / bytes, 3)));
+            result["device_per_byte"] =
+                json!(bytes.map(|bytes| round((after.written_bytes - before.written_bytes) / bytes, 3)));
             result["device_writes_s"] =
-                json!(seconds.map(|seconds| round((after.requests - before.requests) / seconds, 0)));
+                json!(seconds.map(|seconds| round((after.writes - before.writes) / seconds, 0)));
         }
         result[DISK_SHARE.key] = json!(
             mb_s.zip(disk_mb_s)
