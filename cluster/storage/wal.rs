@@ -160,7 +160,8 @@ pub struct WalConfig {
     /// Length of a segment. Default 16 MiB. At least 64 KiB, below 2 GiB.
     pub segment_bytes: u64,
     /// When WAL segment files are no longer needed, some are kept as spares for reuse. Further files are deleted only
-    /// once there are at least this many spares. 0 also turns off creating the next segment in advance. Default 4.
+    /// once there are at least this many spares. 0 also turns off creating the next segment in advance, and filling
+    /// segments with zeros. Default 4.
     pub spare_segments: usize,
     /// If more segments than this are in use, the entries of idle Raft groups are copied from the oldest segment to the
     /// newest, so that the oldest can be released. Default 32.

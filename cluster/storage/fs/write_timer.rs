@@ -51,6 +51,12 @@ impl WriteTimer {
         self.0.lock().end(Instant::now(), bytes);
     }
 
+    /// Ends the timing without a sample. This is for work that shows a hung disk, but whose speed says nothing about
+    /// that of the other writes.
+    pub fn cancel(&self) {
+        self.0.lock().begun = None;
+    }
+
     /// Notes that the process runs, and that the next call follows within `next`. If that call is late, the whole
     /// process has paused, and the delay does not count against the disk. With `None`, all time counts.
     pub fn note_running(&self, next: Option<Duration>) {

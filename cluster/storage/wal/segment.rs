@@ -20,8 +20,8 @@ const SUFFIX: &str = ".wal";
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// While the disk is full, only this many unused segment files are kept for reuse: enough for the log's next segment.
 const SPARES_OF_A_FULL_DISK: usize = 1;
-/// When a segment file is filled with zeros, this many bytes are written and synced at a time.
-const FILL_STEP: usize = 1 << 20;
+/// A segment file is filled with this many zeros at a time, so that a write of records waits for few of them.
+const FILL_STEP: u64 = 512 << 10;
 
 /// The size and free space of the disk that holds the write-ahead log, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,12 +44,18 @@ pub(super) struct WalSegment {
     pub name: String,
     /// The byte position at which the segment's last durable record ends, and that record's checksum.
     durable: Mutex<(u32, u32)>,
+    /// The file's blocks up to this byte position are known to have been written, with records or with zeros.
+    filled: AtomicU64,
 }
 
 impl WalSegment {
     pub fn new(file: Arc<dyn File>, name: String) -> Arc<Self> {
-        let durable = Mutex::default();
-        Arc::new(Self { file, name, durable })
+        Arc::new(Self {
+            file,
+            name,
+            durable: Mutex::default(),
+            filled: AtomicU64::default(),
+        })
     }
 
     pub fn durable(&self) -> (u32, u32) {
@@ -58,6 +64,29 @@ impl WalSegment {
 
     pub fn set_durable(&self, end: u32, chain: u32) {
         *self.durable.lock() = (end, chain);
+        self.filled.fetch_max(end.into(), Ordering::Relaxed);
+    }
+
+    /// Whether all whole pages within the first `len` bytes have been written before. A sync of such pages takes one
+    /// request to the device. A sync of blocks that are only reserved must also commit the file system's journal.
+    pub fn is_filled(&self, len: u64) -> bool {
+        self.filled.load(Ordering::Relaxed).div_ceil(PAGE) >= len / PAGE
+    }
+
+    /// Lets the file count as filled.
+    pub fn stop_filling(&self) {
+        self.filled.store(u64::MAX, Ordering::Relaxed);
+    }
+
+    /// Writes zeros to the next unwritten pages between the byte positions `from` and `to`.
+    pub fn fill_step(&self, from: u64, to: u64) -> io::Result<()> {
+        let at = from.max(self.filled.load(Ordering::Relaxed)).next_multiple_of(PAGE);
+        let len = FILL_STEP.min(to.saturating_sub(at)) / PAGE * PAGE;
+        if len > 0 {
+            self.file.write_pages_at(&Pages::zeros(len as usize)?, at)?;
+        }
+        self.filled.store(at + len, Ordering::Relaxed);
+        Ok(())
     }
 
     pub fn read_all(&self) -> io::Result<Vec<u8>> {
@@ -371,16 +400,14 @@ impl Segments {
     fn create(&self, blocks: Blocks) -> io::Result<Arc<WalSegment>> {
         let name = format!("{:08}{SUFFIX}", self.next_name.fetch_add(1, Ordering::Relaxed));
         let path = self.dir.join(&name);
-        let file = self.files.create(&path)?;
+        let segment = WalSegment::new(self.files.create(&path)?, name);
+        let file = &segment.file;
         let segment_bytes = self.config.segment_bytes;
         let made = file.preallocate(0, segment_bytes).and_then(|()| {
             if blocks == Blocks::Zeroed {
-                let zeros = Pages::zeros(FILL_STEP.min(segment_bytes as usize))?;
-                for at in (0..segment_bytes).step_by(zeros.len()) {
-                    file.write_pages_at(&zeros, at)?;
-                    file.sync_data()?;
+                while !segment.is_filled(segment_bytes) {
+                    segment.fill_step(0, segment_bytes)?;
                 }
-                file.set_len(segment_bytes)?;
             } else {
                 // Zero the header page. The file system may give the new file the blocks of a deleted segment, and
                 // after a crash, recovery must not find that segment's header here.
@@ -390,7 +417,7 @@ impl Segments {
             self.files.sync_dir(&self.dir)
         });
         match made {
-            Ok(()) => Ok(WalSegment::new(file, name)),
+            Ok(()) => Ok(segment),
             Err(error) => {
                 let _ = self.files.remove(&path);
                 Err(error)

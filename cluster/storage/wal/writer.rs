@@ -8,6 +8,7 @@
 //! request's buffer into the page cache. The rest of their log segment is also written through the page cache, because
 //! direct I/O must not race with readers of the same file.
 
+mod bulk;
 mod idle;
 mod records;
 
@@ -22,6 +23,7 @@ use crate::fs::{self, Pages};
 use crate::ids::RangeId;
 use crate::planted::{self, Bug};
 use crate::threads;
+use bulk::BulkLoad;
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -32,6 +34,8 @@ use std::time::{Duration, Instant};
 const MAX_WRITE: u64 = 8 << 20;
 /// The size of the buffer in which WAL records are collected. When it is full, it is written with one system call.
 const GATHER_BYTES: usize = 4 << 20;
+/// If one write of zeros takes longer than this, the writer fills no more of the segment, because jobs would wait too.
+const MAX_FILL_TIME: Duration = Duration::from_millis(250);
 /// The pause before a write is tried again on a full disk.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -83,12 +87,10 @@ pub(super) struct Writer {
     /// Whether a job since the last fdatasync, such as a purge, may have made old segments unneeded. If so, the writer
     /// tries to release segments after the next sync.
     may_release: bool,
-    /// The total size of the record batches in the current segment that are large enough to become extents. If it is
-    /// not 0, the segment is written through the page cache instead of with direct I/O. After a restart, the segment
-    /// may already contain extents, so the count starts with all bytes that were written to it.
-    large_bytes: u64,
-    /// When the writer began the current segment.
-    segment_begun: Instant,
+    /// Whether the current segment may contain extents. It is then written through the page cache instead of with
+    /// direct I/O.
+    has_extents: bool,
+    bulk: BulkLoad,
     /// The sequence number of the segment that was being written when [`Self::copy_idle_groups`] last ran. It limits
     /// that function to one run per segment.
     last_copy: u64,
@@ -108,8 +110,8 @@ impl Writer {
             written: Vec::new(),
             done: Vec::new(),
             may_release: false,
-            large_bytes: tail.synced.into(),
-            segment_begun: Instant::now(),
+            has_extents: tail.synced > 0,
+            bulk: BulkLoad::new(Instant::now()),
             last_copy: tail.seq,
             shared,
             tail,
@@ -132,6 +134,7 @@ impl Writer {
             // value. Recovery needs the salt to tell real WAL records from payload bytes that only look like records.
             writer.flush()?;
         }
+        writer.fill_while_idle();
         Ok(writer)
     }
 
@@ -163,7 +166,28 @@ impl Writer {
                 return None;
             }
         }
+        self.fill_while_idle();
         Some(self)
+    }
+
+    /// Fills the unused part of the current segment with zeros, until a job arrives. Usually that was done in advance.
+    /// The exceptions are the segments that the log uses after its start, and after bulk load.
+    fn fill_while_idle(&self) {
+        let config = &self.shared.config;
+        let segment = &self.tail.segment;
+        if self.bulk.is_on() || config.spare_segments == 0 {
+            return;
+        }
+        while !segment.is_filled(config.segment_bytes) && self.shared.queue.lock().jobs.is_empty() {
+            let begun = Instant::now();
+            self.shared.timer.begin();
+            let filled = segment.fill_step(self.pages_at, config.segment_bytes);
+            self.shared.timer.cancel();
+            // The zeros only save time. If the disk is full or broken, the next write of records reports that.
+            if filled.is_err() || begun.elapsed() > MAX_FILL_TIME {
+                segment.stop_filling();
+            }
+        }
     }
 
     /// Ends the log cleanly, by writing a final record with each Raft group's commit index. These records are written
@@ -251,9 +275,10 @@ impl Writer {
             let file = &writer.tail.segment.file;
             let pages = &writer.pages;
             let at = writer.pages_at;
-            match writer.large_bytes {
-                0 => file.write_pages_at(pages, at),
-                _ => file.write_all_vectored_at(&mut [IoSlice::new(pages), IoSlice::new(large)], at),
+            if writer.has_extents {
+                file.write_all_vectored_at(&mut [IoSlice::new(pages), IoSlice::new(large)], at)
+            } else {
+                file.write_pages_at(pages, at)
             }
         })?;
         self.pages_at = to;
@@ -282,6 +307,7 @@ impl Writer {
             self.shared.times.writes.observe(write_time);
             self.shared.times.syncs.observe(sync_time);
             let duration = write_time + sync_time;
+            self.bulk.note_write(end - begin, duration, Instant::now());
             self.shared
                 .scheduler
                 .note_write(self.written.len(), (end - begin) as usize, duration);

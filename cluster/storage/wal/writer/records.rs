@@ -3,17 +3,10 @@
 use super::{WalTail, Writer};
 use crate::fs;
 use crate::ids::RangeId;
-use crate::threads;
 use crate::wal::format::{self, EncodedEntry, PAGE, RECORD_HEADER_LEN, RecordHeader, RecordKind, SegmentHeader};
 use crate::wal::memory_log::EntryRecord;
 use crate::wal::segment::Blocks;
 use std::io;
-use std::time::{Duration, Instant};
-
-/// If a segment fills up faster than this, the next one is not filled with zeros in advance. Zero-filling makes syncs
-/// cheaper, but writes every byte twice. That does not pay in a log this busy, which is limited by the disk's
-/// bandwidth.
-const FAST_SEGMENT: Duration = Duration::from_secs(1);
 
 /// A large payload is written in several calls, each of which ends at a multiple of this many bytes in the file. Linux
 /// allocates page cache in units as large as the write, and units of 2 MiB are expensive in virtual machines.
@@ -88,13 +81,13 @@ impl Writer {
     fn continue_in(&mut self, next: WalTail) -> io::Result<()> {
         self.tail = next;
         self.pages_at = 0;
-        // If large payloads filled most of the last segment, the next one is not zero-filled in advance. Segments with
-        // extents are never reused, so zero-filling each new one would write every byte twice.
-        let was_large = std::mem::take(&mut self.large_bytes) > self.shared.config.segment_bytes / 2;
+        self.has_extents = false;
         self.put_beginning()?;
-        let lasted = std::mem::replace(&mut self.segment_begun, Instant::now()).elapsed();
-        let is_busy = was_large || lasted < threads::spin_time(FAST_SEGMENT);
-        let blocks = if is_busy { Blocks::Reserved } else { Blocks::Zeroed };
+        let blocks = if self.bulk.is_on() {
+            Blocks::Reserved
+        } else {
+            Blocks::Zeroed
+        };
         self.shared.segments.prepare(blocks);
         Ok(())
     }
@@ -154,7 +147,7 @@ impl Writer {
     /// segment file, except for its last, incomplete page, which is copied into the write buffer. A batch smaller than
     /// [`MIN_UNCOPIED`] is usually copied into the buffer whole.
     fn put_large(&mut self, mut bytes: &[u8]) -> io::Result<()> {
-        self.large_bytes += bytes.len() as u64;
+        self.has_extents = true;
         let unit = if bytes.len() < MIN_UNCOPIED { LARGE_STEP } else { PAGE };
         let end = (self.end() + bytes.len() as u64) / unit * unit;
         while self.end() < end {
