@@ -63,6 +63,9 @@ pub struct Extents {
 struct ExtentState {
     /// The write-ahead log segments that Raft still uses or that are kept for their extents, by sequence number.
     files: BTreeMap<u64, ExtentFile>,
+    /// The file names of the segments that are still in the WAL directory. All other `files` have been moved to the
+    /// extents directory.
+    wal_names: BTreeMap<u64, String>,
     /// New extents that are not yet durable in an extent list file. The key is the sequence number of their segment.
     unlisted: BTreeMap<u64, Vec<Claim>>,
     /// The file names of the segments that Raft no longer needs, and that wait to be moved to the extents directory, by
@@ -88,8 +91,6 @@ struct ExtentState {
 }
 
 struct ExtentFile {
-    /// The file's name in the WAL directory. `None` once the file has been moved to the extents directory.
-    wal_name: Option<String>,
     /// The row count and checksum of this segment's extent list. They cover only the durable part of the list's file.
     /// `None` if the list is damaged.
     sum: Option<ListSum>,
@@ -113,12 +114,12 @@ impl ExtentState {
 
     /// The row count and checksum of each extent list whose segment is still in the WAL directory.
     fn sums(&self) -> Sums {
-        let listed = self
-            .files
-            .iter()
-            .filter(|(_, file)| file.sum != Some(ListSum::default()));
-        let in_log = listed.filter(|(_, file)| file.wal_name.is_some());
-        in_log.map(|(seq, file)| (*seq, file.sum)).collect()
+        let sums = self.wal_names.keys().map(|seq| (*seq, self.files[seq].sum));
+        sums.filter(|(_, sum)| *sum != Some(ListSum::default())).collect()
+    }
+
+    fn is_in_wal_dir(&self, seq: u64) -> bool {
+        self.wal_names.contains_key(&seq)
     }
 }
 
@@ -146,9 +147,8 @@ impl Extents {
         // A write-ahead log segment may have a file in both the extents directory and the WAL directory. Use the file
         // in the extents directory, because the other may be incomplete.
         for (seq, sum) in entries.iter().filter_map(|entry| sums::parse_data_name(&entry.name)) {
-            let wal_name = None;
-            let handle = None;
-            state.files.insert(seq, ExtentFile { wal_name, sum, handle });
+            state.wal_names.remove(&seq);
+            state.files.insert(seq, ExtentFile { sum, handle: None });
         }
         extents.read_lists(&mut state)?;
         for entry in &entries {
@@ -176,7 +176,11 @@ impl Extents {
             Err(ExtentError::Damaged(path)) => Err(path),
             Err(ExtentError::Io(error)) => return Err(error),
         };
-        for (seq, file) in state.files.iter_mut().filter(|(_, file)| file.wal_name.is_some()) {
+        for (seq, file) in state
+            .files
+            .iter_mut()
+            .filter(|(seq, _)| state.wal_names.contains_key(seq))
+        {
             let read = |sum| list::read(&*self.fs, &self.list_path(*seq), *seq, sum).map(|claims| (sum, claims));
             let listed = match stored.as_ref().map(|sums| sums.get(seq)) {
                 Ok(None) => read(ListSum::default()),
@@ -211,18 +215,19 @@ impl Extents {
         // prefetch the extents that they need instead.
         segment.file.disable_read_ahead();
         let file = ExtentFile {
-            wal_name: Some(segment.name.clone()),
             sum: Some(ListSum::default()),
             handle: Some(Arc::downgrade(&segment.file)),
         };
-        self.state.lock().files.insert(seq, file);
+        let mut state = self.state.lock();
+        state.files.insert(seq, file);
+        state.wal_names.insert(seq, segment.name.clone());
     }
 
     /// Reports that Raft no longer needs a segment of the write-ahead log. Returns whether the write-ahead log may
     /// reuse or delete the segment's file.
     pub(super) fn release(&self, seq: u64, segment: &WalSegment) -> bool {
         let mut state = self.state.lock();
-        if state.files.get(&seq).is_some_and(|file| file.wal_name.is_none()) {
+        if state.files.contains_key(&seq) && !state.is_in_wal_dir(seq) {
             tracing::warn!(
                 file = segment.name,
                 "a second file of a released log segment is ignored"
@@ -235,6 +240,7 @@ impl Extents {
             self.changed.notify_one();
         } else {
             state.files.remove(&seq);
+            state.wal_names.remove(&seq);
         }
         !claimed
     }
@@ -249,20 +255,17 @@ impl Extents {
             return false;
         }
         let state = &mut *self.state.lock();
-        match state.files.get(&extent.segment) {
-            Some(file)
-                if file.wal_name.is_some() && file.sum.is_some() && !state.released.contains_key(&extent.segment) =>
-            {
-                state.unlisted.entry(extent.segment).or_default().push(Claim {
-                    partition,
-                    last_offset,
-                    position: extent.position,
-                    len: extent.len,
-                });
-                true
-            }
-            _ => false,
+        let seq = extent.segment;
+        let is_open = state.is_in_wal_dir(seq) && state.files[&seq].sum.is_some() && !state.released.contains_key(&seq);
+        if is_open {
+            state.unlisted.entry(seq).or_default().push(Claim {
+                partition,
+                last_offset,
+                position: extent.position,
+                len: extent.len,
+            });
         }
+        is_open
     }
 
     /// Durably records all extents that were claimed so far in the list files of their segments. Calls must not
@@ -338,12 +341,7 @@ impl Extents {
 
     /// The current path of the file that holds the extents of a write-ahead log segment.
     pub fn data_path(&self, segment: u64) -> PathBuf {
-        let name = self
-            .state
-            .lock()
-            .files
-            .get(&segment)
-            .and_then(|file| file.wal_name.clone());
+        let name = self.state.lock().wal_names.get(&segment).cloned();
         name.map_or_else(|| self.moved_path(segment), |name| self.wal_dir.join(name))
     }
 

@@ -51,7 +51,7 @@ impl Extents {
             let closed = state
                 .files
                 .iter()
-                .filter(|(_, file)| file.wal_name.is_none() || file.sum.is_none());
+                .filter(|(seq, file)| !state.is_in_wal_dir(**seq) || file.sum.is_none());
             closed.map(|(seq, _)| *seq).collect()
         };
         self.damaged_among(closed).into_keys().collect()
@@ -63,7 +63,7 @@ impl Extents {
     pub fn rebuild_list(&self, seq: u64, claims: Vec<Claim>) {
         let state = &mut *self.state.lock();
         let Some(file) = state.files.get_mut(&seq) else { return };
-        if file.wal_name.is_some() && !state.released.contains_key(&seq) {
+        if state.wal_names.contains_key(&seq) && !state.released.contains_key(&seq) {
             file.sum = Some(ListSum::default());
             state.unlisted.extend((!claims.is_empty()).then_some((seq, claims)));
             state.sums_changed = true;

@@ -72,7 +72,7 @@ impl ExtentState {
     /// directory.
     pub(super) fn moved(&self, from: u64) -> impl Iterator<Item = u64> {
         let files = self.files.range(from..);
-        files.filter(|(_, file)| file.wal_name.is_none()).map(|(seq, _)| *seq)
+        files.map(|(seq, _)| *seq).filter(|seq| !self.is_in_wal_dir(*seq))
     }
 
     /// The WAL segments that can be moved to the extents directory, with their file names. A segment can be moved once
@@ -145,7 +145,7 @@ impl Sweeper<'_> {
             }
             let mut state = extents.state.lock();
             state.released.remove(&seq);
-            state.files.entry(seq).and_modify(|file| file.wal_name = None);
+            state.wal_names.remove(&seq);
             self.unswept.insert(seq);
             moved = true;
         }
