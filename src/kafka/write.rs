@@ -96,9 +96,9 @@ pub(crate) async fn pieces<S: ResponseSink>(
     let mut rest = pieces;
     while let Some(first) = rest.first() {
         match first {
-            Piece::Memory(_) | Piece::Buffered(_) => {
+            Piece::Memory(_) => {
                 let run = rest.iter().take(MAX_SLICES).map_while(|p| match p {
-                    Piece::Memory(bytes) | Piece::Buffered(bytes) => Some(IoSlice::new(bytes)),
+                    Piece::Memory(bytes) => Some(IoSlice::new(bytes)),
                     Piece::File { .. } => None,
                 });
                 let mut slices: smallvec::SmallVec<[IoSlice<'_>; MAX_SLICES]> = run.collect();

@@ -17,19 +17,11 @@ use std::io;
 use std::sync::Arc;
 use storage::fs::{DescriptorBudget, File};
 use storage::wal::Extent;
-use tokio::sync::OwnedSemaphorePermit;
 
 pub(super) const REFERENCE_LEN: usize = HEADER_LEN + 12;
 
 /// Bytes per read while an extent is verified. A read of this size fits into the processor's cache.
 const VERIFY_STEP: usize = 128 << 10;
-
-/// Extents below this size are sent from the buffer in which they were verified. That costs less than a `sendfile` call
-/// for each.
-const MIN_SENDFILE_BYTES: usize = 32 << 10;
-/// Small extents are sent from memory buffers. This is the limit on the total size of those buffers. While the limit is
-/// reached, further extents are sent from their files.
-pub(super) const BUFFERED_BYTES: usize = 32 << 20;
 
 /// A batch's checksum covers everything from this byte on.
 const CHECKED_FROM: usize = 21;
@@ -64,18 +56,6 @@ impl Reference {
             len: (&head[8..]).get_u32().checked_sub(HEADER_LEN as u32 - 12)?,
         };
         Some(Self { head, extent })
-    }
-}
-
-/// The records of an extent, loaded into memory. The permit counts their size against the limit [`BUFFERED_BYTES`].
-struct Buffer {
-    bytes: Vec<u8>,
-    _permit: OwnedSemaphorePermit,
-}
-
-impl AsRef<[u8]> for Buffer {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
     }
 }
 
@@ -115,11 +95,7 @@ impl PartitionLog {
                 digest.update(step);
             }
             compare_crc(&reference.head, digest.finalize() as u32).map_err(io::Error::other)?;
-            let records = if len < MIN_SENDFILE_BYTES
-                && let Ok(_permit) = self.shared.buffers.clone().try_acquire_many_owned(len as u32)
-            {
-                Piece::Buffered(Bytes::from_owner(Buffer { bytes, _permit }))
-            } else if must_copy {
+            let records = if must_copy {
                 Piece::Memory(bytes.into())
             } else {
                 Piece::File { file, position, len }

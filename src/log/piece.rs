@@ -15,9 +15,6 @@ const MAX_PIECES: usize = 2048;
 pub enum Piece {
     /// Bytes in memory, for which the reader must reserve response memory.
     Memory(Bytes),
-    /// The records of a small extent, in memory. Such buffers have their own node-wide limit, so the reader reserves no
-    /// response memory for them.
-    Buffered(Bytes),
     /// A part of a file. The kernel can send it directly.
     File {
         /// The file stays readable while this handle is held, even after retention has deleted it.
@@ -31,7 +28,7 @@ impl Piece {
     /// The size of the piece in bytes.
     pub fn size(&self) -> usize {
         match self {
-            Self::Memory(bytes) | Self::Buffered(bytes) => bytes.len(),
+            Self::Memory(bytes) => bytes.len(),
             Self::File { len, .. } => *len,
         }
     }
@@ -40,7 +37,7 @@ impl Piece {
     pub fn memory(&self) -> usize {
         match self {
             Self::Memory(bytes) => bytes.len(),
-            Self::Buffered(_) | Self::File { .. } => 0,
+            Self::File { .. } => 0,
         }
     }
 
@@ -50,7 +47,7 @@ impl Piece {
     /// I/O errors.
     pub fn load_into(&self, out: &mut Vec<u8>) -> io::Result<()> {
         match self {
-            Self::Memory(bytes) | Self::Buffered(bytes) => out.extend_from_slice(bytes),
+            Self::Memory(bytes) => out.extend_from_slice(bytes),
             Self::File { file, position, len } => {
                 let from = out.len();
                 out.resize(from + len, 0);

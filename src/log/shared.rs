@@ -56,9 +56,6 @@ pub(super) struct LogContext {
     pub damage_found: AtomicU64,
     /// How many times records were deleted from a log since the node started.
     pub deletions: AtomicU64,
-    /// How many more bytes may be allocated for buffers that hold small extents while they are sent
-    /// ([`Piece::Buffered`](crate::Piece::Buffered)).
-    pub buffers: Arc<tokio::sync::Semaphore>,
     /// The topics that are compacted.
     pub compacted: ArcSwap<HashSet<TopicId>>,
     /// Measures how long the writes of the writer thread take.
@@ -122,7 +119,6 @@ impl LogContext {
             damaged: Mutex::default(),
             damage_found: AtomicU64::default(),
             deletions: AtomicU64::default(),
-            buffers: Arc::new(tokio::sync::Semaphore::new(crate::extent::BUFFERED_BYTES)),
             compacted: ArcSwap::default(),
             timer: Arc::default(),
             syncing: Mutex::default(),

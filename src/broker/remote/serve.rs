@@ -327,7 +327,7 @@ async fn send_records(partition: u32, pieces: Vec<Piece>, sender: &ResponseSende
         while piece.size() > 0 {
             let part;
             (part, piece) = match piece {
-                Piece::Memory(_) | Piece::Buffered(_) => (next_part(&mut piece), piece),
+                Piece::Memory(_) => (next_part(&mut piece), piece),
                 // Reading a file may block on the disk.
                 _ => storage::threads::blocking(move || (next_part(&mut piece), piece))
                     .await
@@ -352,7 +352,7 @@ async fn send_records(partition: u32, pieces: Vec<Piece>, sender: &ResponseSende
 /// from that file.
 fn next_part(piece: &mut Piece) -> io::Result<Bytes> {
     match piece {
-        Piece::Memory(bytes) | Piece::Buffered(bytes) => Ok(bytes.split_to(MAX_PART_BYTES.min(bytes.len()))),
+        Piece::Memory(bytes) => Ok(bytes.split_to(MAX_PART_BYTES.min(bytes.len()))),
         Piece::File { file, position, len } => {
             let mut bytes = vec![0; MAX_PART_BYTES.min(*len)];
             file.read_exact_at(&mut bytes, *position)?;

@@ -209,23 +209,6 @@ fn prefetch(store: &Store, partition: u32, from: i64, max_bytes: usize) {
 }
 
 #[test]
-fn small_extents_are_buffered_only_within_the_limit() {
-    let (_memory, mut store) = Store::in_memory(6, 16 << 20);
-    store.append(0, &numbered(Offset(0), 16_000), 0);
-    store.checkpoint();
-    let log = store.log(0);
-    let read = || log.read(Offset(0), 1).unwrap();
-    log.shared
-        .buffers
-        .forget_permits(crate::extent::BUFFERED_BYTES - 20_000);
-    let held = read();
-    assert!(matches!(held.pieces[1], Piece::Buffered(_)));
-    assert!(matches!(read().pieces[1], Piece::File { .. }));
-    drop(held);
-    assert!(matches!(read().pieces[1], Piece::Buffered(_)));
-}
-
-#[test]
 fn a_prefetch_loads_the_next_extents_of_its_partition_only() {
     let (_memory, store, read) = with_cold_extents();
     prefetch(&store, 1, 0, usize::MAX);

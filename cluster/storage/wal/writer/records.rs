@@ -12,10 +12,6 @@ use std::io;
 /// allocates page cache in units as large as the write, and units of 2 MiB are expensive in virtual machines.
 const LARGE_STEP: u64 = 256 << 10;
 
-/// A record batch that can become an extent is normally written straight from the request's buffer. Below this size in
-/// bytes, it is copied into the write buffer instead, because a system call for each batch costs more than the copy.
-const MIN_UNCOPIED: usize = 32 << 10;
-
 static ZEROS: [u8; PAGE as usize] = [0; PAGE as usize];
 
 impl Writer {
@@ -144,12 +140,10 @@ impl Writer {
     }
 
     /// Writes a record batch that is large enough to become an extent. The batch goes straight from `bytes` to the
-    /// segment file, except for its last, incomplete page, which is copied into the write buffer. A batch smaller than
-    /// [`MIN_UNCOPIED`] is usually copied into the buffer whole.
+    /// segment file, except for its last, incomplete page, which is copied into the write buffer.
     fn put_large(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         self.has_extents = true;
-        let unit = if bytes.len() < MIN_UNCOPIED { LARGE_STEP } else { PAGE };
-        let end = (self.end() + bytes.len() as u64) / unit * unit;
+        let end = (self.end() + bytes.len() as u64) / PAGE * PAGE;
         while self.end() < end {
             let to = (self.end() + 1).next_multiple_of(LARGE_STEP).min(end);
             let (step, rest) = bytes.split_at((to - self.end()) as usize);
