@@ -151,6 +151,15 @@ pub trait File: Debug + Send + Sync + 'static {
         let _ = (offset, len);
     }
 
+    /// Waits until the write-back of `offset .. offset + len` has ended. Makes nothing durable.
+    ///
+    /// # Errors
+    /// An earlier write to the file is lost. Treat this like a failed sync, because no later sync reports it again.
+    fn wait_for_write_back(&self, offset: u64, len: u64) -> io::Result<()> {
+        let _ = (offset, len);
+        Ok(())
+    }
+
     /// Whether the bytes `offset .. offset + len` can probably be read without waiting for the disk. Checks only the
     /// last byte.
     fn is_cached(&self, offset: u64, len: u64) -> bool {

@@ -78,6 +78,10 @@ impl PartitionLog {
         };
         let position = u64::from(reference.extent.position);
         let len = reference.extent.len as usize;
+        // Test a single page first. Even a read that does not wait queues its missing pages at the disk.
+        if disk == DiskAccess::Avoid && !file.is_cached(position, len as u64) {
+            return Ok(None);
+        }
         let verify = || {
             let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
             digest.update(&reference.head[CHECKED_FROM..]);

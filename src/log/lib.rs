@@ -18,6 +18,7 @@
 
 mod append_clock;
 mod compaction;
+mod disk_queue;
 mod epochs;
 mod extent;
 mod files;

@@ -5,7 +5,7 @@ use super::format::FileId;
 use super::partition::{ClientTraffic, PartitionLog, PartitionLogState};
 use super::recovery::Listing;
 use super::shared::{LogContext, LogHealth};
-use super::writer::{IndexFlush, remove_files, retry_while_full, write_rounds};
+use super::writer::{DirtyPages, IndexFlush, remove_files, retry_while_full, write_rounds};
 use super::{LogCheckpoint, LogConfig, Offset};
 use parking_lot::{Mutex, RwLock};
 use std::collections::{HashMap, HashSet};
@@ -282,18 +282,18 @@ impl Drop for Logs {
 
 /// Syncs the changed files of `logs`. If there are many, tries to sync the whole file system in one call instead.
 ///
-/// When it syncs the files individually, it first starts write-back for all of them. Each sync then has little left to
-/// do, and the file system can combine their journal commits.
+/// The files are first written back a window at a time, because a sync would queue all their pages at once.
 fn sync(shared: &LogContext, logs: &[Arc<PartitionLog>]) -> io::Result<()> {
     let work: Vec<_> = logs
         .iter()
         .flat_map(|log| log.take_dirty().into_iter().map(move |id| (log, id)))
         .collect();
+    let spans = work
+        .iter()
+        .filter_map(|(log, id)| log.take_dirty_span(*id, DirtyPages::All));
+    shared.disk.write_back(spans)?;
     if work.len() >= VOLUME_SYNC && shared.files.sync_volume()? {
         return Ok(());
-    }
-    for (log, id) in &work {
-        log.begin_sync(*id);
     }
     let next = AtomicUsize::new(0);
     let sync_some = || {

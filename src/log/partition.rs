@@ -213,6 +213,7 @@ impl PartitionLog {
         // write the batch and subtract its bytes first, and the count would underflow.
         self.shared.charge_tail(cost);
         drop(guard);
+        self.shared.disk.note_append(len);
         self.shared.appended(queue.then(|| self.clone()));
     }
 

@@ -96,7 +96,7 @@ pub struct Slice {
     /// offsets that come next, it skips them too.
     pub next: Offset,
     /// Whether the caller should now load the following batches into the page cache (prefetch). True if the next batch
-    /// is not cached, or if the reader has just passed the first quarter of the previously prefetched offsets.
+    /// is not cached, or if the reader has reached the batches of the last prefetch.
     pub is_next_cold: bool,
 }
 

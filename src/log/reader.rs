@@ -125,7 +125,7 @@ impl PartitionLog {
                 return Err(out_of_range(&state, hold, from));
             }
             if let Ok(Some(slice)) = &mut read {
-                slice.is_next_cold |= state.prefetched.is_due(from..slice.next);
+                slice.is_next_cold |= state.prefetched.is_due(slice.next);
             }
         }
         read.map_err(|(offset, error)| {
@@ -229,7 +229,8 @@ impl PartitionLog {
                         break Stop::Cold;
                     }
                     if batch.base >= prefetched {
-                        prefetched = self.prefetch_from(view, (batch.position, batch.base), limit.max_bytes);
+                        let left = limit.max_bytes.saturating_sub(slice.bytes);
+                        prefetched = self.load_extents(view, (batch.position, batch.base), left);
                     }
                     self.try_add_batch(view, &file, &mut scanner, &batch, slice, disk)?;
                 }

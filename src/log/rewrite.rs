@@ -7,6 +7,7 @@
 //! After a crash before the rename, recovery deletes the new files. After a crash after the rename, recovery deletes
 //! the old files.
 
+use super::disk_queue::{FileSpan, MIN_WINDOW};
 use super::format::{CompactionMarks, ENTRY_LEN, FILE_HEADER, FileKind, IndexEntry, Rewrite, SegmentId};
 use super::partition::PartitionLog;
 use super::segment::Segment;
@@ -17,7 +18,7 @@ use std::sync::Arc;
 use storage::fs::File;
 
 /// A rewrite writes its buffer to the new segment file once the buffer has this many bytes.
-const WRITE_BYTES: usize = 256 << 10;
+const WRITE_BYTES: usize = MIN_WINDOW as usize;
 
 /// Why a compaction, a relocation or a repair has ended early. No record is lost.
 #[derive(Debug, thiserror::Error)]
@@ -118,9 +119,9 @@ impl SegmentDraft {
         let index = self.open(FileKind::Index)?;
         let segment = &mut self.segment;
         file.write_all_at(&self.buffer, segment.written)?;
-        // Start write-back now. Otherwise the final sync would flush many dirty pages at once, and delay the syncs of
-        // the write-ahead log.
-        file.write_back(segment.written, self.buffer.len() as u64);
+        // Without this, the final sync would queue all pages at once, and delay the syncs of the write-ahead log.
+        let bytes = segment.written..segment.len;
+        self.log.shared.disk.write_back([FileSpan { file, bytes }])?;
         let entries: Vec<u8> = segment.pending.iter().flat_map(IndexEntry::encode).collect();
         index.write_all_at(&entries, FILE_HEADER + segment.indexed * ENTRY_LEN as u64)?;
         segment.written = segment.len;

@@ -47,7 +47,7 @@ pub(super) struct Segment {
     pub dirty: bool,
     /// Index entries were written since the last sync.
     pub index_dirty: bool,
-    /// The byte position up to which the kernel has been asked to start writing the file's dirty pages to disk.
+    /// The byte position up to which the file's dirty pages have been written back to the disk.
     pub write_back_to: u64,
 }
 

@@ -1,6 +1,7 @@
 //! State that all partition logs of a node share: files, the limit on unwritten bytes, and the queues of the background
 //! threads.
 
+use super::disk_queue::DiskQueue;
 use super::files::FileCache;
 use super::format::SegmentId;
 use super::partition::PartitionLog;
@@ -49,6 +50,7 @@ pub enum LogHealth {
 pub(super) struct LogContext {
     pub config: LogConfig,
     pub files: FileCache,
+    pub disk: DiskQueue,
     pub health: watch::Sender<LogHealth>,
     /// Known damage: the first unreadable offset of each damaged segment, by partition and the segment's base offset.
     pub damaged: Mutex<BTreeMap<(PartitionId, Offset), Offset>>,
@@ -60,7 +62,8 @@ pub(super) struct LogContext {
     pub compacted: ArcSwap<HashSet<TopicId>>,
     /// Measures how long the writes of the writer thread take.
     pub timer: Arc<WriteTimer>,
-    /// Held by a sync job, so that only one runs at a time.
+    /// Held during a sync or write-back, until its error is recorded. The kernel reports a lost write only once, so a
+    /// concurrent sync could succeed.
     pub syncing: Mutex<()>,
     /// Read-locked while a rewrite touches files. Closing the logs takes the write lock, and so waits for the rewrite.
     compacting: RwLock<()>,
@@ -115,6 +118,7 @@ impl LogContext {
             round_bytes: AtomicUsize::new(round_bytes(0, &config)),
             config,
             files,
+            disk: DiskQueue::default(),
             health: watch::Sender::default(),
             damaged: Mutex::default(),
             damage_found: AtomicU64::default(),

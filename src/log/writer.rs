@@ -2,6 +2,7 @@
 //! code.
 
 use super::Offset;
+use super::disk_queue::{FileSpan, MAX_WINDOW, REQUEST_BYTES};
 use super::extent::Reference;
 use super::format::{ENTRY_LEN, FILE_HEADER, FileId, FileKind, IndexEntry, SegmentId};
 use super::partition::{PartitionLog, PartitionLogState};
@@ -24,10 +25,6 @@ const RUN_BYTES: usize = 256 << 10;
 /// Index entries are buffered in memory, and are written once a segment has this many, or at the next sync.
 const INDEX_RUN: usize = 100;
 
-/// After this many bytes are written to a segment, ask the kernel to start writing them to disk. A checkpoint then has
-/// little left to sync.
-const WRITE_BACK: u64 = 4 << 20;
-
 enum WriteJob {
     Batches(BatchRun),
     /// Index entries to write: the segment, the number of the first entry in the index file, and the entries.
@@ -49,6 +46,14 @@ struct BatchRun {
 pub(super) enum IndexFlush {
     Always,
     IfMany,
+}
+
+/// Which pages of a segment to write back.
+#[derive(Clone, Copy)]
+pub(super) enum DirtyPages {
+    All,
+    /// Those that fill whole requests to the disk, up to [`MAX_WINDOW`] bytes.
+    FullRequests,
 }
 
 impl PartitionLog {
@@ -76,7 +81,6 @@ impl PartitionLog {
         let mut slices: Vec<IoSlice<'_>> = run.parts.iter().map(|part| IoSlice::new(part)).collect();
         file.write_all_vectored_at(&mut slices, run.position)?;
         let end = run.position + run.bytes;
-        let mut hint = None;
         let cost = {
             let state = &mut *self.state.lock();
             if let Some(segment) = state.segment(run.segment) {
@@ -84,17 +88,10 @@ impl PartitionLog {
                 assert!(is_next, "bytes {}..{end} do not continue their segment", run.position);
                 segment.written = end;
                 segment.dirty = true;
-                if segment.written - segment.write_back_to >= WRITE_BACK {
-                    hint = Some(segment.write_back_to);
-                    segment.write_back_to = segment.written;
-                }
             }
             state.tail.drop_while(|tail| tail.batch.base_offset < run.next)
         };
         self.shared.release_tail(cost);
-        if let Some(from) = hint {
-            file.write_back(from, end - from);
-        }
         Ok(())
     }
 
@@ -119,20 +116,28 @@ impl PartitionLog {
         self.shared.files.create(id)
     }
 
-    /// Starts write-back of the bytes that the next [`sync`](Self::sync) of this file would wait for.
-    pub(super) fn begin_sync(&self, id: FileId) {
-        let (from, len) = match (id.kind, self.state.lock().segment(id.segment)) {
-            (FileKind::Segment, Some(segment)) => {
-                let from = std::mem::replace(&mut segment.write_back_to, segment.written);
-                (from, segment.written - from)
+    /// The next part of a file that waits for write-back. The caller must write it back.
+    pub(super) fn take_dirty_span(&self, id: FileId, pages: DirtyPages) -> Option<FileSpan> {
+        let bytes = match (id.kind, self.state.lock().segment(id.segment)?) {
+            (FileKind::Segment, segment) => {
+                let from = segment.write_back_to;
+                segment.write_back_to = match pages {
+                    DirtyPages::All => segment.written,
+                    DirtyPages::FullRequests => {
+                        from.max(segment.written.min(from + MAX_WINDOW) / REQUEST_BYTES * REQUEST_BYTES)
+                    }
+                };
+                from..segment.write_back_to
             }
-            // A length of 0 makes `write_back` continue to the end of the file.
-            (FileKind::Index, Some(_)) => (0, 0),
-            (FileKind::Draft, _) | (_, None) => return,
+            (FileKind::Index, segment) => 0..FILE_HEADER + segment.indexed * ENTRY_LEN as u64,
+            (FileKind::Draft, _) => return None,
         };
-        if let Ok(file) = self.shared.files.open(id) {
-            file.write_back(from, len);
+        if bytes.is_empty() {
+            return None;
         }
+        // If the file can't be opened, its next sync reports that.
+        let file = self.shared.files.open(id).ok()?;
+        Some(FileSpan { file, bytes })
     }
 
     /// Returns the files that were written since their last sync, and clears their dirty flags.
@@ -237,7 +242,7 @@ pub(super) fn retry_while_full(shared: &LogContext, write: impl Fn() -> io::Resu
 /// that each partition gets few large writes.
 pub(super) fn write_rounds(shared: &LogContext) {
     while let Some(logs) = shared.next_round() {
-        for log in logs {
+        for log in &logs {
             let timed = || {
                 let bytes = shared.unwritten() as u64;
                 shared.timer.begin();
@@ -251,7 +256,29 @@ pub(super) fn write_rounds(shared: &LogContext) {
                 return;
             }
         }
+        write_back_full_requests(shared, &logs);
     }
+}
+
+/// Writes back the pages of the active segments that fill whole requests. The others stay in the page cache, where more
+/// batches join them until the next checkpoint. Left to itself, the kernel would queue all dirty pages at once.
+fn write_back_full_requests(shared: &LogContext, logs: &[Arc<PartitionLog>]) {
+    // Appends depend on this thread, so it does not wait for a checkpoint.
+    let Some(_one) = shared.syncing.try_lock() else { return };
+    let next_span = |log: &PartitionLog| {
+        // Copying comes first once memory runs short. A later round or checkpoint writes back the rest.
+        if shared.unwritten() >= shared.config.tail_bytes / 2 {
+            return None;
+        }
+        shared.timer.begin();
+        let active = log.state.lock().segments.back()?.id();
+        log.take_dirty_span(log.file(active, FileKind::Segment), DirtyPages::FullRequests)
+    };
+    let spans = logs.iter().flat_map(|log| std::iter::from_fn(move || next_span(log)));
+    if let Err(error) = shared.disk.write_back(spans) {
+        shared.fail(&error);
+    }
+    shared.timer.cancel();
 }
 
 /// The remover thread: deletes the files of trimmed segments and dropped partitions, oldest first.

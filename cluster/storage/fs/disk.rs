@@ -19,8 +19,8 @@ use std::sync::OnceLock;
 /// Most buffers per `pwritev` (`IOV_MAX` on Linux).
 const MAX_SLICES: usize = 1024;
 
-/// The number of bytes that one prefetch call requests. This is Linux's default read-ahead size. Linux would shorten a
-/// larger request to the read-ahead size.
+/// Linux shortens a prefetch to the device's largest request or to the read-ahead size, whichever is more. So the call
+/// is repeated in steps of the default read-ahead size.
 #[cfg(target_os = "linux")]
 const PREFETCH_STEP: usize = 128 << 10;
 
@@ -58,6 +58,16 @@ impl DiskFile {
             options.write(true).custom_flags(libc::O_DIRECT).open(again).ok()
         };
         self.direct.get_or_init(open).as_ref()
+    }
+
+    #[cfg(target_os = "linux")]
+    #[allow(unsafe_code)]
+    fn sync_range(&self, offset: u64, len: u64, flags: libc::c_uint) -> io::Result<()> {
+        // SAFETY: a plain call on an open descriptor.
+        match unsafe { libc::sync_file_range(self.file.as_raw_fd(), offset.cast_signed(), len.cast_signed(), flags) } {
+            0 => Ok(()),
+            _ => Err(io::Error::last_os_error()),
+        }
     }
 }
 
@@ -260,15 +270,19 @@ impl File for DiskFile {
         cached.iter().all(|page| page & 1 == 0)
     }
 
-    #[allow(unsafe_code)]
+    #[cfg(target_os = "linux")]
     fn write_back(&self, offset: u64, len: u64) {
-        #[cfg(target_os = "linux")]
-        if let (Ok(offset), Ok(len)) = (offset.try_into(), len.try_into()) {
-            // SAFETY: a plain call on an open descriptor; an error only means that the hint was not taken.
-            unsafe { libc::sync_file_range(self.file.as_raw_fd(), offset, len, libc::SYNC_FILE_RANGE_WRITE) };
+        // An error only means that the hint was not taken.
+        let _ = self.sync_range(offset, len, libc::SYNC_FILE_RANGE_WRITE);
+    }
+
+    #[cfg(target_os = "linux")]
+    fn wait_for_write_back(&self, offset: u64, len: u64) -> io::Result<()> {
+        match self.sync_range(offset, len, libc::SYNC_FILE_RANGE_WAIT_AFTER) {
+            // Some sandboxes lack or forbid the call.
+            Err(e) if matches!(e.raw_os_error(), Some(libc::ENOSYS | libc::EPERM)) => Ok(()),
+            done => done,
         }
-        #[cfg(not(target_os = "linux"))]
-        let _ = (offset, len);
     }
 
     #[cfg(target_os = "linux")]
@@ -305,8 +319,8 @@ impl File for DiskFile {
     fn prefetch(&self, offset: u64, len: u64) {
         let end = offset.saturating_add(len);
         for at in (offset..end).step_by(PREFETCH_STEP) {
-            let step = std::num::NonZeroU64::new((end - at).min(PREFETCH_STEP as u64));
-            let _ = rustix::fs::fadvise(&self.file, at, step, rustix::fs::Advice::WillNeed);
+            let rest = std::num::NonZeroU64::new(end - at);
+            let _ = rustix::fs::fadvise(&self.file, at, rest, rustix::fs::Advice::WillNeed);
         }
     }
 

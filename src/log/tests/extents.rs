@@ -211,13 +211,13 @@ fn prefetch(store: &Store, partition: u32, from: i64, max_bytes: usize) {
 #[test]
 fn a_prefetch_loads_the_next_extents_of_its_partition_only() {
     let (_memory, store, read) = with_cold_extents();
-    prefetch(&store, 1, 0, usize::MAX);
-    assert_eq!(read(&store), None);
-    prefetch(&store, 0, 0, 5 * SIZE);
-    assert_eq!(read(&store), Some((Offset(5), true)));
-    prefetch(&store, 0, 5, usize::MAX);
-    // This read consumes the prefetched batches, so it requests the next prefetch.
-    assert_eq!(read(&store), Some((Offset(30), true)));
+    for partition in [0, 1] {
+        store.log(partition).read(Offset(0), SIZE).unwrap();
+    }
+    prefetch(&store, 1, 1, usize::MAX);
+    assert_eq!(read(&store), Some((Offset(1), true)));
+    prefetch(&store, 0, 1, SIZE);
+    assert_eq!(read(&store), Some((Offset(9), true)));
 }
 
 #[test]
@@ -237,18 +237,8 @@ fn prefetches_stay_ahead_of_a_sequential_reader() {
 #[test]
 fn only_a_read_that_continues_another_one_reads_ahead() {
     let (_memory, store, read) = with_cold_extents();
-    let next = store.log(0).read(Offset(0), SIZE).unwrap().next;
-    store.log(0).read(next, SIZE).unwrap();
-    assert_eq!(read(&store), Some((Offset(17), true)));
-    store.log(0).read(Offset(20), SIZE).unwrap();
-    let limit = ReadLimit::at_least_one(SIZE);
-    assert!(
-        store
-            .log(0)
-            .read_within(Offset(21), limit, DiskAccess::Avoid)
-            .unwrap()
-            .is_none()
-    );
+    prefetch(&store, 0, 0, SIZE);
+    assert_eq!(read(&store), None);
 }
 
 #[test]

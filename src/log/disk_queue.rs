@@ -1,0 +1,204 @@
+//! Bounds what the partition logs have queued at the disk, so that the write-ahead log's syncs find a short queue.
+//!
+//! A cloud's volume serves its requests in order. If read-ahead asked for 60 MB at once, the next acknowledgement would
+//! wait for half a second. So reads and write-backs go to the disk one *window* at a time, and each waits for the one
+//! before. A window keeps a disk busy, and takes about 4 ms at 125 MB/s.
+//!
+//! A bulk producer queues megabytes, and would leave little of the disk to such small windows. The window therefore
+//! grows to what producers have appended while the last one was served.
+
+use parking_lot::Mutex;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use storage::fs::{File, PAGE};
+use storage::threads::WakeSignal;
+
+/// The most bytes that a cloud's volume counts as one request.
+pub(super) const REQUEST_BYTES: u64 = 256 << 10;
+/// A smaller request counts as this many bytes, because a volume also limits the requests per second.
+const MIN_COST: u64 = 32 << 10;
+pub(super) const MIN_WINDOW: u64 = 2 * REQUEST_BYTES;
+/// As much as one write of the write-ahead log.
+pub(super) const MAX_WINDOW: u64 = 8 << 20;
+
+/// Consecutive bytes of a file.
+pub(super) struct FileSpan {
+    pub file: Arc<dyn File>,
+    pub bytes: Range<u64>,
+}
+
+impl FileSpan {
+    fn len(&self) -> u64 {
+        self.bytes.end - self.bytes.start
+    }
+
+    fn into_requests(self) -> impl Iterator<Item = Self> {
+        let Range { start, end } = self.bytes;
+        let first_page = if start < end { start - start % PAGE as u64 } else { end };
+        (first_page..end).step_by(REQUEST_BYTES as usize).map(move |at| Self {
+            file: self.file.clone(),
+            bytes: at..end.min(at + REQUEST_BYTES),
+        })
+    }
+}
+
+/// The partition logs' share of the disk's queue. Reads and writes have a window each, so that no number of consumers
+/// can hold up the copying on which appends depend.
+#[derive(Default)]
+pub(super) struct DiskQueue {
+    reads: Window,
+    writes: Window,
+    /// The bytes that were appended since the start.
+    appended: AtomicU64,
+}
+
+impl DiskQueue {
+    pub fn note_append(&self, bytes: u64) {
+        self.appended.fetch_add(bytes, Relaxed);
+    }
+
+    /// Loads `spans` into the page cache. Blocks. The read that follows reports any error.
+    pub fn load(&self, spans: impl IntoIterator<Item = FileSpan>) {
+        let _ = self.run(&self.reads, spans, <dyn File>::prefetch, |file, at, len| {
+            file.preload(at, len);
+            Ok(())
+        });
+    }
+
+    /// Writes the dirty pages of `spans` to the disk, so that a later sync has little to do. Blocks.
+    ///
+    /// # Errors
+    /// See [`File::wait_for_write_back`].
+    pub fn write_back(&self, spans: impl IntoIterator<Item = FileSpan>) -> io::Result<()> {
+        self.run(
+            &self.writes,
+            spans,
+            <dyn File>::write_back,
+            <dyn File>::wait_for_write_back,
+        )
+    }
+
+    fn run(
+        &self,
+        window: &Window,
+        spans: impl IntoIterator<Item = FileSpan>,
+        start: impl Fn(&(dyn File + 'static), u64, u64),
+        wait: impl Fn(&(dyn File + 'static), u64, u64) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let mut requests = spans.into_iter().flat_map(FileSpan::into_requests).peekable();
+        while requests.peek().is_some() {
+            let size = window.state.lock().size();
+            let mut cost = 0;
+            let mut taken = Vec::new();
+            while let Some(request) = requests.next_if(|_| cost < size) {
+                cost += request.len().max(MIN_COST);
+                taken.push(request);
+            }
+            let _permit = window.enter(cost);
+            let before = self.appended.load(Relaxed);
+            for request in &taken {
+                start(&*request.file, request.bytes.start, request.len());
+            }
+            for request in &taken {
+                wait(&*request.file, request.bytes.start, request.len())?;
+            }
+            window.state.lock().appended_meanwhile = self.appended.load(Relaxed) - before;
+        }
+        Ok(())
+    }
+}
+
+/// A semaphore in bytes that admits threads in the order of their arrival.
+#[derive(Default)]
+struct Window {
+    state: Mutex<WindowState>,
+    changed: WakeSignal,
+}
+
+#[derive(Default)]
+struct WindowState {
+    /// The cost of the requests that are at the disk.
+    queued: u64,
+    appended_meanwhile: u64,
+    arrived: u64,
+    admitted: u64,
+}
+
+impl WindowState {
+    fn size(&self) -> u64 {
+        self.appended_meanwhile.clamp(MIN_WINDOW, MAX_WINDOW)
+    }
+}
+
+impl Window {
+    /// Waits until the disk has served enough of the earlier requests.
+    fn enter(&self, cost: u64) -> WindowPermit<'_> {
+        let mut state = self.state.lock();
+        let number = state.arrived;
+        state.arrived += 1;
+        while number != state.admitted || state.queued > state.size().saturating_sub(cost) {
+            self.changed.wait(&mut state);
+        }
+        state.admitted += 1;
+        state.queued += cost;
+        self.changed.notify_all();
+        WindowPermit { window: self, cost }
+    }
+}
+
+struct WindowPermit<'a> {
+    window: &'a Window,
+    cost: u64,
+}
+
+impl Drop for WindowPermit<'_> {
+    fn drop(&mut self) {
+        self.window.state.lock().queued -= self.cost;
+        self.window.changed.notify_all();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::path::Path;
+    use storage::fs::{FileSystem, MemoryFs};
+
+    /// Lets each of `threads` read 32 MiB. Returns the most bytes that were at the disk together.
+    fn most_queued(threads: usize, appended_per_request: u64) -> u64 {
+        let file = MemoryFs::new(1).create(Path::new("/file")).unwrap();
+        let queue = DiskQueue::default();
+        let queued = AtomicU64::new(0);
+        let most = AtomicU64::new(0);
+        let read = || {
+            let span = FileSpan {
+                file: file.clone(),
+                bytes: 0..32 << 20,
+            };
+            let start = |_: &dyn File, _, len| {
+                most.fetch_max(queued.fetch_add(len, Relaxed) + len, Relaxed);
+            };
+            let wait = |_: &dyn File, _, len| {
+                std::thread::yield_now();
+                queue.note_append(appended_per_request);
+                queued.fetch_sub(len, Relaxed);
+                Ok(())
+            };
+            queue.run(&queue.reads, [span], start, wait).unwrap();
+        };
+        std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(read))));
+        most.into_inner()
+    }
+
+    #[test]
+    fn all_readers_together_queue_one_window() {
+        assert_eq!(most_queued(8, 100), MIN_WINDOW);
+    }
+
+    #[test]
+    fn a_bulk_producer_does_not_starve_a_reader() {
+        assert_eq!(most_queued(1, 4 << 20), MAX_WINDOW);
+    }
+}
