@@ -88,7 +88,6 @@ impl Coordinator {
         commits: &mut Vec<PartitionCommit>,
     ) -> Result<(), GroupError> {
         let topics = self.topics();
-        self.coordinated(address.group_scope).await?;
         let checked = self.step(address, None, |live, now| {
             live.group.check_commit(claim, commits, &topics, now)
         });

@@ -12,6 +12,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
 use storage::fs::{File, PAGE};
 use storage::threads::WakeSignal;
 
@@ -22,6 +23,8 @@ const MIN_COST: u64 = 32 << 10;
 pub(super) const MIN_WINDOW: u64 = 2 * REQUEST_BYTES;
 /// As much as one write of the write-ahead log.
 pub(super) const MAX_WINDOW: u64 = 8 << 20;
+/// The first thread in line waits no longer than this, so that one hung request does not stop all others.
+const MAX_WAIT: Duration = Duration::from_millis(if cfg!(test) { 60_000 } else { 250 });
 
 /// Consecutive bytes of a file.
 pub(super) struct FileSpan {
@@ -138,9 +141,11 @@ impl Window {
         let mut state = self.state.lock();
         let number = state.arrived;
         state.arrived += 1;
-        while number != state.admitted || state.queued > state.size().saturating_sub(cost) {
+        while number != state.admitted {
             self.changed.wait(&mut state);
         }
+        let deadline = Instant::now() + MAX_WAIT;
+        while state.queued > state.size().saturating_sub(cost) && !self.changed.wait_until(&mut state, deadline) {}
         state.admitted += 1;
         state.queued += cost;
         self.changed.notify_all();

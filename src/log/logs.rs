@@ -20,8 +20,9 @@ use storage::wal::Extents;
 use tokio::sync::watch;
 
 /// If at least this many files need a sync, the whole file system is synced in one call instead, if possible. With
-/// 2,000 files on ext4, that takes half as long as syncing each file, and almost no CPU.
-const VOLUME_SYNC: usize = 32;
+/// 2,000 files on ext4, that takes half as long as syncing each file, and almost no CPU. But it queues the dirty pages
+/// of all other files at once, which delays acknowledgements.
+const VOLUME_SYNC: usize = 512;
 
 /// Number of threads that sync files concurrently. The file system combines concurrent syncs into one journal commit.
 const SYNC_THREADS: usize = 8;

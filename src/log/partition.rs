@@ -80,7 +80,8 @@ pub(super) struct PartitionLogState {
     pub size: u64,
     pub tail: Tail,
     pub cursors: Vec<Cursor>,
-    pub prefetched: Prefetched,
+    /// Allocated by the first prefetch, which most partitions never need.
+    pub prefetched: Option<Box<Prefetched>>,
     /// Whether the partition is queued for the thread that writes appended batches to segment files.
     pub queued: bool,
     /// The partition was dropped. Appends are ignored, and reads return nothing.

@@ -43,6 +43,7 @@ pub(super) struct Prefetched {
     reader: Offset,
     /// The offsets of the last prefetch. Empty until it has ended.
     last: Range<Offset>,
+    is_running: bool,
 }
 
 impl Prefetched {
@@ -53,10 +54,11 @@ impl Prefetched {
 
     /// Begins a prefetch for a reader at the offset `at`, and returns its first offset. `None` if it is too early.
     fn begin(&mut self, at: Offset) -> Option<Offset> {
-        if (self.reader..self.last.start).contains(&at) {
+        if self.is_running || (self.reader..self.last.start).contains(&at) {
             return None;
         }
         let first = if self.is_due(at) { self.last.end } else { at };
+        self.is_running = true;
         self.reader = at;
         self.last = first..first;
         Some(first)
@@ -70,16 +72,16 @@ impl Logs {
         let begin = |read: &PlannedRead| {
             let log = self.get(read.partition)?;
             log.file_view(read.offset).filter(|view| view.continues_read)?;
-            let first = log.state.lock().prefetched.begin(read.offset)?;
+            let first = log.state.lock().prefetched.get_or_insert_default().begin(read.offset)?;
             Some((log, first, read.max_bytes.saturating_mul(READS_AHEAD)))
         };
         // Decide for all partitions first, because the reader moves on while this call waits for the disk.
         let begun: Vec<_> = reads.iter().filter_map(begin).collect();
         for (log, first, bytes) in begun {
             let end = log.load_batches(first, bytes.min(MAX_TOTAL_BYTES / reads.len()));
-            let last = &mut log.state.lock().prefetched.last;
-            if last.start == first {
-                last.end = end;
+            if let Some(prefetched) = &mut log.state.lock().prefetched {
+                prefetched.last.end = end;
+                prefetched.is_running = false;
             }
         }
     }

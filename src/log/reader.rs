@@ -125,7 +125,7 @@ impl PartitionLog {
                 return Err(out_of_range(&state, hold, from));
             }
             if let Ok(Some(slice)) = &mut read {
-                slice.is_next_cold |= state.prefetched.is_due(slice.next);
+                slice.is_next_cold |= state.prefetched.as_ref().is_some_and(|ahead| ahead.is_due(slice.next));
             }
         }
         read.map_err(|(offset, error)| {

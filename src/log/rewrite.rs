@@ -121,7 +121,9 @@ impl SegmentDraft {
         file.write_all_at(&self.buffer, segment.written)?;
         // Without this, the final sync would queue all pages at once, and delay the syncs of the write-ahead log.
         let bytes = segment.written..segment.len;
-        self.log.shared.disk.write_back([FileSpan { file, bytes }])?;
+        let shared = &self.log.shared;
+        let written = shared.disk.write_back([FileSpan { file, bytes }]);
+        written.inspect_err(|error| shared.fail(error))?;
         let entries: Vec<u8> = segment.pending.iter().flat_map(IndexEntry::encode).collect();
         index.write_all_at(&entries, FILE_HEADER + segment.indexed * ENTRY_LEN as u64)?;
         segment.written = segment.len;

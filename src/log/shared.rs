@@ -147,10 +147,14 @@ impl LogContext {
         }
         storage::threads::block_in_place(|| {
             let mut space = self.space.lock();
-            while full() && self.check().is_ok() && !self.closing.load(Ordering::Acquire) {
+            while full() && self.check().is_ok() && !self.is_closing() {
                 self.space_made.wait(&mut space);
             }
         });
+    }
+
+    pub fn is_closing(&self) -> bool {
+        self.closing.load(Ordering::Acquire)
     }
 
     /// Bytes that wait to be written.
@@ -199,7 +203,7 @@ impl LogContext {
     pub fn next_round(&self) -> Option<Vec<Arc<PartitionLog>>> {
         let mut queue = self.queue.lock();
         loop {
-            let closing = self.closing.load(Ordering::Acquire);
+            let closing = self.is_closing();
             match queue.since {
                 None if closing => return None,
                 None => self.queue_changed.wait(&mut queue),
@@ -217,11 +221,11 @@ impl LogContext {
 
     /// Pauses before a write to a full disk is retried. Returns `false` if the logs are closing.
     pub fn wait_for_space(&self) -> bool {
-        if !self.closing.load(Ordering::Acquire) {
+        if !self.is_closing() {
             let mut space = self.space.lock();
             self.space_made.wait_for(&mut space, FULL_WAIT);
         }
-        !self.closing.load(Ordering::Acquire)
+        !self.is_closing()
     }
 
     /// Marks the logs as failed because of `error`. The node then writes to no partition log again.
@@ -271,7 +275,7 @@ impl LogContext {
     /// `Interrupted` instead, because another process may be using the directory by then.
     pub fn while_open<T, E: Into<RewriteError>>(&self, step: impl FnOnce() -> Result<T, E>) -> RewriteResult<T> {
         let _open = self.compacting.read();
-        if self.closing.load(Ordering::Acquire) {
+        if self.is_closing() {
             return Err(RewriteError::Interrupted);
         }
         self.check()?;

@@ -267,7 +267,7 @@ fn write_back_full_requests(shared: &LogContext, logs: &[Arc<PartitionLog>]) {
     let Some(_one) = shared.syncing.try_lock() else { return };
     let next_span = |log: &PartitionLog| {
         // Copying comes first once memory runs short. A later round or checkpoint writes back the rest.
-        if shared.unwritten() >= shared.config.tail_bytes / 2 {
+        if shared.unwritten() >= shared.config.tail_bytes / 2 || shared.is_closing() {
             return None;
         }
         shared.timer.begin();

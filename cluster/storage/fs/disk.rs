@@ -327,8 +327,8 @@ impl File for DiskFile {
     #[cfg(target_os = "linux")]
     fn preload(&self, offset: u64, len: u64) {
         self.prefetch(offset, len);
-        // Read the last byte, to wait for the prefetch. The prefetch is sequential, so all earlier bytes are then
-        // cached, too.
+        // Wait for both ends. The last page alone proves little, because `is_cached` may have requested it earlier.
+        let _ = self.read_at(&mut [0], offset);
         let _ = self.read_at(&mut [0], offset.saturating_add(len.max(1)) - 1);
     }
 

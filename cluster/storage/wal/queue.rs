@@ -53,7 +53,11 @@ impl WalShared {
 
     /// The main function of the writer thread.
     pub(super) fn run_writer(&self) {
-        self.segments.prepare(Blocks::Zeroed);
+        // Preparing may overwrite a file that recovery took for unused. Until the first job, the node may still refuse
+        // the data directory, and salvage may need that file.
+        if self.wait_for_jobs() {
+            self.segments.prepare(Blocks::Zeroed);
+        }
         while self.wait_for_jobs() {
             self.scheduler.wait_until_due(|| self.queue.lock().jobs.len());
             let mut writer = self.writer.lock();

@@ -39,7 +39,7 @@ const APPLIES_FOR: Duration = Duration::from_secs(1);
 const MIN_IN_FLIGHT_BYTES: usize = 1_100_000;
 /// A write is large enough to get its own fdatasync if it takes at least this many times as long as the quickest recent
 /// write, including that write's sync. The fixed cost of a sync is then only a small part of the total time.
-const SYNC_RATIO: f64 = 8.0;
+const SYNC_RATIO: f64 = 3.0;
 /// A [`RecentMinimum`] forgets old samples one period at a time. A period lasts at least this long.
 const MIN_PERIOD: Duration = Duration::from_secs(1);
 /// The minimum number of samples in one period of a [`RecentMinimum`], which forgets old samples a whole period at a
@@ -249,7 +249,7 @@ mod tests {
             (0..MIN_SAMPLES).for_each(|_| measured.least_write.note(write, now));
             measured.in_flight_limit().unwrap().0
         });
-        assert_eq!(sizes, [MIN_IN_FLIGHT_BYTES, 20_000_000, MIN_IN_FLIGHT_BYTES]);
+        assert_eq!(sizes, [MIN_IN_FLIGHT_BYTES, 7_500_000, MIN_IN_FLIGHT_BYTES]);
     }
 
     #[test]

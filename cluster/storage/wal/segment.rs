@@ -8,6 +8,7 @@ use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -64,29 +65,29 @@ impl WalSegment {
 
     pub fn set_durable(&self, end: u32, chain: u32) {
         *self.durable.lock() = (end, chain);
-        self.filled.fetch_max(end.into(), Ordering::Relaxed);
+        self.note_filled(end.into());
     }
 
-    /// Whether all whole pages within the first `len` bytes have been written before. A sync of such pages takes one
-    /// request to the device. A sync of blocks that are only reserved must also commit the file system's journal.
-    pub fn is_filled(&self, len: u64) -> bool {
-        self.filled.load(Ordering::Relaxed).div_ceil(PAGE) >= len / PAGE
+    /// Notes that the bytes before `end` need no zeros.
+    pub fn note_filled(&self, end: u64) {
+        self.filled.fetch_max(end, Ordering::Relaxed);
     }
 
-    /// Lets the file count as filled.
-    pub fn stop_filling(&self) {
-        self.filled.store(u64::MAX, Ordering::Relaxed);
+    /// The next few pages within the first `len` bytes that may never have been written.
+    pub fn next_unfilled(&self, len: u64) -> Option<Range<u64>> {
+        let start = self.filled.load(Ordering::Relaxed).next_multiple_of(PAGE);
+        let end = (start + FILL_STEP).min(len / PAGE * PAGE);
+        (start < end).then_some(start..end)
     }
 
-    /// Writes zeros to the next unwritten pages between the byte positions `from` and `to`.
-    pub fn fill_step(&self, from: u64, to: u64) -> io::Result<()> {
-        let at = from.max(self.filled.load(Ordering::Relaxed)).next_multiple_of(PAGE);
-        let len = FILL_STEP.min(to.saturating_sub(at)) / PAGE * PAGE;
-        if len > 0 {
-            self.file.write_pages_at(&Pages::zeros(len as usize)?, at)?;
+    /// Writes zeros to all such pages. The segment must not be in use.
+    fn fill(&self, len: u64) -> io::Result<()> {
+        while let Some(step) = self.next_unfilled(len) {
+            let zeros = Pages::zeros((step.end - step.start) as usize)?;
+            self.file.write_pages_at(&zeros, step.start)?;
+            self.note_filled(step.end);
         }
-        self.filled.store(at + len, Ordering::Relaxed);
-        Ok(())
+        self.file.sync_data()
     }
 
     pub fn read_all(&self) -> io::Result<Vec<u8>> {
@@ -194,20 +195,24 @@ impl Segments {
     /// Starts the write-ahead log segment with the number `seq`, in a spare file if one is free, and otherwise in a new
     /// file. Fails with `StorageFull` if there is no space.
     pub fn take(&self, seq: u64) -> io::Result<Arc<WalSegment>> {
-        let reused = {
-            let mut spare = self.spare.lock();
-            let free = spare.iter().position(|segment| Arc::strong_count(segment) == 1);
-            free.map(|at| spare.swap_remove(at))
-        };
+        let reused = self.take_spare();
         self.refresh_free_space();
         let segment = match reused {
             Some(segment) => segment,
-            None => self.create(Blocks::Reserved).inspect_err(|e| self.note_error(e))?,
+            None => self.create().inspect_err(|e| self.note_error(e))?,
         };
         segment.set_durable(0, 0);
         self.extents.add_segment(seq, &segment);
         self.live.write().insert(seq, segment.clone());
         Ok(segment)
+    }
+
+    /// Takes the spare file with the most filled blocks, among those that no reader holds.
+    fn take_spare(&self) -> Option<Arc<WalSegment>> {
+        let mut spare = self.spare.lock();
+        let free = (0..spare.len()).filter(|at| Arc::strong_count(&spare[*at]) == 1);
+        let best = free.max_by_key(|at| spare[*at].filled.load(Ordering::Relaxed))?;
+        Some(spare.swap_remove(best))
     }
 
     /// The position up to which the write-ahead log is durable. The upper 32 bits are the segment's sequence number,
@@ -364,18 +369,20 @@ impl Segments {
         }
     }
 
-    /// Starts a background thread that creates a spare segment, unless a spare exists or is being created, or spares
-    /// are turned off.
+    /// Starts a background thread that prepares a spare segment, unless one is ready or being prepared, or spares are
+    /// turned off.
     pub fn prepare(self: &Arc<Self>, blocks: Blocks) {
+        let len = self.config.segment_bytes;
+        let is_ready = |spare: &Arc<WalSegment>| blocks == Blocks::Reserved || spare.next_unfilled(len).is_none();
         if self.config.spare_segments == 0
-            || !self.spare.lock().is_empty()
+            || self.spare.lock().iter().any(is_ready)
             || self.preparing.swap(true, Ordering::AcqRel)
         {
             return;
         }
         let segments = self.clone();
         let made = threads::spawn("wal-prepare", move || {
-            match segments.create(blocks) {
+            match segments.prepare_now(blocks) {
                 Ok(segment) => segments.spare.lock().push(segment),
                 Err(error) => {
                     segments.note_error(&error);
@@ -397,27 +404,31 @@ impl Segments {
         }
     }
 
-    fn create(&self, blocks: Blocks) -> io::Result<Arc<WalSegment>> {
+    fn prepare_now(&self, blocks: Blocks) -> io::Result<Arc<WalSegment>> {
+        let segment = self.take_spare().map_or_else(|| self.create(), Ok)?;
+        if blocks == Blocks::Zeroed {
+            segment
+                .fill(self.config.segment_bytes)
+                .inspect_err(|_| self.remove(&segment))?;
+        }
+        Ok(segment)
+    }
+
+    /// Creates a file with reserved blocks.
+    fn create(&self) -> io::Result<Arc<WalSegment>> {
         let name = format!("{:08}{SUFFIX}", self.next_name.fetch_add(1, Ordering::Relaxed));
         let path = self.dir.join(&name);
-        let segment = WalSegment::new(self.files.create(&path)?, name);
-        let file = &segment.file;
+        let file = self.files.create(&path)?;
         let segment_bytes = self.config.segment_bytes;
         let made = file.preallocate(0, segment_bytes).and_then(|()| {
-            if blocks == Blocks::Zeroed {
-                while !segment.is_filled(segment_bytes) {
-                    segment.fill_step(0, segment_bytes)?;
-                }
-            } else {
-                // Zero the header page. The file system may give the new file the blocks of a deleted segment, and
-                // after a crash, recovery must not find that segment's header here.
-                file.write_all_at(&[0; PAGE as usize], 0)?;
-            }
+            // Zero the header page. The file system may give the new file the blocks of a deleted segment, and after a
+            // crash, recovery must not find that segment's header here.
+            file.write_all_at(&[0; PAGE as usize], 0)?;
             file.sync_data()?;
             self.files.sync_dir(&self.dir)
         });
         match made {
-            Ok(()) => Ok(segment),
+            Ok(()) => Ok(WalSegment::new(file, name)),
             Err(error) => {
                 let _ = self.files.remove(&path);
                 Err(error)

@@ -9,6 +9,7 @@
 //! direct I/O must not race with readers of the same file.
 
 mod bulk;
+mod fill;
 mod idle;
 mod records;
 
@@ -16,7 +17,7 @@ use super::disk_group::DiskGroup;
 use super::format::{PAGE, RECORD_HEADER_LEN, RecordKind, STATE_LEN, Salt};
 use super::memory_log::{EntryRecord, SharedLog};
 use super::queue::{Job, LogOperation};
-use super::segment::{Segments, WalSegment};
+use super::segment::{Blocks, Segments, WalSegment};
 use super::{OnDurable, WalError, WalShared};
 use crate::anchor::Anchor;
 use crate::fs::{self, Pages};
@@ -34,8 +35,6 @@ use std::time::{Duration, Instant};
 const MAX_WRITE: u64 = 8 << 20;
 /// The size of the buffer in which WAL records are collected. When it is full, it is written with one system call.
 const GATHER_BYTES: usize = 4 << 20;
-/// If one write of zeros takes longer than this, the writer fills no more of the segment, because jobs would wait too.
-const MAX_FILL_TIME: Duration = Duration::from_millis(250);
 /// The pause before a write is tried again on a full disk.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -133,8 +132,10 @@ impl Writer {
             // Sync a new segment's header before any payload is written. The header holds the log's salt, a random
             // value. Recovery needs the salt to tell real WAL records from payload bytes that only look like records.
             writer.flush()?;
+            // A recovered segment is filled only after the first job. Until then the node may still refuse the data
+            // directory, and salvage may need the bytes after the log's end.
+            writer.fill_while_idle()?;
         }
-        writer.fill_while_idle();
         Ok(writer)
     }
 
@@ -156,6 +157,9 @@ impl Writer {
                     self.flush()?;
                     self.copy_idle_groups()?;
                 }
+                if jobs.len() == 0 {
+                    self.fill_while_idle()?;
+                }
                 Ok(())
             });
             if let Err(error) = written {
@@ -166,28 +170,7 @@ impl Writer {
                 return None;
             }
         }
-        self.fill_while_idle();
         Some(self)
-    }
-
-    /// Fills the unused part of the current segment with zeros, until a job arrives. Usually that was done in advance.
-    /// The exceptions are the segments that the log uses after its start, and after bulk load.
-    fn fill_while_idle(&self) {
-        let config = &self.shared.config;
-        let segment = &self.tail.segment;
-        if self.bulk.is_on() || config.spare_segments == 0 {
-            return;
-        }
-        while !segment.is_filled(config.segment_bytes) && self.shared.queue.lock().jobs.is_empty() {
-            let begun = Instant::now();
-            self.shared.timer.begin();
-            let filled = segment.fill_step(self.pages_at, config.segment_bytes);
-            self.shared.timer.cancel();
-            // The zeros only save time. If the disk is full or broken, the next write of records reports that.
-            if filled.is_err() || begun.elapsed() > MAX_FILL_TIME {
-                segment.stop_filling();
-            }
-        }
     }
 
     /// Ends the log cleanly, by writing a final record with each Raft group's commit index. These records are written
@@ -307,7 +290,11 @@ impl Writer {
             self.shared.times.writes.observe(write_time);
             self.shared.times.syncs.observe(sync_time);
             let duration = write_time + sync_time;
+            let was_bulk = self.bulk.is_on();
             self.bulk.note_write(end - begin, duration, Instant::now());
+            if was_bulk && !self.bulk.is_on() {
+                self.shared.segments.prepare(Blocks::Zeroed);
+            }
             self.shared
                 .scheduler
                 .note_write(self.written.len(), (end - begin) as usize, duration);

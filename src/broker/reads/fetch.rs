@@ -27,7 +27,7 @@ pub(crate) const MAX_COLD_READS: usize = 32;
 pub(crate) const MAX_READ_AHEADS: usize = 4;
 
 /// How many times a fetch may load missing data into the page cache on a blocking thread and then try again. After the
-/// last try, the fetch reads from the disk on its async worker. This happens only if the system evicts pages as fast as
+/// last try, the fetch reads from the disk on its own thread. This happens only if the system evicts pages as fast as
 /// they are loaded.
 const MAX_WARM_PASSES: usize = 4;
 
@@ -229,11 +229,8 @@ impl LocalReader {
             drop(result);
             self.warm(reads.cold).await;
         }
-        pass(&mut ReadPass::new(
-            limit,
-            DiskAccess::Wait,
-            confirmed.unwrap_or_default(),
-        ))
+        let mut reads = ReadPass::new(limit, DiskAccess::Wait, confirmed.unwrap_or_default());
+        storage::threads::block_in_place(|| pass(&mut reads))
     }
 
     /// Loads the data of these reads into the page cache, on a blocking thread.

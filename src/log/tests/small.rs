@@ -80,7 +80,7 @@ fn checkpoints_of_many_partitions_are_durable() {
         let memory = MemoryFs::new(seed);
         let fs: Arc<dyn FileSystem> = Arc::new(memory.clone());
         let logs = open(&fs, &config("/logs"), &[]);
-        let ids: Vec<PartitionId> = (0..40).map(id).collect();
+        let ids: Vec<PartitionId> = (0..256).map(id).collect();
         ids.iter().for_each(|id| fill(&logs.partition(*id), 20, 300));
         let syncs = memory.syncs();
         let at = checkpoint(&logs, &ids).unwrap();

@@ -218,6 +218,17 @@ impl File for MemoryFile {
         synced
     }
 
+    /// As on Linux, a failed write-back loses the pages, and the next sync does not report that.
+    fn wait_for_write_back(&self, _offset: u64, _len: u64) -> io::Result<()> {
+        let state = &mut *self.fs.state.lock();
+        self.alive(state)?;
+        if count_down(&mut state.faults.write_error) {
+            self.content.lock().end_sync(false);
+            return Err(io::Error::from_raw_os_error(libc::EIO));
+        }
+        Ok(())
+    }
+
     fn set_len(&self, len: u64) -> io::Result<()> {
         let state = &mut *self.fs.state.lock();
         self.alive(state)?;
