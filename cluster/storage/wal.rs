@@ -175,7 +175,7 @@ pub struct WalConfig {
     /// the node counts as full. Default: none.
     pub other_dirs: Vec<PathBuf>,
     /// The minimum size of an extent (see [`Extents`]). Smaller record batches are copied into their partition's log.
-    /// Default 128 KiB, because a cold reader pays a request to the disk for each extent.
+    /// Default 64 KiB, because a cold reader pays a request to the disk for each extent.
     pub extent_bytes: usize,
     /// The [`WriteScheduler`] treats a command or write of at least this size as large, and may delay it in favor of
     /// small ones. Default 64 KiB.
@@ -191,7 +191,7 @@ impl Default for WalConfig {
             cache_bytes: 16 << 20,
             headroom: 256 << 20,
             other_dirs: Vec::new(),
-            extent_bytes: 128 << 10,
+            extent_bytes: 64 << 10,
             large_bytes: 64 << 10,
         }
     }
