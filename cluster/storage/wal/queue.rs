@@ -59,7 +59,6 @@ impl WalShared {
             self.segments.prepare(Blocks::Zeroed);
         }
         while self.wait_for_jobs() {
-            self.scheduler.wait_until_due(|| self.queue.lock().jobs.len());
             let mut writer = self.writer.lock();
             *writer = writer.take().and_then(Writer::write_queue);
         }

@@ -1,17 +1,14 @@
-//! Decides when commands are proposed, and when and in which order the WAL writes them.
+//! Decides when commands are proposed, and in which order the WAL writes them.
 //!
-//! There are three rules:
+//! There are two rules:
 //!
 //! - [`in_flight`]: while small records are arriving, a large command needs a permit before it is proposed. This keeps
 //!   the write queues short on all members, so that the small records wait less.
 //! - [`priority`]: small appends are written and synced before the queued large appends of other ranges. This applies
-//!   only if writing a large append takes much longer than the extra sync.
-//! - [`gather`]: while many small appends arrive independently of each other, WAL writes keep a minimum interval. Each
-//!   write then covers more appends, and fewer writes are needed.
+//!   only if writing a large append takes longer than the extra sync.
 //!
 //! docs/internals/storage.md has the measurements.
 
-mod gather;
 mod in_flight;
 mod priority;
 
@@ -21,7 +18,6 @@ use super::Body;
 use super::queue::{Job, LogOperation};
 use crate::machine::Payload;
 use crate::threads;
-use gather::Gather;
 use in_flight::InFlightLimit;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -37,9 +33,9 @@ const APPLIES_FOR: Duration = Duration::from_secs(1);
 /// The scheduler limits the total bytes of large commands in flight, but never to less than this. It is enough for one
 /// request of 1 MiB.
 const MIN_IN_FLIGHT_BYTES: usize = 1_100_000;
-/// A write is large enough to get its own fdatasync if it takes at least this many times as long as the quickest recent
-/// write, including that write's sync. The fixed cost of a sync is then only a small part of the total time.
-const SYNC_RATIO: f64 = 3.0;
+/// The large commands in flight may take this many times as long to write as the quickest recent write, including that
+/// write's sync. A higher ratio wastes less of the disk's time on syncs, but lets small commands wait longer.
+const SYNC_RATIO: usize = 3;
 /// A [`RecentMinimum`] forgets old samples one period at a time. A period lasts at least this long.
 const MIN_PERIOD: Duration = Duration::from_secs(1);
 /// The minimum number of samples in one period of a [`RecentMinimum`], which forgets old samples a whole period at a
@@ -49,7 +45,7 @@ const MIN_SAMPLES: u32 = 16;
 /// of a large write, so that slow or stalled followers can't block other large commands for ever.
 const PERMIT_WRITES: u32 = 8;
 
-/// Schedules the writes of one node's write-ahead log: when large commands are proposed, and when and in which order
+/// Schedules the writes of one node's write-ahead log: when large commands are proposed, and in which order
 /// the queued jobs are written.
 pub struct WriteScheduler {
     /// The size in bytes from which a command or a WAL write counts as large. A copy of
@@ -57,7 +53,6 @@ pub struct WriteScheduler {
     large_bytes: usize,
     in_flight: Arc<InFlightLimit>,
     measured: Mutex<Measured>,
-    gather: Mutex<Gather>,
 }
 
 struct Measured {
@@ -82,7 +77,6 @@ impl WriteScheduler {
             large_bytes,
             in_flight: Arc::default(),
             measured: Mutex::new(measured),
-            gather: Mutex::default(),
         }
     }
 
@@ -111,32 +105,15 @@ impl WriteScheduler {
         count
     }
 
-    /// Reports a write that has just been synced, with the number of its entries.
-    pub(super) fn note_write(&self, entries: usize, bytes: usize, duration: Duration) {
-        let now = Instant::now();
+    /// Reports a write that has just been synced.
+    pub(super) fn note_write(&self, bytes: usize, duration: Duration) {
         let mut measured = self.measured.lock();
         if bytes < self.large_bytes {
-            measured.least_write.note(duration, now);
-            self.gather.lock().note_small_write(entries, now - duration);
+            measured.least_write.note(duration, Instant::now());
         } else {
             measured.least_write.lower(duration);
             measured.large_write = (7 * measured.large_write + duration) / 8;
             measured.large_write_bytes = (7 * measured.large_write_bytes + bytes) / 8;
-            self.gather.lock().stop();
-        }
-    }
-
-    /// Delays a small WAL write so that more jobs can join it: blocks until the minimum interval between such writes
-    /// has passed. If several of these waits bring no new jobs, writes are not delayed for a while. `queued` returns
-    /// the number of queued jobs.
-    pub(super) fn wait_until_due(&self, queued: impl Fn() -> usize) {
-        let half = threads::spin_time(self.gather.lock().delay(Instant::now())) / 2;
-        if !half.is_zero() {
-            threads::sleep(half);
-            let before = queued();
-            threads::sleep(half);
-            let late_jobs = queued().saturating_sub(before);
-            self.gather.lock().note_wait(late_jobs, Instant::now());
         }
     }
 
@@ -147,15 +124,14 @@ impl WriteScheduler {
 }
 
 impl Measured {
-    /// The size in bytes from which a write is worth its own fdatasync, because the sync's fixed cost is then a small
-    /// share of the write's time.
+    /// How many bytes the disk writes in the time that a sync takes.
     ///
-    /// The size is the product of the disk's current throughput, the shortest recent duration of a write with its sync,
-    /// and [`SYNC_RATIO`]. A disk with slow syncs thus gets a larger size. A disk that is merely busy does not, because
-    /// its throughput falls as its syncs slow down.
+    /// This is the product of the disk's current throughput, and the shortest recent duration of a write with its sync.
+    /// A disk with slow syncs thus gets a larger size. A disk that is merely busy does not, because its throughput
+    /// falls as its syncs slow down.
     fn bytes_worth_a_sync(&self) -> usize {
         let least = threads::spin_time(self.least_write.value.unwrap_or_default());
-        (SYNC_RATIO * least.div_duration_f64(self.large_write) * self.large_write_bytes as f64) as usize
+        (least.div_duration_f64(self.large_write) * self.large_write_bytes as f64) as usize
     }
 
     /// The limit on the bytes of large commands in flight, and how long one command may count against that limit.
@@ -163,7 +139,7 @@ impl Measured {
     fn in_flight_limit(&self) -> Option<(usize, Duration)> {
         self.last_small.filter(|at| at.elapsed() < APPLIES_FOR)?;
         Some((
-            MIN_IN_FLIGHT_BYTES.max(self.bytes_worth_a_sync()),
+            MIN_IN_FLIGHT_BYTES.max(SYNC_RATIO.saturating_mul(self.bytes_worth_a_sync())),
             PERMIT_WRITES * self.large_write,
         ))
     }

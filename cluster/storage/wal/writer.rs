@@ -295,9 +295,7 @@ impl Writer {
             if was_bulk && !self.bulk.is_on() {
                 self.shared.segments.prepare(Blocks::Zeroed);
             }
-            self.shared
-                .scheduler
-                .note_write(self.written.len(), (end - begin) as usize, duration);
+            self.shared.scheduler.note_write((end - begin) as usize, duration);
         }
         let cache_bytes = self.shared.config.cache_bytes;
         for (log, record) in self.written.drain(..) {
