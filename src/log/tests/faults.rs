@@ -162,3 +162,25 @@ fn a_failed_sync_is_never_tried_again() {
         assert_eq!(memory.syncs(), syncs);
     }
 }
+
+/// A failed write-back loses pages, and the sync after it succeeds.
+#[test]
+fn no_checkpoint_succeeds_after_a_failed_write_back() {
+    let written = line(3);
+    let wanted: Vec<u8> = written.iter().flat_map(content).collect();
+    for failing_write in 0..12 {
+        let (memory, fs) = memory(failing_write);
+        let logs = open(&fs, &config(DIR), &[]);
+        memory.fail_write(failing_write);
+        for batch in &written {
+            logs.partition(id(0)).append(batch.clone());
+        }
+        let Ok(at) = checkpoint(&logs, &[id(0)]).or_else(|_| checkpoint(&logs, &[id(0)])) else {
+            continue;
+        };
+        memory.crash();
+        logs.close();
+        let logs = open(&fs, &config(DIR), &at);
+        assert!(all(&logs.partition(id(0))) == wanted, "write {failing_write}");
+    }
+}
