@@ -82,6 +82,8 @@ pub struct Client {
     failed: Option<String>,
     /// When the first request since the last final response began.
     waits_since: Option<u64>,
+    /// Since then, how long the client had waited when it sent a lookup to the absent member and got no response.
+    before_lost_lookup: u64,
 }
 
 impl Client {
@@ -97,6 +99,7 @@ impl Client {
             epochs: BTreeMap::new(),
             failed: None,
             waits_since: None,
+            before_lost_lookup: 0,
         }
     }
 
@@ -208,7 +211,10 @@ impl Client {
         } else if self.pinned.is_none() {
             self.failed = None;
             let pause = endpoints.history.now() - since;
-            let most = self.clients.plan.longest_pause();
+            // A client can wait out the failover at a live member, and then ask the frozen one for the new leader.
+            // Only its own timeout ends that second wait, so the two add up.
+            let failover = std::mem::take(&mut self.before_lost_lookup).min(self.clients.plan.extra_lease());
+            let most = self.clients.plan.longest_pause().map(|most| most + failover);
             endpoints.history.report(|i| i.pauses.end(&self.name, pause, most));
         }
         outcomes
@@ -247,7 +253,13 @@ impl Client {
     }
 
     async fn look_up<R: ModelRequest>(&mut self, request: R) -> Option<R::Response> {
-        let outcome = self.exchange(self.any_host(), &[request]).await.remove(0);
+        let host = self.any_host();
+        let is_absent = self.clients.plan.absent.is_some_and(|node| host_of(node) == host);
+        let sent = self.clients.endpoints.history.now();
+        let outcome = self.exchange(host, &[request]).await.remove(0);
+        if is_absent && matches!(outcome, Err(Failure::NoResponse)) {
+            self.before_lost_lookup = sent - self.waits_since.unwrap_or(sent);
+        }
         if let Err(Failure::Error(error)) = outcome
             && self.library.reaction(R::API, error, false) == Reaction::Fatal
         {
