@@ -23,8 +23,8 @@ const MIN_COST: u64 = 32 << 10;
 pub(super) const MIN_WINDOW: u64 = 2 * REQUEST_BYTES;
 /// As much as one write of the write-ahead log.
 pub(super) const MAX_WINDOW: u64 = 8 << 20;
-/// The first thread in line waits no longer than this, so that one hung request does not stop all others.
-const MAX_WAIT: Duration = Duration::from_millis(if cfg!(test) { 60_000 } else { 250 });
+/// Requests that keep the next thread waiting for this long count as hung. They no longer take up the window.
+const MAX_WAIT: Duration = Duration::from_millis(250);
 
 /// Consecutive bytes of a file.
 pub(super) struct FileSpan {
@@ -114,16 +114,28 @@ impl DiskQueue {
 }
 
 /// A semaphore in bytes that admits threads in the order of their arrival.
-#[derive(Default)]
 struct Window {
     state: Mutex<WindowState>,
     changed: WakeSignal,
+    max_wait: Duration,
+}
+
+impl Default for Window {
+    fn default() -> Self {
+        Self {
+            state: Mutex::default(),
+            changed: WakeSignal::default(),
+            max_wait: MAX_WAIT,
+        }
+    }
 }
 
 #[derive(Default)]
 struct WindowState {
     /// The cost of the requests that are at the disk.
     queued: u64,
+    /// Permits with a lower number count as hung, and are not part of `queued`.
+    first_counted: u64,
     appended_meanwhile: u64,
     arrived: u64,
     admitted: u64,
@@ -144,23 +156,36 @@ impl Window {
         while number != state.admitted {
             self.changed.wait(&mut state);
         }
-        let deadline = Instant::now() + MAX_WAIT;
-        while state.queued > state.size().saturating_sub(cost) && !self.changed.wait_until(&mut state, deadline) {}
+        let deadline = Instant::now() + self.max_wait;
+        while state.queued > state.size().saturating_sub(cost) {
+            if self.changed.wait_until(&mut state, deadline) {
+                state.queued = 0;
+                state.first_counted = number;
+            }
+        }
         state.admitted += 1;
         state.queued += cost;
         self.changed.notify_all();
-        WindowPermit { window: self, cost }
+        WindowPermit {
+            window: self,
+            number,
+            cost,
+        }
     }
 }
 
 struct WindowPermit<'a> {
     window: &'a Window,
+    number: u64,
     cost: u64,
 }
 
 impl Drop for WindowPermit<'_> {
     fn drop(&mut self) {
-        self.window.state.lock().queued -= self.cost;
+        let mut state = self.window.state.lock();
+        if self.number >= state.first_counted {
+            state.queued -= self.cost;
+        }
         self.window.changed.notify_all();
     }
 }
@@ -174,7 +199,8 @@ mod tests {
     /// Lets each of `threads` read 32 MiB. Returns the most bytes that were at the disk together.
     fn most_queued(threads: usize, appended_per_request: u64) -> u64 {
         let file = MemoryFs::new(1).create(Path::new("/file")).unwrap();
-        let queue = DiskQueue::default();
+        let mut queue = DiskQueue::default();
+        queue.reads.max_wait = Duration::from_secs(60);
         let queued = AtomicU64::new(0);
         let most = AtomicU64::new(0);
         let read = || {
@@ -200,6 +226,16 @@ mod tests {
     #[test]
     fn all_readers_together_queue_one_window() {
         assert_eq!(most_queued(8, 100), MIN_WINDOW);
+    }
+
+    #[test]
+    fn a_hung_request_delays_only_the_next_one() {
+        let window = Window::default();
+        let hung = window.enter(MIN_WINDOW);
+        let _next = window.enter(MIN_COST);
+        assert_eq!(window.state.lock().queued, MIN_COST);
+        drop(hung);
+        assert_eq!(window.state.lock().queued, MIN_COST);
     }
 
     #[test]
