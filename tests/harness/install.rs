@@ -138,3 +138,13 @@ pub fn run(command: &mut Command) {
         String::from_utf8_lossy(&out.stderr)
     );
 }
+
+/// Compiles a C file, whose path is relative to the repository, into a library for `LD_PRELOAD` in `dir`.
+pub fn preload_library(source: &str, dir: &Path) -> PathBuf {
+    let library = dir.join("preload.so");
+    run(Command::new("cc")
+        .args(["-shared", "-fPIC", "-o"])
+        .arg(&library)
+        .arg(paths::root().join(source)));
+    library
+}

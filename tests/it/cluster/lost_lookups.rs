@@ -2,20 +2,13 @@
 
 use harness::cluster::{Cluster, ClusterFlags};
 use harness::daemon::free_port;
-use harness::paths;
-use std::process::Command;
+use harness::install;
 
 #[test]
 #[ignore = "slow"]
 fn a_name_lookup_that_hangs_keeps_no_member_from_joining() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let library = dir.path().join("lost_lookups.so");
-    let source = paths::root().join("tests/it/cluster/lost_lookups.c");
-    let built = Command::new("cc")
-        .args(["-shared", "-fPIC", "-o"])
-        .args([&library, &source])
-        .status();
-    assert!(built.expect("a C compiler").success());
+    let library = install::preload_library("tests/it/cluster/lost_lookups.c", dir.path());
     let mut cluster = Cluster::stopped((0..3).map(|_| free_port()).collect(), ClusterFlags::Members, &[]);
     for node in &mut cluster.nodes {
         node.set_script(&format!(r#"LD_PRELOAD={} exec "$0" "$@""#, library.display()));

@@ -4,11 +4,10 @@ use crate::support::acknowledged::Acknowledged;
 use crate::support::load::{Load, Stream};
 use crate::support::requests::{batch, elect_preferred_leaders, leader_epochs, produce};
 use harness::cluster::{Cluster, metadata, node_id};
-use harness::paths;
+use harness::install;
 use harness::wait::until;
 use harness::wire::Wire;
 use std::fs;
-use std::process::Command;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
@@ -28,15 +27,8 @@ struct SlowDisks {
 impl SlowDisks {
     fn form(arguments: &[&str]) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let library = dir.path().join("slow_sync.so");
+        let library = install::preload_library("tests/it/storage/slow_sync.c", dir.path());
         let delay = dir.path().join("delay");
-        let source = paths::root().join("tests/it/storage/slow_sync.c");
-        let built = Command::new("cc")
-            .args(["-shared", "-fPIC", "-o"])
-            .arg(&library)
-            .arg(source)
-            .status();
-        assert!(built.expect("a C compiler").success());
         let scripts = ALL.map(|member| {
             format!(
                 r#"LD_PRELOAD={} TESSARIDB_TEST_SYNC={}{member} exec "$0" "$@""#,

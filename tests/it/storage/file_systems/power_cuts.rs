@@ -11,14 +11,13 @@ use crate::support::setting;
 use anyhow::{Context, Result, bail};
 use harness::cluster::{Cluster, ClusterFlags, alone};
 use harness::daemon::free_port;
+use harness::install;
 use harness::process::Process;
 use harness::wait::{TIMEOUT, poll, until};
-use harness::{install, paths};
 use std::collections::HashMap;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use std::process::Command;
 use std::sync::Arc;
 
 /// Small segments and frequent checkpoints, so that cuts also hit these.
@@ -189,14 +188,7 @@ fn three_members_lose_nothing_on_xfs() {
 fn a_node_without_syncs_fails_the_same_test() {
     let _alone = alone();
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let library = dir.path().join("no_sync.so");
-    let source = paths::root().join("tests/it/storage/file_systems/no_sync.c");
-    install::run(
-        Command::new("cc")
-            .args(["-shared", "-fPIC", "-o"])
-            .arg(&library)
-            .arg(source),
-    );
+    let library = install::preload_library("tests/it/storage/file_systems/no_sync.c", dir.path());
     for file_system in FILE_SYSTEMS {
         // The store and its topic are durable. Only the load runs without syncs.
         let mut store = Store::form(1, file_system);
