@@ -241,6 +241,11 @@ pub fn is_full(error: &io::Error) -> bool {
     )
 }
 
+/// Whether a file could not be opened for lack of a descriptor. Unlike other shortages, this never comes from a sync.
+pub fn is_out_of_descriptors(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
+}
+
 /// Whether an error means that the process or the system is short of file descriptors or memory. Such an error says
 /// nothing about the file, so it must never count as damage.
 pub fn is_shortage(error: &io::Error) -> bool {

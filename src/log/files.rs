@@ -7,7 +7,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use storage::fs::{DescriptorBudget, DirEntry, File, FileSystem, VolumeSync};
+use storage::fs::{DescriptorBudget, DirEntry, File, FileSystem, VolumeSync, is_out_of_descriptors};
 
 /// The cache may keep this many files even while unsent responses hold all descriptors that are meant for files.
 const MIN_CACHED_FILES: usize = 16;
@@ -125,7 +125,8 @@ impl FileCache {
     /// Syncs the directory if files were created.
     pub fn sync_dir_if_changed(&self) -> io::Result<()> {
         if self.named.swap(false, Ordering::AcqRel) {
-            self.sync_dir()?;
+            self.with_descriptor(|| self.sync_dir())
+                .inspect_err(|_| self.named.store(true, Ordering::Release))?;
         }
         Ok(())
     }
@@ -143,7 +144,7 @@ impl FileCache {
     /// Runs `call`, which opens a file. If the process has no file descriptor left, clears the cache and retries once.
     fn with_descriptor<T>(&self, call: impl Fn() -> io::Result<T>) -> io::Result<T> {
         match call() {
-            Err(e) if matches!(e.raw_os_error(), Some(libc::EMFILE | libc::ENFILE)) => {
+            Err(e) if is_out_of_descriptors(&e) => {
                 self.open.lock().clear();
                 call()
             }

@@ -13,7 +13,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
-use storage::fs::{DescriptorBudget, FileSystem, WriteTimer, is_full};
+use storage::fs::{DescriptorBudget, FileSystem, WriteTimer, is_full, is_out_of_descriptors};
 use storage::ids::{PartitionId, TopicId};
 use storage::threads::{self, Thread};
 use storage::wal::Extents;
@@ -225,6 +225,17 @@ impl Logs {
         self.shared.health.subscribe()
     }
 
+    /// Resolves with the reason once a write or a sync has failed. The node must then stop.
+    pub async fn failed(&self) -> String {
+        let mut health = self.health();
+        loop {
+            if let LogHealth::Failed(why) = &*health.borrow_and_update() {
+                return why.clone();
+            }
+            health.changed().await.expect("the logs own the sender");
+        }
+    }
+
     /// Returns a job that makes everything appended to `partitions` so far durable: it writes the batches that are
     /// still in memory, then syncs the files and the directory. Call this while the state machine is not applying an
     /// entry, and run the job on a blocking thread. The job waits while the disk is full.
@@ -299,7 +310,7 @@ fn sync(shared: &LogContext, logs: &[Arc<PartitionLog>]) -> io::Result<()> {
     let next = AtomicUsize::new(0);
     let sync_some = || {
         while let Some((log, id)) = work.get(next.fetch_add(1, Ordering::Relaxed)) {
-            log.sync(*id)?;
+            retry_without_descriptors(shared, || log.sync(*id))?;
         }
         Ok(())
     };
@@ -316,7 +327,19 @@ fn sync(shared: &LogContext, logs: &[Arc<PartitionLog>]) -> io::Result<()> {
         }
         done
     })?;
-    shared.files.sync_dir_if_changed()
+    retry_without_descriptors(shared, || shared.files.sync_dir_if_changed())
+}
+
+/// Repeats a sync that could not open its file, until a descriptor is free or the logs are closed.
+fn retry_without_descriptors(shared: &LogContext, sync: impl Fn() -> io::Result<()>) -> io::Result<()> {
+    let mut done = sync();
+    if done.as_ref().is_err_and(is_out_of_descriptors) {
+        tracing::warn!("a checkpoint waits for a free file descriptor");
+    }
+    while done.as_ref().is_err_and(is_out_of_descriptors) && shared.wait_for_space() {
+        done = sync();
+    }
+    done
 }
 
 pub(super) fn sync_extents(shared: &LogContext, extents: &Extents) -> io::Result<()> {
@@ -325,7 +348,7 @@ pub(super) fn sync_extents(shared: &LogContext, extents: &Extents) -> io::Result
     // If the sync fails, mark the logs as failed while the lock is still held. Otherwise another thread could repeat
     // the sync, which may report success although the data was lost.
     extents.sync().inspect_err(|error| {
-        if !is_full(error) {
+        if !is_full(error) && !is_out_of_descriptors(error) {
             shared.fail(error);
         }
     })

@@ -129,6 +129,7 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
     let end = tokio::select! {
         signal = next_signal(signals) => { tracing::info!(signal, "stopping"); Ok(StopReason::Signal) }
         why = node.store.host.failed() => Err(anyhow::anyhow!("this node no longer writes: {why}")),
+        why = node.store.logs.failed() => Err(anyhow::anyhow!("this node no longer writes: {why}")),
         end = node.store.stop_reason() => end,
     };
     ready.send_replace(false);

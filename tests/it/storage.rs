@@ -16,3 +16,5 @@ mod newer_versions;
 #[cfg(target_os = "linux")]
 mod slow_disk;
 mod volume_snapshots;
+#[cfg(target_os = "linux")]
+mod write_back;

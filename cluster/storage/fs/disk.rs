@@ -279,8 +279,8 @@ impl File for DiskFile {
     #[cfg(target_os = "linux")]
     fn wait_for_write_back(&self, offset: u64, len: u64) -> io::Result<()> {
         match self.sync_range(offset, len, libc::SYNC_FILE_RANGE_WAIT_AFTER) {
-            // Some sandboxes lack or forbid the call.
-            Err(e) if matches!(e.raw_os_error(), Some(libc::ENOSYS | libc::EPERM)) => Ok(()),
+            // Some sandboxes and file systems lack or forbid the call.
+            Err(e) if matches!(e.raw_os_error(), Some(libc::ENOSYS | libc::EPERM | libc::EOPNOTSUPP)) => Ok(()),
             done => done,
         }
     }

@@ -287,9 +287,13 @@ impl Extents {
         let synced = lists.iter().try_for_each(|list| list.sync_data());
         // Hides the error's kind: callers retry after a "disk full" error, but a failed sync may have lost data and
         // must not be retried.
-        synced
-            .and_then(|()| self.fs.sync_dir(&self.dir))
-            .map_err(io::Error::other)?;
+        synced.and_then(|()| self.fs.sync_dir(&self.dir)).map_err(|error| {
+            if crate::fs::is_out_of_descriptors(&error) {
+                error
+            } else {
+                io::Error::other(error)
+            }
+        })?;
         sums::write(&*self.fs, &self.dir, &sums)?;
         let state = &mut *self.state.lock();
         state.sums_changed = false;

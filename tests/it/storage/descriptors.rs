@@ -67,7 +67,7 @@ fn a_fetch_may_read_more_files_than_the_node_can_keep_open() {
 }
 
 /// Sets the soft limit on open files of a running node.
-fn set_limit(node: &Process, limit: u32) {
+pub(super) fn set_limit(node: &Process, limit: u32) {
     let arguments = [format!("--pid={}", node.pid()), format!("--nofile={limit}:")];
     harness::install::run(std::process::Command::new("prlimit").args(arguments));
 }
