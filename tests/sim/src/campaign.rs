@@ -8,7 +8,7 @@ use std::io::Read;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// A process that takes longer hangs.
+/// A process that takes longer for each ten nodes hangs.
 const HANGS: Duration = Duration::from_secs(600);
 
 /// A seed to be run.
@@ -74,11 +74,12 @@ impl Job {
             let _ = out.read_to_string(&mut text);
             text
         });
+        let limit = HANGS * self.nodes.div_ceil(10) as u32;
         let begun = Instant::now();
         let status = loop {
             match child.try_wait()? {
                 Some(status) => break Some(status),
-                None if begun.elapsed() > HANGS => {
+                None if begun.elapsed() > limit => {
                     child.kill()?;
                     child.wait()?;
                     break None;
@@ -97,7 +98,7 @@ impl Job {
             Some(0) => (None, last.clone()),
             Some(1) => (field("broke="), last.clone()),
             Some(code) => (Some("crash".into()), format!("exit status {code}\n{errors}")),
-            None if begun.elapsed() > HANGS => (Some("crash".into()), format!("hangs\n{errors}")),
+            None if begun.elapsed() > limit => (Some("crash".into()), format!("hangs\n{errors}")),
             None => (Some("crash".into()), format!("killed\n{errors}")),
         };
         Ok(Ran {

@@ -1,6 +1,7 @@
 //! One life of a node: the product's [`LocalStore`] and its Kafka port, over simulated files, peers and sockets.
 
 use crate::net::{Line, Net, address};
+use crate::plan::disks::ReportedDisk;
 use crate::plan::pairs;
 use crate::plan::{Access, Plan};
 use auth::{Auth, AuthConfig};
@@ -118,6 +119,7 @@ pub struct Beginning {
     /// As `--node-id`.
     pub id: Option<NodeId>,
     pub files: MemoryFs,
+    pub disk: ReportedDisk,
     pub bucket: Arc<dyn ObjectStorage>,
     pub plan: Arc<Plan>,
     pub timing: Timing,
@@ -180,7 +182,7 @@ impl Beginning {
                 let listeners = vec![self.listener()];
                 let broker = store.broker.clone();
                 ports.push(KafkaServer::start(listeners, config, store.id, broker, groups.clone(), auth).port);
-                report_load(&store);
+                report_load(&store, self.disk);
                 serving.send_replace(true);
                 phase.send_replace(ProcessPhase::Serving);
                 tokio::select! {
@@ -277,12 +279,14 @@ impl Beginning {
 }
 
 /// Tells the other members that this node serves clients. The product's own meter would measure the real machine.
-fn report_load(store: &LocalStore) {
+fn report_load(store: &LocalStore, disk: ReportedDisk) {
     let Some(membership) = store.membership() else { return };
     let wal = store.host.wal();
+    let logs = store.logs.clone();
+    let record_bytes = move || logs.all().iter().map(|log| log.size()).sum::<u64>();
     membership.report_load(Arc::new(move || MemberLoad {
-        // A simulated disk has no limit, but sums of free space must not overflow.
-        disk_free: wal.space().free.min(1 << 40),
+        disk_size: disk.size,
+        disk_free: wal.space().free.min(disk.free(record_bytes()).max(HEADROOM)),
         disk_headroom: wal.space().headroom,
         ..MemberLoad::default()
     }));

@@ -5,6 +5,7 @@
 mod absence;
 pub mod backups;
 pub mod clocks;
+pub mod disks;
 pub mod hiccups;
 pub mod links;
 pub mod pairs;
@@ -226,6 +227,8 @@ pub struct Plan {
     pub nodes: usize,
     /// The lease of each node.
     pub leases: Vec<u64>,
+    /// The disk of each node. Empty if all disks are ample.
+    pub disks: Vec<disks::ReportedDisk>,
     /// Number of partitions of the topic.
     pub partitions: u32,
     /// Number of idempotent producers; each writes to two partitions.
@@ -309,6 +312,7 @@ impl Plan {
             request_timeout: *pick(r, &[2_000, 2_000, 3_500]),
             clock_phases: Vec::new(),
             leases: Vec::new(),
+            disks: Vec::new(),
             hiccups: None,
             episodes: Vec::new(),
         };
@@ -346,6 +350,7 @@ impl Plan {
             plan.episodes = pairs::draw(r, nodes);
             return plan;
         }
+        plan.disks = disks::draw(seed, nodes);
         // Faults must be able to outlast the lease. The producers write no more in that longer time.
         let extra = plan.extra_lease();
         plan.pause = plan.pause * (length + 2 * extra) / length;

@@ -101,6 +101,7 @@ fn panic_is_violation(history: History, may_damage: bool) {
 
 fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
     world.history.note(format_args!("leases {:?}", plan.leases));
+    world.history.note(format_args!("disks {:?}", plan.disks));
     let [topic, table, administered] = form(world, plan)?;
     let (stage, stages) = watch::channel(Stage::Faults);
     let clients = Clients {

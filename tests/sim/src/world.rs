@@ -15,6 +15,7 @@ use crate::history::History;
 use crate::net::Net;
 use crate::node::{Beginning, DATA, Launch, Node, ProcessPhase, id_of, kafka_address};
 use crate::plan::Plan;
+use crate::plan::disks::ReportedDisk;
 use crate::seeded;
 use crate::trace::Trace;
 use crate::workload::replace;
@@ -201,6 +202,7 @@ impl World {
             kafka: kafka_address(&self.plan, node),
             id: machine.configured_id,
             files: machine.files.clone(),
+            disk: self.plan.disks.get(node).copied().unwrap_or(ReportedDisk::AMPLE),
             bucket: self.bucket.for_node(node),
             plan: self.plan.clone(),
             timing: self.plan.timing(node),

@@ -6,6 +6,7 @@ use crate::invariants::HEALING;
 use crate::invariants::restores::NAME;
 use crate::invariants::stores::{Drill, RestoredStore};
 use crate::node::{Beginning, Launch, id_of};
+use crate::plan::disks::ReportedDisk;
 use crate::seeded;
 use backup::RestoreRequest;
 use cluster::catalog::RestoreState;
@@ -24,6 +25,7 @@ impl World {
             kafka: None,
             id: None,
             files: MemoryFs::new(self.now),
+            disk: ReportedDisk::AMPLE,
             bucket: drill.bucket.for_node(machine),
             plan: self.plan.clone(),
             timing: self.plan.timing(machine),
