@@ -10,6 +10,7 @@ use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -221,13 +222,17 @@ impl Cluster {
 
     /// Makes the running nodes members of the first one's store, and waits until all vote.
     pub fn declare_members(cluster: Self) -> Self {
-        let count = cluster.nodes.len();
-        for number in 0..count {
-            cluster.anywhere(&[0], &cluster.row(number));
-        }
-        let all: Vec<usize> = (0..count).collect();
-        cluster.until_members("all vote", &all, |info| info.voting() == count);
+        cluster.add_members(0..cluster.nodes.len());
         cluster
+    }
+
+    /// Declares these running nodes, and waits until they and all earlier nodes vote.
+    pub fn add_members(&self, numbers: Range<usize>) {
+        for number in numbers.clone() {
+            self.anywhere(&[0], &self.row(number));
+        }
+        let all: Vec<usize> = (0..numbers.end).collect();
+        self.until_members("all vote", &all, |info| info.voting() == all.len());
     }
 
     /// Stops all members, and starts them with new addresses for each other. Returns these.
@@ -314,12 +319,17 @@ impl Cluster {
     /// Declares `shop.orders.<name>` and, if missing, its database. Waits until every member knows a leader for each
     /// partition.
     pub fn define_topic(&self, name: &str, partitions: usize) {
+        self.define_topic_among(self.nodes.len(), name, partitions);
+    }
+
+    /// Like [`Self::define_topic`], while only the first `members` nodes are members.
+    pub fn define_topic_among(&self, members: usize, name: &str, partitions: usize) {
         let script = format!(
             "DEFINE NAMESPACE IF NOT EXISTS shop; USE NAMESPACE shop; DEFINE DATABASE IF NOT EXISTS orders; \
              USE DATABASE orders; DEFINE TOPIC IF NOT EXISTS {name} PARTITIONS {partitions} BY id;"
         );
         self.anywhere(&[0], &script);
-        let all: Vec<usize> = (0..self.nodes.len()).collect();
+        let all: Vec<usize> = (0..members).collect();
         self.wait_for("every partition has a leader", &all, &self.topic(name), |reported| {
             Self::leaders(reported).len() == partitions
         });

@@ -8,6 +8,8 @@ use serde_json::Value;
 pub struct NodeInfo {
     /// By broker id.
     pub members: Vec<MemberInfo>,
+    /// The running reassignments, if the store has several members.
+    pub moves: Option<Value>,
 }
 
 /// One member.
@@ -30,6 +32,11 @@ impl NodeInfo {
     /// The number of members that vote wherever they should.
     pub fn voting(&self) -> usize {
         self.members.iter().filter(|member| member.state == "voting").count()
+    }
+
+    /// Whether a range is being reassigned.
+    pub fn has_moves(&self) -> bool {
+        self.moves.as_ref().is_some_and(|moves| moves["ranges"] != 0)
     }
 
     /// Whether all members have all entries.

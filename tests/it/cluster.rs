@@ -26,6 +26,7 @@ mod maintenance;
 mod opening;
 #[cfg(target_os = "linux")]
 mod paused_members;
+mod placement;
 mod racks;
 mod reassignments;
 #[cfg(target_os = "linux")]

@@ -10,6 +10,7 @@ pub mod postgres;
 pub mod requests;
 pub mod sandbox;
 pub mod scripts;
+pub mod steady_clients;
 pub mod watcher;
 
 /// A number from the environment, by which a longer run changes the size or the seed of a test.

@@ -3,6 +3,7 @@
 mod device_requests;
 mod extent_files;
 mod load;
+mod nearly_full;
 mod power_cuts;
 mod volume;
 

@@ -16,6 +16,13 @@ use std::time::{Duration, Instant};
 /// its retry. The later sequence proves that it was stored.
 const IMPLICIT: i64 = -1001;
 
+const QUICK_RETRIES: [(&str, &str); 4] = [
+    ("reconnect.backoff.ms", "10"),
+    ("reconnect.backoff.max.ms", "100"),
+    ("retry.backoff.ms", "20"),
+    ("retry.backoff.max.ms", "100"),
+];
+
 /// A producer context that stores the acknowledgements. Values begin with a little-endian number that grows within a
 /// partition.
 #[derive(Clone, Default)]
@@ -104,24 +111,35 @@ impl Acknowledged {
         from.last().map(|(_, at)| *at)
     }
 
-    /// The longest time between two acknowledgements in a partition, of which the later one came after `since`.
-    pub fn longest_wait(&self, since: Instant) -> Duration {
-        let reported = self.lock();
-        let pairs = reported.times.values().flat_map(|times| times.windows(2));
-        let lately = pairs.filter(|pair| pair[1].1 >= since);
-        lately.map(|pair| pair[1].1 - pair[0].1).max().unwrap_or_default()
+    /// The times between two acknowledgements in a partition, of which the later one came after `since`. Each has its
+    /// beginning, its length and its partition.
+    pub fn waits(&self, since: Instant) -> Vec<(Instant, Duration, i32)> {
+        let mut waits = Vec::new();
+        for (partition, times) in &self.lock().times {
+            let lately = times.windows(2).filter(|pair| pair[1].1 >= since);
+            waits.extend(lately.map(|pair| (pair[0].1, pair[1].1 - pair[0].1, *partition)));
+        }
+        waits
     }
 
-    /// An idempotent producer that retries quickly, with a delivery timeout of five minutes.
+    /// The longest of [`Self::waits`].
+    pub fn longest_wait(&self, since: Instant) -> Duration {
+        let lengths = self.waits(since).into_iter().map(|(_, length, _)| length);
+        lengths.max().unwrap_or_default()
+    }
+
+    /// An idempotent producer with a delivery timeout of five minutes. It retries quickly, unless the settings differ.
     pub fn producer(&self, bootstrap: &str) -> BaseProducer<Self> {
-        self.config(bootstrap)
+        let mut config = self.config(bootstrap);
+        for (name, value) in QUICK_RETRIES {
+            if config.get(name).is_none() {
+                config.set(name, value);
+            }
+        }
+        config
             .set("enable.idempotence", "true")
             .set("linger.ms", "2")
             .set("message.timeout.ms", "300000")
-            .set("reconnect.backoff.ms", "10")
-            .set("reconnect.backoff.max.ms", "100")
-            .set("retry.backoff.ms", "20")
-            .set("retry.backoff.max.ms", "100")
             .set("queue.buffering.max.messages", "20000")
             .create_with_context(self.clone())
             .expect("a producer")

@@ -5,27 +5,25 @@
 //!
 //! Without them, both builds are the same, and this is a test of rolling restarts.
 
+mod catalogs;
+
 use super::transcript::run;
 use super::{PASSWORD, bucket_url, define_root, file_checksums};
-use crate::support::acknowledged::Acknowledged;
-use crate::support::group_member::{CONSUMER_PROTOCOL, Ledger, Member};
-use crate::support::load::{Load, Stream};
+use crate::support::load::Stream;
+use crate::support::steady_clients::SteadyClients;
 use harness::cluster::{Cluster, ClusterFlags, alone};
 use harness::daemon::free_port;
 use harness::paths;
 use harness::process::Process;
 use harness::program::piped;
 use harness::wait::until;
-use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Arc;
 use std::time::Duration;
 
 const OLD_PROGRAM: &str = "TESSARIDB_OLD_PROGRAM";
 const EXAMPLE_PROGRAM: &str = "TESSARIDB_EXAMPLE_PROGRAM";
-const CLOSED_IN_HANDSHAKE: &str = "handshake failed: Local: Broker transport failure";
 const STREAM: Stream = Stream {
     topic: "shop.orders.events",
     partitions: 4,
@@ -37,74 +35,6 @@ const CREDENTIALS: &[(&str, &str)] = &[
     ("sasl.username", "app"),
     ("sasl.password", PASSWORD),
 ];
-
-/// Idempotent producers, and a consumer group of each protocol that commits what it has read.
-struct Clients {
-    acknowledged: Acknowledged,
-    load: Load,
-    groups: [(Arc<Ledger>, Member); 2],
-}
-
-impl Clients {
-    fn start(cluster: &Cluster) -> Self {
-        let bootstrap = Vec::from_iter(cluster.nodes.iter().map(Process::bootstrap)).join(",");
-        let acknowledged = Acknowledged::with_settings(CREDENTIALS);
-        let load = Load::start(&acknowledged, &bootstrap, STREAM);
-        let groups = [("group.protocol", "classic"), CONSUMER_PROTOCOL].map(|protocol| {
-            let ledger = Ledger::new(&bootstrap, STREAM.topic);
-            let settings = [CREDENTIALS, &[protocol, ("group.id", protocol.1)]].concat();
-            let member = Member::start_batched(&ledger, 0, &settings, 500);
-            (ledger, member)
-        });
-        Self {
-            acknowledged,
-            load,
-            groups,
-        }
-    }
-
-    /// Waits until each partition has new records, and the groups have caught up.
-    fn until_progress(&self) {
-        for partition in 0..STREAM.partitions {
-            let next = self.load.next(partition);
-            until("records are stored", || {
-                self.acknowledged.first_from(partition as i32, next).is_some()
-            });
-        }
-        let count = self.acknowledged.count() as usize;
-        self.groups.iter().for_each(|(ledger, _)| ledger.wait(count));
-    }
-
-    /// Stops the clients. None may have seen an error, and each group must have read each record once.
-    fn finish(self) -> Acknowledged {
-        let sent = self.load.finish();
-        assert_eq!(self.acknowledged.count(), sent);
-        for (ledger, member) in self.groups {
-            ledger.wait(sent as usize);
-            member.stop();
-            ledger.check();
-            let mut errors = ledger.client_errors.lock().unwrap().clone();
-            errors.retain(|error| !is_reconnect(error));
-            // librdkafka reports a connection that closes during the SASL handshake as an authentication error.
-            let reasons = ledger.authentication_errors.lock().unwrap().clone();
-            if !reasons.is_empty() && reasons.iter().all(|reason| reason.contains(CLOSED_IN_HANDSHAKE)) {
-                errors.retain(|error| *error != KafkaError::MessageConsumption(RDKafkaErrorCode::Authentication));
-            }
-            assert_eq!(errors, [], "{reasons:?}");
-        }
-        eprintln!("{sent} records were written and read");
-        self.acknowledged
-    }
-}
-
-/// librdkafka reports each closed connection to the application, and reconnects by itself.
-fn is_reconnect(error: &KafkaError) -> bool {
-    use RDKafkaErrorCode::{AllBrokersDown, BrokerTransportFailure};
-    matches!(
-        error,
-        KafkaError::MessageConsumption(BrokerTransportFailure | AllBrokersDown)
-    )
-}
 
 /// The old build and the new one.
 fn programs() -> [PathBuf; 2] {
@@ -178,7 +108,7 @@ fn members_roll_to_a_new_build_and_back_and_no_client_sees_an_error() {
     );
     run(first, "ALTER STORE BACKUP EVERY 1s; ALTER STORE HOLD VERSION");
     let old_version = store_version(first);
-    let clients = Clients::start(&cluster);
+    let clients = SteadyClients::start(&cluster.nodes, STREAM, CREDENTIALS);
     clients.until_progress();
 
     let mut restarts = 0;

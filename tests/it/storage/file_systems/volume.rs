@@ -84,6 +84,21 @@ impl Volume {
         self.sync();
     }
 
+    /// Fills the volume to this percentage with a file outside the data directory. The image stays sparse.
+    pub fn fill_to(&self, percent: u64) {
+        let root = self.mount_point.path();
+        let [size, free] = ["--output=size", "--output=avail"].map(|column| {
+            let printed = piped(Command::new("df").args(["-B1", column]).arg(root), &[]);
+            let printed = String::from_utf8_lossy(&printed);
+            let bytes = printed.split_whitespace().last().expect("a row");
+            bytes.parse::<u64>().expect("a number")
+        });
+        let length = free - size * (100 - percent) / 100;
+        run(Command::new("fallocate")
+            .arg(format!("--length={length}"))
+            .arg(root.join("other")));
+    }
+
     /// Stops the file system as a power cut does: it writes neither its dirty pages nor its journal.
     #[allow(unsafe_code)]
     pub fn shut_down(&self) {
