@@ -132,7 +132,9 @@ groups:
           runbook: docs/operate/operations.md#respond-to-an-alert
 
       - alert: TessaridbDiskAlmostFull
-        expr: tessaridb_disk_free_bytes < 10 * tessaridb_disk_headroom_bytes
+        expr: |
+          tessaridb_disk_free_bytes <= 0.2 * tessaridb_disk_size_bytes
+          or tessaridb_disk_free_bytes < 10 * tessaridb_disk_headroom_bytes
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -140,10 +142,21 @@ groups:
           description: Enlarge the disk or lower the retention of large topics.
           runbook: docs/operate/operations.md#plan-disk-space
 
+      - alert: TessaridbDiskFillsSoon
+        expr: tessaridb_disk_fills_soon == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} keeps filling, and will be full within hours."
+          description: INFO FOR HEALTH says when. Enlarge the disk or lower the retention of large topics.
+          runbook: docs/operate/operations.md#plan-disk-space
+
       - alert: TessaridbDiskFillsWithinADay
-        # The last condition avoids a forecast from the first minutes of a new member.
+        # The second condition ignores growth that has ended, such as a move. The last one avoids a forecast from the
+        # first minutes of a new member.
         expr: |
           predict_linear(tessaridb_disk_free_bytes[6h], 24 * 3600) < tessaridb_disk_headroom_bytes
+          and predict_linear(tessaridb_disk_free_bytes[30m], 48 * 3600) < tessaridb_disk_headroom_bytes
           and tessaridb_disk_free_bytes offset 6h
         for: 1h
         labels: {severity: warning}
@@ -201,6 +214,14 @@ groups:
         annotations:
           summary: "A tenant has nearly used up its share of a limit of the store."
           description: INFO FOR HEALTH names the tenant and the limit, and says what to delete.
+          runbook: docs/operate/operations.md#respond-to-an-alert
+
+      - alert: TessaridbProducersEvictedEarly
+        expr: max by (job) (increase(tessaridb_early_producer_evictions_total[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Active idempotent producers were evicted, so their retries may be stored as duplicates."
+          description: Raise --max-producer-pairs on all members, or let applications reuse their producers.
           runbook: docs/operate/operations.md#respond-to-an-alert
 
       - alert: TessaridbMetricsLeftOut

@@ -280,6 +280,7 @@ impl RestorePoint {
     }
 
     pub fn contents(&self) -> Contents {
+        let runs: usize = self.partitions.values().map(|partition| partition.runs.len()).sum();
         Contents {
             manifest: self.header.number,
             oldest_ms: self.kept.first().map(|oldest| oldest.time_ms),
@@ -287,6 +288,7 @@ impl RestorePoint {
             bytes: self.runs().map(|run| run.bytes).sum(),
             topics: self.declarations.topics().map(|topic| topic.full_name()).collect(),
             dropped: self.dropped_topics(),
+            index_bytes: Some((runs * size_of::<Run>()) as u64),
         }
     }
 }

@@ -98,11 +98,17 @@ impl Backup {
         Ok(Contents { oldest_ms, ..contents })
     }
 
+    /// The memory that the runs of the newest restore point take. 0 unless this member is the backup leader.
+    pub fn index_bytes(&self) -> u64 {
+        self.status.lock().contents.index_bytes()
+    }
+
     /// Updates the gauges, and returns the metrics.
     pub fn metrics(&self) -> &BackupMetrics {
         let status = self.local_status();
         self.metrics.backup_lag_seconds.set((status.lag_ms / 1000) as i64);
         self.metrics.backup_late.set(status.is_late.into());
+        self.metrics.backup_index_bytes.set(self.index_bytes() as i64);
         &self.metrics
     }
 }

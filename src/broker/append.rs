@@ -2,7 +2,7 @@
 
 use super::command::{Append, AppendItem, BatchVerdict, RangeCommand, RangeResponse};
 use super::ranges::{Ranges, not_leader};
-use super::{AppendBatch, AppendError, Appended, StorageUse};
+use super::{AppendBatch, AppendError, Appended, BrokerParts, StorageUse};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use cluster::raft::ProposeError;
@@ -24,10 +24,6 @@ const PRODUCER_EXPIRY_MS: i64 = 24 * 60 * 60 * 1000;
 /// No producer expires for this long after the node's start or a jump of the clock. By default, clients retry a batch
 /// for five minutes at most.
 const MAX_RETRY_TIME: Duration = Duration::from_secs(60 * 60);
-
-/// Maximum number of idempotent producers that a range remembers over all its partitions. Beyond this limit, the least
-/// recently active producers are forgotten early. A full table takes about 15 MB on each member.
-const MAX_PRODUCERS: u32 = 100_000;
 
 type AppendResult = Result<Appended, AppendError>;
 
@@ -86,18 +82,20 @@ pub struct Appender {
     ranges: Arc<Ranges>,
     clock: Arc<Clock>,
     metrics: Arc<BrokerMetrics>,
+    max_producer_pairs: u32,
     pub(super) storage: Arc<ArcSwap<StorageUse>>,
     /// Counts the appends that succeeded.
     pub totals: Arc<AppendTotals>,
 }
 
 impl Appender {
-    pub(super) fn new(ranges: Arc<Ranges>, clock: Arc<Clock>, metrics: Arc<BrokerMetrics>) -> Self {
+    pub(super) fn new(parts: &BrokerParts, ranges: Arc<Ranges>, metrics: Arc<BrokerMetrics>) -> Self {
         let totals = Arc::default();
         Self {
             ranges,
-            clock,
+            clock: parts.clock.clone(),
             metrics,
+            max_producer_pairs: parts.config.max_producer_pairs,
             storage: Arc::default(),
             totals,
         }
@@ -187,7 +185,7 @@ impl Appender {
                             append_ms,
                             producer_expiry_ms,
                             items: Vec::with_capacity(count),
-                            max_producers: MAX_PRODUCERS,
+                            max_producers: self.max_producer_pairs,
                         },
                         parts: Vec::with_capacity(count),
                         slots: Vec::with_capacity(count),

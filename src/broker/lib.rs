@@ -300,6 +300,11 @@ pub struct BrokerConfig {
     pub range_wait: Duration,
     /// Interval between retention runs. Default 30 s.
     pub retention_interval: Duration,
+    /// How many pairs of an idempotent producer and a partition a range remembers. Default 250,000.
+    ///
+    /// Each append that this member submits carries the limit, and replicas use only that value. So they evict the same
+    /// pairs, whatever their own settings are.
+    pub max_producer_pairs: u32,
     /// Approximate limit on the memory of all committed offsets in one coordinator range, in bytes. One account may use
     /// half of what the other accounts leave free. Default 256 MiB.
     pub max_offset_bytes: u64,
@@ -315,6 +320,7 @@ impl Default for BrokerConfig {
         Self {
             range_wait: Duration::from_secs(3),
             retention_interval: Duration::from_secs(30),
+            max_producer_pairs: 250_000,
             max_offset_bytes: 256 << 20,
             transfer_step_bytes: 256 << 20,
             scrub: ScrubConfig::default(),
@@ -406,7 +412,7 @@ impl Broker {
             stop: stop.clone(),
         };
         let broker = Self {
-            appender: Appender::new(ranges.clone(), parts.clock.clone(), metrics.clone()),
+            appender: Appender::new(&parts, ranges.clone(), metrics.clone()),
             producer_ids: ProducerIds::new(&parts),
             deleter: Deleter {
                 catalog: catalog.clone(),

@@ -38,6 +38,9 @@ use storage::planted::{self, Bug};
 /// producer may have in flight.
 pub(super) const WINDOW: usize = 5;
 
+/// A producer may retry a batch for this long: the default delivery timeout of librdkafka. Java's is shorter.
+const RETRY_MS: i64 = 5 * 60 * 1000;
+
 /// The producer fields of an idempotent batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct BatchSequence {
@@ -206,18 +209,29 @@ impl ProducerTable {
 
     /// Removes producers that have not written for `expiry_ms`. [`Self::judge`] already treats them as unknown.
     fn expire(&mut self, now_ms: i64, expiry_ms: i64) {
-        while self.remove_oldest(|last_ms| expired(last_ms, now_ms, expiry_ms)) {}
+        while self
+            .remove_oldest(|last_ms| expired(last_ms, now_ms, expiry_ms))
+            .is_some()
+        {}
     }
 
     /// Removes the producers that have been inactive longest, until `keep` remain. The next batch of a removed producer
     /// is accepted with any sequence number, as if the producer had expired.
-    pub(super) fn shrink(&mut self, keep: usize) {
-        while self.producers.len() > keep && self.remove_oldest(|_| true) {}
+    ///
+    /// Returns how many of them were removed early: at `now_ms`, they might still retry their last batch.
+    pub(super) fn shrink(&mut self, keep: usize, now_ms: i64) -> u64 {
+        let mut early = 0;
+        while self.producers.len() > keep
+            && let Some(last_ms) = self.remove_oldest(|_| true)
+        {
+            early += u64::from(!expired(last_ms, now_ms, RETRY_MS));
+        }
+        early
     }
 
     /// Removes the least recently active producer if `old` returns true for the time of its last write. Among producers
-    /// with equal times, the one with the lowest id is chosen.
-    fn remove_oldest(&mut self, old: impl Fn(i64) -> bool) -> bool {
+    /// with equal times, the one with the lowest id is chosen. Returns the time of its last write.
+    fn remove_oldest(&mut self, old: impl Fn(i64) -> bool) -> Option<i64> {
         while let Some(&(known_ms, id)) = self.by_last_write.first()
             && old(known_ms)
         {
@@ -226,15 +240,15 @@ impl ProducerTable {
                 Some(last_ms) if last_ms > known_ms => {
                     self.by_last_write.insert((last_ms, id));
                 }
-                Some(_) => {
+                Some(last_ms) => {
                     self.producers.remove(&id);
                     self.forgotten = id.saturating_add(1).max(self.forgotten);
-                    return true;
+                    return Some(last_ms);
                 }
                 None => {}
             }
         }
-        false
+        None
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {

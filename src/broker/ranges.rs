@@ -155,6 +155,13 @@ impl Ranges {
         self.followed_range(range).is_some()
     }
 
+    /// Whether a replica on this node is installing a snapshot, and so copies records from other members.
+    pub fn is_installing(&self) -> bool {
+        self.all()
+            .values()
+            .any(|replica| replica.view.is_installing.load(Acquire))
+    }
+
     pub(super) fn all(&self) -> Arc<HashMap<RangeId, Arc<LocalRange>>> {
         self.replicas.load_full()
     }

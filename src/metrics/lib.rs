@@ -68,6 +68,10 @@ metrics! {
         uptime_seconds: Gauge<f64, AtomicU64>,
         /// Free bytes on the disk of the data directory.
         disk_free_bytes: Gauge,
+        /// Used and free bytes of the disk of the data directory.
+        disk_size_bytes: Gauge,
+        /// 1 while the disk's sustained growth would fill it within --disk-warning-seconds.
+        disk_fills_soon: Gauge,
         /// Records are refused while the disk has fewer free bytes than this.
         disk_headroom_bytes: Gauge,
         /// 1 while records are refused because the disk is full.
@@ -143,6 +147,8 @@ metrics! {
         backup_late: Gauge,
         /// Number of the last manifest that this member has written and confirmed.
         backup_manifest: Gauge,
+        /// Memory of the backup's index. Only the catalog's leader reports it; 0 on other members.
+        backup_index_bytes: Gauge,
         /// Requests to the bucket, by method.
         bucket_requests: ByLabel<Counter>,
         /// Requests to the bucket that failed.
@@ -177,6 +183,9 @@ metrics! {
         appended_batches: Counter,
         /// Duplicate batches of idempotent producers, acknowledged but not stored again.
         duplicate_batches: Counter,
+        /// Pairs of an idempotent producer and a partition that this member's replicas evicted within five minutes of
+        /// their last write. A retry of such a producer is stored twice.
+        early_producer_evictions: Counter,
         /// Attempts of workers to take records from queues, in partitions that this member leads. Includes attempts
         /// that found no record.
         queue_acquisitions: Counter,

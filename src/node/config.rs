@@ -324,6 +324,23 @@ pub struct Storage {
           default_value_t = WalConfig::default().extent_bytes)]
     pub extent_bytes: usize,
 
+    /// INFO FOR HEALTH warns once this percentage of the disk is used. 0: never.
+    #[arg(long, value_name = "PERCENT", env = "TESSARIDB_DISK_WARNING_PERCENT", default_value_t = 80,
+          value_parser = clap::value_parser!(u64).range(..=100))]
+    pub disk_warning_percent: u64,
+
+    /// INFO FOR HEALTH warns if the disk would be full within this many seconds, at a growth that has lasted for a
+    /// sixth of that time. 0: never.
+    #[arg(long, value_name = "SECONDS", env = "TESSARIDB_DISK_WARNING_SECONDS", default_value_t = 21_600,
+          value_parser = clap::value_parser!(u64).range(..=31_536_000))]
+    pub disk_warning_seconds: u64,
+
+    /// Size of the backup's index that this member has the memory for, in bytes. INFO FOR HEALTH warns at 80 % of it.
+    /// The backup continues beyond it.
+    #[arg(long, value_name = "BYTES", env = "TESSARIDB_BACKUP_INDEX_BYTES", default_value_t = 512 << 20,
+          value_parser = clap::value_parser!(u64).range(1..))]
+    pub backup_index_bytes: u64,
+
     /// Bytes per second that the scrubber reads while it looks for damage.
     #[arg(long, value_name = "BYTES", env = "TESSARIDB_SCRUB_BYTES_PER_SECOND",
           default_value_t = ScrubConfig::default().bytes_per_second,

@@ -47,6 +47,7 @@ use monitoring::load::LoadMeter;
 use ql::exec::{Engine, Settings};
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 use storage::tasks;
 use tokio::task::JoinSet;
 
@@ -104,10 +105,23 @@ impl Node {
             &broker,
             store.data_dir_damage.clone(),
             settings::kafka_flags(config),
+            config.storage.disk_warning_percent,
         );
         let auto_create_limit = settings::auto_create_limit(config);
-        let limits = monitoring::limits::run(broker.clone(), groups.clone(), load.clone(), auto_create_limit);
+        let limits = monitoring::limits::run(
+            broker.clone(),
+            groups.clone(),
+            load.clone(),
+            auto_create_limit,
+            store.backup.clone(),
+            config.storage.backup_index_bytes,
+        );
         tasks::spawn_in(&mut tasks, "limit-warnings", limits);
+        if config.storage.disk_warning_seconds > 0 {
+            let horizon = Duration::from_secs(config.storage.disk_warning_seconds);
+            let forecast = monitoring::disk_forecast::run(store.host.clone(), broker.clone(), load.clone(), horizon);
+            tasks::spawn_in(&mut tasks, "disk-forecast", forecast);
+        }
         let membership = store.membership();
         if let Some(membership) = &membership {
             load.set_starting(Some(reason.clone()));

@@ -2,6 +2,7 @@
 
 pub(super) mod cluster_metrics;
 pub(super) mod collector;
+pub(super) mod disk_forecast;
 mod fair_order;
 pub(super) mod group_metrics;
 pub(super) mod limits;

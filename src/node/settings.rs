@@ -74,6 +74,7 @@ fn log(config: &Config, dir: &Path) -> LogConfig {
 fn broker(config: &Config) -> BrokerConfig {
     BrokerConfig {
         retention_interval: Duration::from_secs(config.storage.retention_check_seconds),
+        max_producer_pairs: config.limits.max_producer_pairs,
         scrub: scrub(config),
         ..BrokerConfig::default()
     }
@@ -137,7 +138,10 @@ pub fn kafka_flags(config: &Config) -> Option<String> {
     let creates = config.kafka.kafka_auto_create.then(|| "--kafka-auto-create".to_owned());
     let partitions = Some(config.kafka.kafka_partitions).filter(|count| *count != 1);
     let partitions = partitions.map(|count| format!("--kafka-partitions {count}"));
-    let flags: Vec<String> = plain.into_iter().chain(creates).chain(partitions).collect();
+    let default_pairs = BrokerConfig::default().max_producer_pairs;
+    let pairs = Some(config.limits.max_producer_pairs).filter(|count| *count != default_pairs);
+    let pairs = pairs.map(|count| format!("--max-producer-pairs {count}"));
+    let flags: Vec<String> = [plain, creates, partitions, pairs].into_iter().flatten().collect();
     config.listen.kafka.first().map(|_| flags.join(" and "))
 }
 

@@ -24,6 +24,10 @@ tests:
       - {series: 'tessaridb_certificate_expiry_timestamp_seconds{job="tessaridb", instance="b", for="members"}', values: 1000000x500}
       - {series: 'tessaridb_disk_free_bytes{job="tessaridb", instance="a"}', values: 500000000000-500000000x500}
       - {series: 'tessaridb_disk_free_bytes{job="tessaridb", instance="b"}', values: 1000000000x500}
+      - {series: 'tessaridb_disk_free_bytes{job="tessaridb", instance="c"}', values: 190000000000x500}
+      - {series: 'tessaridb_disk_size_bytes{job="tessaridb", instance="c"}', values: 1000000000000x500}
+      - {series: 'tessaridb_disk_fills_soon{job="tessaridb", instance="a"}', values: 1x500}
+      - {series: 'tessaridb_early_producer_evictions_total{job="tessaridb", instance="a"}', values: 0x470 80x30}
       - {series: 'tessaridb_disk_headroom_bytes{job="tessaridb", instance="a"}', values: 268435456x500}
       - {series: 'tessaridb_disk_headroom_bytes{job="tessaridb", instance="b"}', values: 268435456x500}
       - {series: 'tessaridb_write_ahead_log_sync_seconds_sum{job="tessaridb", instance="a"}', values: 0+30x500}
@@ -48,7 +52,8 @@ tests:
           - {labels: '{alertname="TessaridbDamagedDataDir"}', value: 1}
           - {labels: '{alertname="TessaridbDamagedSegments"}', value: 1}
           - {labels: '{alertname="TessaridbDeadLettersStuck"}', value: 1}
-          - {labels: '{alertname="TessaridbDiskAlmostFull"}', value: 1}
+          - {labels: '{alertname="TessaridbDiskAlmostFull"}', value: 2}
+          - {labels: '{alertname="TessaridbDiskFillsSoon"}', value: 1}
           - {labels: '{alertname="TessaridbDiskFillsWithinADay"}', value: 1}
           - {labels: '{alertname="TessaridbDiskFull"}', value: 1}
           - {labels: '{alertname="TessaridbDiskHangs"}', value: 1}
@@ -63,6 +68,7 @@ tests:
           - {labels: '{alertname="TessaridbNoFaultTolerance"}', value: 1}
           - {labels: '{alertname="TessaridbNoMajority"}', value: 1}
           - {labels: '{alertname="TessaridbProduceSlow"}', value: 1}
+          - {labels: '{alertname="TessaridbProducersEvictedEarly"}', value: 1}
           - {labels: '{alertname="TessaridbReplicationLagGrows"}', value: 1}
           - {labels: '{alertname="TessaridbAuthenticationsFail"}', value: 1}
           - {labels: '{alertname="TessaridbUnderReplicatedPartitions"}', value: 1}
@@ -83,6 +89,11 @@ tests:
       - {series: 'tessaridb_write_ahead_log_sync_seconds_sum{job="tessaridb", instance="a"}', values: 0+5x460 2300x40}
       - {series: 'tessaridb_write_ahead_log_sync_seconds_count{job="tessaridb", instance="a"}', values: 0+1000x460 460000x40}
       - {series: 'tessaridb_certificate_expiry_timestamp_seconds{job="tessaridb", instance="b", for="members"}', values: 2000000x500}
+      - {series: 'tessaridb_early_producer_evictions_total{job="tessaridb", instance="a"}', values: 0x400 80x100}
+      # A member that has received ranges.
+      - {series: 'tessaridb_disk_free_bytes{job="tessaridb", instance="b"}', values: 500000000000x300 500000000000-6000000000x40 260000000000x160}
+      - {series: 'tessaridb_disk_size_bytes{job="tessaridb", instance="b"}', values: 1000000000000x500}
+      - {series: 'tessaridb_disk_headroom_bytes{job="tessaridb", instance="b"}', values: 268435456x500}
       # A consumer that restarts, and one that reads all it can.
       - {series: 'tessaridb_group_lag_records{job="tessaridb", instance="a", group="billing", topic="shop.orders.paid"}', values: 0x462 0+5000x9 0x30}
       - {series: 'tessaridb_group_lag_records{job="tessaridb", instance="a", group="reports", topic="shop.orders.paid"}', values: 9000000-9000x500}

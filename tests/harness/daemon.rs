@@ -87,8 +87,15 @@ pub fn first_panic(log: &Path) -> Option<String> {
     Some(format!("{place} {}", lines.next().unwrap_or_default()))
 }
 
+/// Variables that keep a node's health independent of how full the host's disk is. Flags override them.
+pub const NO_DISK_WARNINGS: [(&str, &str); 2] = [
+    ("TESSARIDB_DISK_WARNING_PERCENT", "0"),
+    ("TESSARIDB_DISK_WARNING_SECONDS", "0"),
+];
+
 /// Adds the arguments of a node to a command that runs tessaridb.
 pub fn add_node_arguments(command: &mut Command, data: &Path, host: &str, http: u16, kafka: u16) {
+    command.envs(NO_DISK_WARNINGS);
     command.arg(data);
     command.args([
         "--serve",

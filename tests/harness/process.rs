@@ -1,7 +1,7 @@
 //! Runs a tessaridb process for a test, with a new directory and free ports. Dropping it ends the process.
 
 use crate::certificates::Certificates;
-use crate::daemon::{Daemon, add_node_arguments, first_panic, free_port};
+use crate::daemon::{Daemon, NO_DISK_WARNINGS, add_node_arguments, first_panic, free_port};
 use crate::node_info::NodeInfo;
 use crate::paths;
 use crate::wait::{TIMEOUT, until, until_some};
@@ -431,6 +431,7 @@ fn exchange(stream: &mut (impl Read + Write), request: &str) -> Option<(u16, Str
 pub fn run(arguments: &[&str], directory: &Path) -> (Option<i32>, String, String) {
     let out = Command::new(paths::broker())
         .args(arguments)
+        .envs(NO_DISK_WARNINGS)
         .current_dir(directory)
         .stdin(Stdio::null())
         .output()

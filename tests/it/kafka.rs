@@ -5,6 +5,7 @@ pub(crate) mod groups;
 mod listeners;
 mod names;
 mod plain_names;
+mod producer_limit;
 mod protocol;
 mod store_recreated;
 mod topic_recreated;

@@ -6,6 +6,7 @@ mod compaction;
 mod damage;
 #[cfg(target_os = "linux")]
 mod descriptors;
+mod disk_warnings;
 #[cfg(target_os = "linux")]
 mod file_systems;
 mod files;

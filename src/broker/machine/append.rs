@@ -52,7 +52,7 @@ impl PartitionMachine {
             }
         });
         let verdicts = verdicts.collect();
-        self.bound_producers(append.max_producers as usize);
+        self.bound_producers(append.max_producers as usize, append.append_ms);
         verdicts
     }
 
@@ -145,14 +145,16 @@ impl PartitionMachine {
         }
     }
 
-    /// Evicts idempotent producers until at most `most` remain in the range.
+    /// Evicts idempotent producers until at most `most` pairs of producer and partition remain in the range.
     ///
     /// Each step picks the namespace with the most producers, and then that namespace's database with the most
     /// producers. This way, a tenant that creates very many producers does not evict those of other tenants.
     ///
     /// In that database, the step picks the partitions with the most producers. Each loses the half of its producers
     /// that was least recently active. Evicting so many at once keeps evictions rare.
-    fn bound_producers(&mut self, most: usize) {
+    ///
+    /// Every replica counts the early evictions. Producers retry when a leader dies, so the warning must outlive it.
+    fn bound_producers(&mut self, most: usize, now_ms: i64) {
         while self.producers > most {
             let partitions = self.partitions.iter_mut();
             let mut tables: Vec<_> = partitions
@@ -166,7 +168,8 @@ impl PartitionMachine {
             tables.retain(|(_, table)| table.len() > largest / 2);
             for (id, table) in tables {
                 let before = table.len();
-                table.shrink(before / 2);
+                let early = table.shrink(before / 2, now_ms);
+                self.parts.metrics.early_producer_evictions.inc_by(early);
                 self.unsaved.partitions.entry(id).or_default().has_producers = true;
                 self.producers -= before - table.len();
             }

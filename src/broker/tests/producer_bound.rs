@@ -131,8 +131,25 @@ fn producers_are_removed_in_the_order_of_their_last_write() {
     };
     let mut left = Vec::new();
     for keep in [2, 1] {
-        table.shrink(keep);
+        table.shrink(keep, 0);
         left.push([1, 2, 3].map(|id| knows(&table, id)));
     }
     assert_eq!(left, [[true, true, false], [true, false, false]]);
+}
+
+#[test]
+fn an_eviction_is_early_within_five_minutes_of_the_last_write() {
+    let mut table = ProducerTable::default();
+    for (producer_id, first, now_ms) in [(1, 0, 0), (2, 0, 999), (3, 0, 1000), (1, 1, 2000), (4, 0, 3000)] {
+        let claim = BatchSequence {
+            producer_id,
+            epoch: 0,
+            first,
+            delta: 0,
+            resumes: false,
+        };
+        table.record(claim, Offset(0), now_ms, DAY_MS);
+    }
+    assert_eq!(table.shrink(3, 301_000), 0);
+    assert_eq!(table.shrink(1, 301_000), 2);
 }

@@ -1,6 +1,7 @@
 //! Limits on client connections. Beyond a limit, the node closes a connection, logs it (at most one line per second),
 //! and increments a counter in `/metrics`.
 
+use broker::BrokerConfig;
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
 use cluster::timing::Timing;
@@ -89,6 +90,14 @@ pub struct Limits {
           default_value_t = PortLimits::default().send_buffer.unwrap_or(0) as u32, hide_short_help = true,
           value_parser = clap::value_parser!(u32).range(..=1_073_741_824))]
     pub send_buffer_bytes: u32,
+
+    /// Maximum number of pairs of an idempotent producer and a partition that a range remembers. Beyond it, the least
+    /// recently active pairs are evicted, and their retries are stored twice. Use the same value on all members.
+    // The upper bound keeps a range's state within the size of a snapshot.
+    #[arg(long, value_name = "COUNT", env = "TESSARIDB_MAX_PRODUCER_PAIRS",
+          default_value_t = BrokerConfig::default().max_producer_pairs, hide_short_help = true,
+          value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
+    pub max_producer_pairs: u32,
 
     /// Failover timeout in milliseconds. If a member is silent for this long, the others continue without it, and it
     /// closes its client connections. Choose at least ten round trips between members. The timeouts of health checks

@@ -1,11 +1,13 @@
 //! Finds the tenants that have nearly used up their share of a limit on stored state, and nearly full client ports.
-//! Also reports the topics that may outgrow their retention time.
+//! Also reports the topics that may outgrow their retention time, a large backup index, and early evictions of
+//! producers.
 //!
 //! Each member measures the catalog, the ranges that it leads and the groups that it coordinates. Its status reports
 //! carry the result to the other members, so INFO FOR HEALTH has the same warnings on all of them.
 
 use super::fair_order::{account_path, fair_order};
 use super::load::LoadMeter;
+use backup::Backup;
 use broker::queues::led_window_charges;
 use broker::{Broker, StorageUse, encode_account};
 use cluster::catalog::{Account, CatalogState, Charges, Scope};
@@ -18,6 +20,7 @@ use std::time::Duration;
 use storage::clock::next_tick;
 use storage::ids::TopicId;
 use storage::threads;
+use tokio::time::Instant;
 
 /// The time between two measurements.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -37,10 +40,18 @@ pub(crate) async fn run(
     groups: Arc<Coordinator>,
     meter: Arc<LoadMeter>,
     auto_create_limit: Option<u32>,
+    backup: Arc<Backup>,
+    backup_index_limit: u64,
 ) {
     let log = Arc::new(RateLimitedLog::every(LOG_INTERVAL));
+    let mut known_evictions = 0;
     loop {
         tokio::time::sleep_until(next_tick(INTERVAL)).await;
+        let evictions = broker.metrics().early_producer_evictions.get();
+        if evictions > known_evictions {
+            known_evictions = evictions;
+            *meter.last_early_eviction.lock() = Some(Instant::now());
+        }
         let catalog = broker.catalog().view();
         let storage = broker.storage_use();
         let limits = charged_limits(&catalog, &broker, &groups);
@@ -53,7 +64,8 @@ pub(crate) async fn run(
         });
         if let Ok((near, delayed)) = measured.await {
             meter.set_delayed_retention(delayed);
-            meter.set_near_limits(nearly_full_ports(&meter).chain(near).take(MAX_WARNINGS).collect());
+            let of_member = nearly_full_ports(&meter).chain(large_backup_index(&backup, backup_index_limit));
+            meter.set_near_limits(of_member.chain(near).take(MAX_WARNINGS).collect());
         }
     }
 }
@@ -70,6 +82,16 @@ fn nearly_full_ports(meter: &LoadMeter) -> impl Iterator<Item = LimitUsage> {
             percent,
             detail: Some(detail),
         })
+}
+
+fn large_backup_index(backup: &Backup, limit_bytes: u64) -> Option<LimitUsage> {
+    let percent = backup.index_bytes() * 100 / limit_bytes;
+    (percent >= WARNING_PERCENT).then(|| LimitUsage {
+        limit: StoreLimit::BackupIndex.into(),
+        account: None,
+        percent,
+        detail: None,
+    })
 }
 
 fn charged_limits(catalog: &CatalogState, broker: &Broker, groups: &Coordinator) -> Vec<ChargedLimit> {

@@ -23,6 +23,8 @@ use tokio::time::Instant;
 
 /// The minimum period over which the recent average duration of appends is computed.
 const AVERAGING_TIME: Duration = Duration::from_secs(10);
+/// Health warns for this long after an early eviction of producers. While the cause lasts, they recur sooner.
+const EVICTION_WARNING_TIME: Duration = Duration::from_secs(15 * 60);
 
 /// Measures this node's traffic, disk, memory and health. In a store with several members, it is queried once or twice
 /// a second.
@@ -38,6 +40,12 @@ pub struct LoadMeter {
     scrub: Arc<ScrubProgress>,
     data_dir_damage: DataDirDamage,
     kafka_flags: Option<String>,
+    /// The used percentage of the disk from which health warns; 0 if it never does.
+    disk_warning_percent: u64,
+    /// The time until the disk is full, if that is soon.
+    pub(super) disk_time_left: Mutex<Option<Duration>>,
+    /// When a replica last evicted producers that might still retry a batch.
+    pub(super) last_early_eviction: Mutex<Option<Instant>>,
     /// The expiry of each TLS certificate, with a label for the ports that use it: `clients` or `members`.
     certificates: Mutex<Vec<(&'static str, Expiry)>>,
     near_limits: Mutex<Vec<LimitUsage>>,
@@ -87,6 +95,7 @@ impl LoadMeter {
         broker: &Broker,
         data_dir_damage: DataDirDamage,
         kafka_flags: Option<String>,
+        disk_warning_percent: u64,
     ) -> Arc<Self> {
         let started = Instant::now();
         let meter = Arc::new(Self {
@@ -100,6 +109,9 @@ impl LoadMeter {
             scrub: broker.scrub_progress(),
             data_dir_damage,
             kafka_flags,
+            disk_warning_percent,
+            disk_time_left: Mutex::default(),
+            last_early_eviction: Mutex::default(),
             certificates: Mutex::default(),
             near_limits: Mutex::default(),
             delayed_retention: Mutex::default(),
@@ -177,6 +189,9 @@ impl LoadMeter {
         }
         let (appends, append_micros, recent_append_micros) = self.append_times();
         let space = self.host.space();
+        let used_percent = space.size.saturating_sub(space.free).saturating_mul(100) / space.size.max(1);
+        let is_nearly_full = self.disk_warning_percent > 0 && used_percent >= self.disk_warning_percent;
+        let last_early_eviction = *self.last_early_eviction.lock();
         let (scrub_done_bytes, scrub_total_bytes) = self.scrub.bytes();
         MemberLoad {
             received_bytes,
@@ -189,6 +204,9 @@ impl LoadMeter {
             disk_free: space.free,
             disk_size: space.size,
             disk_headroom: space.headroom,
+            disk_warning_percent: is_nearly_full.then_some(used_percent),
+            disk_warning_seconds: self.disk_time_left.lock().map(|left| left.as_secs()),
+            evicts_producers_early: last_early_eviction.is_some_and(|at| at.elapsed() < EVICTION_WARNING_TIME),
             memory: resident_bytes().unwrap_or(0),
             uptime_ms: self.started.elapsed().as_millis() as u64,
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -236,6 +254,7 @@ mod tests {
             &store.broker,
             tokio::sync::watch::channel(None).1,
             None,
+            0,
         );
         // Count records as if another member had forwarded them.
         store.broker.metrics().appended_records.inc_by(7);

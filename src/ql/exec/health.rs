@@ -1,6 +1,7 @@
 //! INFO FOR HEALTH: what is wrong in the store, and what to do about it. docs/operate/operations.md explains more.
 
 mod backups;
+mod disks;
 mod limits;
 mod links;
 mod placement;
@@ -28,8 +29,6 @@ use storage::ids::RangeId;
 
 /// A member is reported as slow if its appends take longer than this on average.
 const SLOW_APPEND_TIME: Duration = Duration::from_millis(500);
-/// A disk is reported as nearly full if its free space is less than its headroom times this factor.
-const LOW_DISK_FACTOR: u64 = 10;
 /// A certificate needs attention this long before it expires.
 const EXPIRY_WARNING_TIME: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 /// A group is reported as far behind if its oldest unread message is older than this.
@@ -84,6 +83,7 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
     let mut members: Vec<Problem> = observed.iter().flat_map(problems_of).collect();
     members.extend(readiness::readiness_problems(&observed, &broker.routes().members()));
     members.extend(flag_problems(&observed));
+    members.extend(limits::eviction_problem(&observed));
     members.extend(observed_problems(permissions.state, &broker.routes().members()));
     members.extend(placement::placement_problems(
         permissions.state,
@@ -266,8 +266,8 @@ fn member_problems(ObservedMember { member, observed, load }: &ObservedMember, n
     problems
 }
 
-/// Reports the members that differ from most members in `--kafka-plain-names`, `--kafka-auto-create` or
-/// `--kafka-partitions`. Such a difference makes a client's results depend on the member that it connects to.
+/// Reports the members that differ from most members in a flag such as `--kafka-plain-names` or
+/// `--max-producer-pairs`. Such a difference makes a client's results depend on the member that it connects to.
 fn flag_problems(members: &[ObservedMember]) -> Vec<Problem> {
     let flags: Vec<(&str, &str)> = members
         .iter()
@@ -278,7 +278,7 @@ fn flag_problems(members: &[ObservedMember]) -> Vec<Problem> {
         return Vec::new();
     };
     let shown = |flags: &str| match flags {
-        "" => "neither --kafka-plain-names nor --kafka-auto-create".to_owned(),
+        "" => "the default flags for Kafka clients".to_owned(),
         flags => flags.to_owned(),
     };
     let problem = |&(name, own): &(&str, &str)| {
@@ -312,15 +312,7 @@ fn observed_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Proble
 /// Finds problems, such as a full disk, in the statistics that a member reports. Calls `report` with the severity, the
 /// description and the advice for each problem.
 fn check_load(name: &str, load: &MemberLoad, mut report: impl FnMut(&'static str, String, &'static str)) {
-    if load.disk_free < load.disk_headroom {
-        let what = format!("{name} refuses records because its disk is full");
-        let advice = "Lower a topic's retention, delete records, drop a topic or enlarge the disk.";
-        report(CRITICAL, what, advice);
-    } else if load.disk_free < load.disk_headroom.saturating_mul(LOW_DISK_FACTOR) {
-        let what = format!("{name} has only {} of free disk space", megabytes(load.disk_free));
-        let advice = "Enlarge the disk, or lower the retention of large topics.";
-        report(WARNING, what, advice);
-    }
+    disks::check_space(name, load, &mut report);
     if load.damaged_segments > 0 {
         let what = format!("{name} has damaged segments: {}", load.damaged_segments);
         let advice = "A member repairs them from other replicas. If they remain, its log names the files and the \

@@ -22,7 +22,9 @@ mod s3;
 mod scrub;
 mod snapshots;
 
-use crate::support::requests::{batch, fetch_one, large, list_offset, produce_one, records, topic_id};
+use crate::support::requests::{
+    batch, fetch_one, large, list_offset, produce, produce_one, records, topic_id, until_led,
+};
 use crate::support::scripts::{assert_fails, assert_says, until_says};
 use harness::process::Process;
 use harness::wait::{eventually, until};
@@ -322,4 +324,30 @@ fn a_restored_queue_begins_with_its_first_unfinished_record() {
             "deliveries: 1, position: 2",
         );
     }
+}
+
+#[test]
+#[ignore = "slow"]
+fn health_warns_before_the_index_outgrows_its_memory() {
+    let bucket = DirectoryBucket::new();
+    let mut node = bucket.node();
+    node.terminate();
+    node.add_variable("TESSARIDB_BACKUP_INDEX_BYTES", "1200");
+    node.restart();
+    let mut wire = Wire::connect(node.kafka);
+    node.script("DEFINE TOPIC wide PARTITIONS 9");
+    until_led(&mut wire, "wide");
+    let batches: Vec<_> = (0..9).map(|partition| (partition, batch(1))).collect();
+    produce(&mut wire, "wide", &batches);
+    save(&node);
+    let warns = || node.script("INFO FOR HEALTH").contains("--backup-index-bytes");
+    until("health warns", warns);
+    // docs/reference/limits.md calculates with this size of a run.
+    assert_eq!(node.metric("tessaridb_backup_index_bytes"), 10 * 104);
+    assert_eq!(node.metric("tessaridb_limits_nearly_reached"), 1);
+    node.script("DROP TOPIC wide");
+    until("the warning ends", || {
+        save(&node);
+        !warns()
+    });
 }

@@ -40,6 +40,17 @@ pub(super) fn limit_problems(members: &[ObservedMember], permissions: &Statement
     fullest.into_iter().filter_map(problem).collect()
 }
 
+/// Reports that a range has recently evicted producers that might still retry a batch.
+pub(super) fn eviction_problem(members: &[ObservedMember]) -> Option<Problem> {
+    let mut loads = members.iter().flat_map(|member| &member.load);
+    loads.any(|load| load.evicts_producers_early).then(|| {
+        let what = "idempotent producers were evicted within five minutes of their last write, so their retries may \
+                    be stored as duplicates";
+        let advice = "Raise --max-producer-pairs on all members, or let applications reuse their producers.";
+        Problem::new(WARNING, "store", what.to_owned(), advice)
+    })
+}
+
 /// Reports the tenants whose topics or groups are missing in the metrics, if the caller may see the whole store.
 pub(super) fn series_problems(members: &[ObservedMember], permissions: &StatementPermissions<'_>) -> Vec<Problem> {
     if !permissions.sees_all(AccessTarget::Store) {
@@ -156,6 +167,11 @@ fn describe(limit: StoreLimit, account: Account) -> Option<(&'static str, &'stat
         StoreLimit::AutoCreatedTopics => (
             "topics for automatic creation",
             "Drop unused topics, or raise --kafka-auto-create-limit. At the limit, no topic is created on first use.",
+        ),
+        StoreLimit::BackupIndex => (
+            "the backup's index",
+            "Lower the retention of large topics, or add memory and raise --backup-index-bytes. Beyond the limit, the \
+             catalog's leader may run out of memory.",
         ),
         StoreLimit::QuotaEntities => (
             "the number of quotas",

@@ -22,6 +22,7 @@ impl LocalCluster {
             .arg(directory)
             .arg("--free-ports")
             .arg("--binary")
+            .envs(harness::daemon::NO_DISK_WARNINGS)
             .arg(paths::broker());
         let mut script = Program::start(&mut command);
         script.until("Ctrl-C stops all");
