@@ -60,7 +60,8 @@ pub type VolumeSync = Box<dyn Fn() -> io::Result<()> + Send + Sync>;
 pub struct VolumeSpace {
     /// The bytes that are available to this process.
     pub free: u64,
-    /// The total size of the volume.
+    /// The used and the available bytes together. Blocks that are reserved for root are left out, as in the
+    /// percentage that `df` shows.
     pub size: u64,
 }
 

@@ -7,7 +7,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use storage::fs::{DescriptorBudget, DirEntry, File, FileSystem, VolumeSync, is_out_of_descriptors};
+use storage::fs::{DescriptorBudget, DirEntry, File, FileSystem, VolumeSpace, VolumeSync, is_out_of_descriptors};
 
 /// The cache may keep this many files even while unsent responses hold all descriptors that are meant for files.
 const MIN_CACHED_FILES: usize = 16;
@@ -42,8 +42,8 @@ impl FileCache {
         self.fs.list(&self.dir)
     }
 
-    pub fn free_bytes(&self) -> io::Result<u64> {
-        Ok(self.fs.volume_space(&self.dir)?.free)
+    pub fn volume_space(&self) -> io::Result<VolumeSpace> {
+        self.fs.volume_space(&self.dir)
     }
 
     pub fn path(&self, id: FileId) -> PathBuf {

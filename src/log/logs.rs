@@ -13,7 +13,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
-use storage::fs::{DescriptorBudget, FileSystem, WriteTimer, is_full, is_out_of_descriptors};
+use storage::fs::{DescriptorBudget, FileSystem, VolumeSpace, WriteTimer, is_full, is_out_of_descriptors};
 use storage::ids::{PartitionId, TopicId};
 use storage::threads::{self, Thread};
 use storage::wal::Extents;
@@ -215,9 +215,9 @@ impl Logs {
         (self.shared.unwritten(), self.shared.config.tail_bytes)
     }
 
-    /// Free space of the disk with the partition logs.
-    pub fn free_bytes(&self) -> io::Result<u64> {
-        self.shared.files.free_bytes()
+    /// The space of the volume with the partition logs.
+    pub fn volume_space(&self) -> io::Result<VolumeSpace> {
+        self.shared.files.volume_space()
     }
 
     /// Watches whether logs can be written. While [`LogHealth::Full`], the broker refuses appends.

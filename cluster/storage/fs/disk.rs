@@ -172,7 +172,7 @@ impl FileSystem for Disk {
         let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
         Ok(VolumeSpace {
             free: bytes(stat.f_bavail),
-            size: bytes(stat.f_blocks),
+            size: bytes(stat.f_blocks.saturating_sub(stat.f_bfree).saturating_add(stat.f_bavail)),
         })
     }
 }

@@ -52,7 +52,7 @@ impl Throttle {
         let reserve = replica.range.space().headroom / 4;
         move |bytes: usize| {
             threads::sleep(Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND));
-            match logs.free_bytes()? {
+            match logs.volume_space()?.free {
                 _ if stop.is_cancelled() => Err(RewriteError::Interrupted),
                 free if free < reserve => Err(RewriteError::Failed(io::ErrorKind::StorageFull.into())),
                 _ => Ok(()),

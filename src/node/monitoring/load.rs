@@ -192,6 +192,8 @@ impl LoadMeter {
         let used_percent = space.size.saturating_sub(space.free).saturating_mul(100) / space.size.max(1);
         let is_nearly_full = self.disk_warning_percent > 0 && used_percent >= self.disk_warning_percent;
         let last_early_eviction = *self.last_early_eviction.lock();
+        let topics = self.logs.upgrade().and_then(|logs| logs.volume_space().ok());
+        let topics = topics.filter(|topics| topics.size != space.size);
         let (scrub_done_bytes, scrub_total_bytes) = self.scrub.bytes();
         MemberLoad {
             received_bytes,
@@ -203,6 +205,8 @@ impl LoadMeter {
             recent_append_micros,
             disk_free: space.free,
             disk_size: space.size,
+            topics_disk_free: topics.map_or(0, |topics| topics.free),
+            topics_disk_size: topics.map_or(0, |topics| topics.size),
             disk_headroom: space.headroom,
             disk_warning_percent: is_nearly_full.then_some(used_percent),
             disk_warning_seconds: self.disk_time_left.lock().map(|left| left.as_secs()),
