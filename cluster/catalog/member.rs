@@ -135,6 +135,10 @@ pub struct Member {
     pub phase: MemberPhase,
     /// The addresses that the member's node reports for itself, as opposed to the declared ones.
     pub reported: ReportedAddresses,
+    /// The ranges that the member held when it lost its disk, and should get back. A range leaves this list when the
+    /// lost replica is replaced. Empty before store version 2.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_ranges: Vec<RangeId>,
 }
 
 impl Member {

@@ -38,6 +38,7 @@ mod rows;
 mod saved;
 mod scopes;
 mod splits;
+mod spreading;
 mod topics;
 
 pub use charges::MAX_DECLARED_BYTES;

@@ -93,6 +93,10 @@ impl CatalogState {
             }
             MemberCommand::Bind { broker, node } => self.bind(broker, node)?,
             MemberCommand::Unbind { broker, node } => {
+                let held = self
+                    .ranges()
+                    .filter(|row| self.has_current_placement() && row.voters.contains(&node));
+                let held: Vec<RangeId> = held.map(|row| row.id).collect();
                 let member = self.member_mut(node)?;
                 if member.broker != broker || member.phase == MemberPhase::Leaving {
                     return Err(unknown(ObjectKind::Replica, node));
@@ -103,6 +107,7 @@ impl CatalogState {
                 member.phase = MemberPhase::Declared;
                 member.is_lost = false;
                 member.inherited_at = None;
+                member.former_ranges.extend(held);
                 self.banned.insert(node);
             }
             MemberCommand::DeclareLost { nodes } => nodes.into_iter().for_each(|node| self.declare_lost(node)),
@@ -204,6 +209,7 @@ impl CatalogState {
             leads: None,
             phase,
             reported: ReportedAddresses::default(),
+            former_ranges: Vec::new(),
         }
     }
 
@@ -320,12 +326,18 @@ impl CatalogState {
         let row = self.find_range(range)?;
         // Check only that the newly added voters are members. An existing voter may be a node that lost its disk and is
         // no longer a member. Refusing it would block changes of the preferred leader until the range is reassigned.
-        let mut added = voters.iter().filter(|node| !row.voters.contains(node));
-        if let Some(stranger) = added.find(|node| self.member(**node).is_none()) {
+        let added = Vec::from_iter(voters.iter().copied().filter(|node| !row.voters.contains(node)));
+        if let Some(stranger) = added.iter().find(|node| self.member(**node).is_none()) {
             return Err(unknown(ObjectKind::Replica, stranger));
         }
         if self.is_splitting(row) && row.voters != voters {
             return Err(CatalogError::InvalidValue(format!("range {range} is being split")));
+        }
+        for node in added {
+            let returns = self
+                .member(node)
+                .is_some_and(|member| member.former_ranges.contains(&range));
+            self.forget_former_range(range, |member| !returns || member.node == Some(node));
         }
         self.change_range(range, |row| {
             if !row.moved && row.founders != voters {
@@ -337,6 +349,17 @@ impl CatalogState {
             row.lost = false;
         });
         Ok(())
+    }
+
+    /// Removes a range from the [former ranges](Member::former_ranges) of the selected members.
+    pub(super) fn forget_former_range(&mut self, range: RangeId, is_selected: impl Fn(&Member) -> bool) {
+        for (_, member) in self.members.clone() {
+            if member.former_ranges.contains(&range) && is_selected(&member) {
+                let mut member = Arc::unwrap_or_clone(member);
+                member.former_ranges.retain(|former| *former != range);
+                self.put_member(member);
+            }
+        }
     }
 
     /// Refuses a peer address that another member has, because peers are also identified by their addresses.

@@ -3,6 +3,7 @@
 
 use super::super::error::CatalogError;
 use super::super::model::{RangeRow, Topic};
+use super::spreading::TopicSpread;
 use super::{Candidate, CatalogState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,6 +11,9 @@ use storage::ids::{NodeId, RangeId};
 
 /// Each replication factor's pool has this many ranges for each member that holds data. Splits add more.
 const RANGES_PER_MEMBER: usize = 2;
+/// From this many members on, a pool has one more range for each member. After a failure, some survivors lead one range
+/// more. With only two ranges each, they would then lead 1.4 times the mean or more.
+const MANY_MEMBERS: usize = 15;
 /// When all ranges of a pool have too few voters, the pool gets an extra range for new partitions. Such extra ranges
 /// can grow the pool to at most this many times its normal number of ranges.
 const MAX_POOL_GROWTH: usize = 4;
@@ -131,6 +135,7 @@ impl CatalogState {
         if let Some(split) = self.ranges.remove(&id).as_ref().and_then(|row| row.split.as_ref()) {
             self.ranges.remove(&split.child);
         }
+        self.forget_former_range(id, |_| true);
         Ok(())
     }
 
@@ -152,13 +157,15 @@ impl CatalogState {
     }
 
     /// The ranges with this replication factor that may get new partitions.
-    fn pool(&self, replication: Option<u8>) -> impl Iterator<Item = &Arc<RangeRow>> {
+    pub(super) fn pool(&self, replication: Option<u8>) -> impl Iterator<Item = &Arc<RangeRow>> {
         self.ranges()
             .filter(move |row| row.replication == replication && !row.lost && !self.awaits_split(row))
     }
 
     fn pool_size(&self) -> usize {
-        RANGES_PER_MEMBER * self.data_members().count()
+        let members = self.data_members().count();
+        let extra = usize::from(self.has_current_placement() && members >= MANY_MEMBERS);
+        (RANGES_PER_MEMBER + extra) * members
     }
 
     fn grow_pool(&mut self, replication: Option<u8>) {
@@ -193,11 +200,16 @@ impl CatalogState {
         if candidates.is_empty() {
             return None;
         }
-        let mut voters = self.choose(candidates, self.replicas(replication));
+        let (mut voters, leader) = if self.has_current_placement() {
+            self.choose_varied_voters(candidates, replication)
+        } else {
+            (self.choose(candidates, self.replicas(replication)), None)
+        };
         voters.sort_unstable();
         Some(self.add_range(RangeRow {
             founders: voters.clone(),
             voters,
+            leader,
             replication,
             ..RangeRow::default()
         }))
@@ -213,7 +225,8 @@ impl CatalogState {
 
     /// Places new partitions on ranges until the topic has `wanted` partitions. If a dropped topic had the same name,
     /// each partition goes to the range that held it before, so that its leader epoch does not fall. Every other
-    /// partition goes to the least used range among those with the fewest [`Drawbacks`].
+    /// partition goes to a range with the fewest [`Drawbacks`]: the one that [spreads the topic](TopicSpread) best, and
+    /// then the least used.
     pub(super) fn place_partitions(&mut self, topic: &mut Topic, wanted: u32) {
         let replication = self.namespace_by_id(topic.namespace).and_then(|row| row.replication);
         self.grow_pool(replication);
@@ -222,6 +235,9 @@ impl CatalogState {
         let partitions = &mut topic.partitions;
         let pool = self.pool(replication);
         let mut load: Vec<(Drawbacks, u32, RangeId)> = pool.map(|r| (self.drawbacks(r), r.partitions, r.id)).collect();
+        let mut spread = self
+            .has_current_placement()
+            .then(|| TopicSpread::new(self, replication, partitions));
         let mut successors = BTreeSet::new();
         while (partitions.len() as u32) < wanted {
             let earlier = earlier.get(partitions.len());
@@ -229,14 +245,20 @@ impl CatalogState {
             // don't fall. A restored topic does not reuse a range that is down, because that outage may be the reason
             // for the restore. Its leader epochs can't fall, because a restore raises the terms of its ranges.
             let is_usable = |drawbacks: &Drawbacks| !topic.is_restoring || !drawbacks.is_down;
-            let target = match load
+            let reused = load
                 .iter()
-                .position(|(drawbacks, _, id)| Some(id) == earlier && is_usable(drawbacks))
-            {
-                Some(at) => load.get_mut(at),
-                None => load.iter_mut().min(),
+                .position(|(drawbacks, _, id)| Some(id) == earlier && is_usable(drawbacks));
+            let rank = |at: &usize| {
+                let (drawbacks, count, id) = load[*at];
+                (drawbacks, spread.as_ref().map(|spread| spread.rank(*at)), count, id)
             };
-            let Some((_, count, id)) = target else { return };
+            let Some(at) = reused.or_else(|| (0..load.len()).min_by_key(rank)) else {
+                return;
+            };
+            if let Some(spread) = &mut spread {
+                spread.add(at);
+            }
+            let (_, count, id) = &mut load[at];
             if earlier.is_some_and(|earlier| self.was_removed(*earlier)) {
                 successors.insert(*id);
             }

@@ -1,6 +1,7 @@
 //! Racks: sets of members that may fail together. A member without a rack counts as a rack of its own.
 
 use super::CatalogState;
+use std::collections::BTreeMap;
 use storage::ids::NodeId;
 
 /// A member that may be chosen to hold a replica or to be a voter. Members in the racks with the fewest chosen members
@@ -33,12 +34,28 @@ impl CatalogState {
     }
 
     /// Chooses up to `count` candidates, spread as evenly over the racks as possible. The best candidate comes first.
-    pub fn choose<Rank: Ord + Copy>(&self, mut candidates: Vec<Candidate<Rank>>, count: usize) -> Vec<NodeId> {
+    pub fn choose<Rank: Ord + Copy>(&self, candidates: Vec<Candidate<Rank>>, count: usize) -> Vec<NodeId> {
+        self.choose_by(candidates, count, |candidate, _| candidate.rank)
+    }
+
+    /// Like [`Self::choose`], but `rank` can also consider the members that are chosen so far.
+    pub(super) fn choose_by<Rank, Key: Ord>(
+        &self,
+        mut candidates: Vec<Candidate<Rank>>,
+        count: usize,
+        rank: impl Fn(&Candidate<Rank>, &[NodeId]) -> Key,
+    ) -> Vec<NodeId> {
+        let racks = self.members().filter_map(|member| member.node.zip(member.rack()));
+        let racks: BTreeMap<NodeId, &str> = racks.collect();
         let mut chosen = Vec::new();
         while chosen.len() < count {
             let key = |one: &Candidate<Rank>| {
-                let in_rack = self.in_rack_of(one.node, &chosen);
-                (one.is_last_resort, in_rack, one.rank, one.node)
+                let rack = racks.get(&one.node);
+                let in_rack = chosen
+                    .iter()
+                    .filter(|other| rack.is_some() && racks.get(other) == rack)
+                    .count();
+                (one.is_last_resort, in_rack, rank(one, &chosen), one.node)
             };
             let Some(best) = (0..candidates.len()).min_by_key(|at| key(&candidates[*at])) else {
                 break;
