@@ -47,4 +47,5 @@ pub use fault_tolerance::{check_roles, ranges_at_risk};
 pub use identity::{Addresses, Identity, has_declarations};
 pub use in_sync::NotInSync;
 pub use overview::{MemberState, Overview};
+pub use placement::SpaceShortfall;
 pub use run::{LoadSource, Membership, MembershipTasks, StoreHandles};

@@ -1,7 +1,7 @@
 //! The controller on the catalog's leader: derives catalog commands from the members' status reports.
 
 use super::gossip::{ClusterView, Gossip, ReplicaReport};
-use super::placement::placement;
+use super::placement::{DiskHistory, placement};
 use super::steps::Goal;
 use crate::catalog::{Candidate, CatalogState, MemberCommand, MemberPhase, RangeRow};
 use std::collections::BTreeSet;
@@ -23,10 +23,12 @@ pub struct Controller {
     /// The time and the inputs of the last planning of range placement, if it found nothing to change. While the inputs
     /// stay the same, the controller does not plan again for `PLACEMENT_INTERVAL`.
     idle: Option<(Instant, PlacementInputs)>,
+    disks: DiskHistory,
+    next_disk_sample: Instant,
 }
 
 /// The values whose change makes the controller recompute the placement at once: the catalog's version, the live
-/// members, and the number of ranges with a leader.
+/// members that have reported their disks, and the number of ranges with a leader.
 type PlacementInputs = (u64, BTreeSet<NodeId>, usize);
 
 impl Controller {
@@ -34,6 +36,8 @@ impl Controller {
         Self {
             since: Instant::now(),
             idle: None,
+            disks: DiskHistory::default(),
+            next_disk_sample: Instant::now(),
         }
     }
 
@@ -65,11 +69,16 @@ impl Controller {
     /// The commands that the controller should propose next. Empty once the catalog needs no change.
     pub fn commands(&mut self, state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
         let mut commands = commands(state, seen);
+        if Instant::now() >= self.next_disk_sample {
+            self.next_disk_sample = Instant::now() + PLACEMENT_INTERVAL;
+            self.disks.record(state, seen);
+        }
         let led = state.ranges().filter(|row| seen.range(row.id).is_some()).count();
-        let inputs = (state.version(), seen.live.clone(), led);
+        let live = seen.live.iter().copied().filter(|node| seen.load(*node).is_some());
+        let inputs = (state.version(), live.collect(), led);
         let is_idle = |(at, known): &(Instant, _)| at.elapsed() < PLACEMENT_INTERVAL && *known == inputs;
         if !self.idle.as_ref().is_some_and(is_idle) {
-            let placement = placement(state, seen);
+            let placement = placement(state, seen, &self.disks);
             self.idle = placement.is_empty().then(|| (Instant::now(), inputs));
             // The placement commands come first, because a later command may remove a range that they refer to.
             commands.splice(0..0, placement);

@@ -14,6 +14,7 @@ use super::identity::Identity;
 use super::in_sync::{NotInSync, SyncWatch};
 use super::listen::listen;
 use super::overview::{Overview, overview};
+use super::placement::{SpaceShortfall, space_shortfall};
 use super::progress::ProgressWatch;
 use super::proposals::propose;
 use super::redundancy::{self, Loss, Replica};
@@ -158,6 +159,11 @@ impl Membership {
     /// An overview of all members for operators.
     pub fn overview(&self, state: &CatalogState) -> Vec<Overview> {
         overview(state, self.me(), &self.inner.gossip.seen())
+    }
+
+    /// The replicas that no member has the disk space for, if the members that are down now stay away.
+    pub fn space_shortfall(&self, state: &CatalogState) -> SpaceShortfall {
+        space_shortfall(state, self.inner.gossip.seen())
     }
 
     /// Checks that this member has caught up, so that a rolling restart may stop the next member.

@@ -89,6 +89,10 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
         permissions.state,
         &broker.routes().members(),
     ));
+    members.extend(placement::space_problem(
+        permissions.state,
+        engine.members.membership.as_ref(),
+    ));
     members.extend(links::link_problems(permissions.state, &broker.routes().members()));
     members.extend(stuck::stuck_problems(&broker.routes().members()));
     let backup = if no_majority.is_none() {

@@ -126,6 +126,7 @@ impl Cluster {
                     serve: None,
                 },
                 led: led.map(|(range, (_, members))| (*range, report(members))).collect(),
+                load: Some(proto::MemberLoad::default()),
                 ..StatusReport::default()
             };
             reports.insert(*node, Arc::new(status_report));

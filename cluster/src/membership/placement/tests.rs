@@ -1,9 +1,14 @@
 mod balance;
+mod disks;
+mod histories;
+mod many_members;
+mod model;
 
 use super::super::gossip::{RangeReport, ReplicaReport, StatusReport};
 use super::*;
 use crate::catalog::{Acknowledge, CatalogCommand, MemberChange, MemberSpec, Roles};
 use proptest::prelude::*;
+use proto::MemberLoad;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage::ids::NodeId;
@@ -62,8 +67,8 @@ fn nodes(nodes: impl IntoIterator<Item = u128>) -> BTreeSet<NodeId> {
     nodes.into_iter().map(NodeId).collect()
 }
 
-/// The reports of the live members, as if every range had settled on its voters. The first member reports on all
-/// ranges.
+/// The reports of the live members, as if every range had settled on its voters. A range whose preferred leader
+/// is down is led by its first live voter. The first member reports on a range without any.
 fn reports(state: &CatalogState, live: &BTreeSet<NodeId>) -> BTreeMap<NodeId, StatusReport> {
     let report = |row: &Arc<RangeRow>| {
         let replica = |node: &NodeId| {
@@ -85,9 +90,21 @@ fn reports(state: &CatalogState, live: &BTreeSet<NodeId>) -> BTreeMap<NodeId, St
             },
         )
     };
-    let mut reports: BTreeMap<_, _> = live.iter().map(|node| (*node, StatusReport::default())).collect();
-    if let Some(first) = reports.values_mut().next() {
-        first.led = state.ranges().map(report).collect();
+    let running = StatusReport {
+        load: Some(MemberLoad::default()),
+        ..StatusReport::default()
+    };
+    let mut reports: BTreeMap<_, _> = live.iter().map(|node| (*node, running.clone())).collect();
+    for row in state.ranges() {
+        if let Some(leader) = row
+            .leader
+            .iter()
+            .chain(&row.voters)
+            .chain(live)
+            .find(|node| live.contains(node))
+        {
+            reports.get_mut(leader).unwrap().led.extend([report(row)]);
+        }
     }
     reports
 }
@@ -107,7 +124,7 @@ fn view(reports: BTreeMap<NodeId, StatusReport>) -> ClusterView {
 fn place(state: &mut CatalogState, live: &BTreeSet<NodeId>) -> (usize, usize) {
     let mut replicas = 0;
     let mut leaders = 0;
-    for command in placement(state, &view(reports(state, live))) {
+    for command in placement(state, &view(reports(state, live)), &DiskHistory::default()) {
         let MemberCommand::Place { range, voters, leader } = &command else {
             panic!("not a placement: {command:?}")
         };
@@ -305,6 +322,12 @@ proptest! {
             take(&mut state, &mut live, &mut joined, step);
             let before = state.clone();
             place(&mut state, &live);
+            // A move can change who stands in for a silent leader.
+            if state.data_members().any(|node| !live.contains(&node)) {
+                for _ in 0..3 {
+                    prop_assert_eq!(place(&mut state, &live).0, 0);
+                }
+            }
             let again = state.clone();
             prop_assert_eq!(place(&mut state, &live), (0, 0), "a second look moves nothing");
             prop_assert_eq!(state.ranges().collect::<Vec<_>>(), again.ranges().collect::<Vec<_>>());

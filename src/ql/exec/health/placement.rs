@@ -1,8 +1,8 @@
 //! Problems with the placement of replicas: members and racks that the store depends on, and paused reassignments.
 
-use super::{Problem, WARNING, counted};
+use super::{Problem, WARNING, counted, megabytes};
 use cluster::catalog::CatalogState;
-use cluster::membership::ranges_at_risk;
+use cluster::membership::{Membership, ranges_at_risk};
 use cluster::routes::MemberStatus;
 use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::{RangeId, SYSTEM_RANGE};
@@ -24,6 +24,21 @@ pub(super) fn placement_problems(state: &CatalogState, members: &MemberStatus) -
         problems.push(Problem::new(WARNING, "store", what, "Run ALTER STORE RESUME MOVES."));
     }
     problems
+}
+
+/// Reports the replicas of missing or leaving members that no other member has the disk space for.
+pub(super) fn space_problem(state: &CatalogState, membership: Option<&Membership>) -> Option<Problem> {
+    let shortfall = membership?.space_shortfall(state);
+    (!shortfall.ranges.is_empty()).then(|| {
+        let what = format!(
+            "replicas of {} cannot be rebuilt: they need {}, which would make the other members' disks too full",
+            contents(state, &shortfall.ranges),
+            megabytes(shortfall.bytes)
+        );
+        let advice = "Start the missing member, add a member, enlarge the disks, or delete records. Rebuilding stops \
+                      when a disk is 90 % full, so that writes can go on.";
+        Problem::new(WARNING, "store", what, advice)
+    })
 }
 
 /// Reports each rack whose failure would leave a range without a quorum, and members without a rack. Reports nothing if

@@ -1,0 +1,177 @@
+//! Gives each range as many voters as it should have, in different racks, as far as the disks have space.
+
+use super::capacity::MoveReason;
+use super::layout::{Layout, Placed, Site};
+use super::replicas::{ReplicaSpread, shared_ranges};
+use crate::catalog::{Candidate, Member, MemberPhase};
+use std::sync::Arc;
+use storage::ids::RangeId;
+
+/// The replicas that can't be rebuilt, because no member has the disk space for them.
+#[derive(Debug, Default)]
+pub struct SpaceShortfall {
+    /// The ranges that lack a replica.
+    pub ranges: Vec<RangeId>,
+    /// The size of the missing replicas together.
+    pub bytes: u64,
+}
+
+/// Reasons not to choose a member as a voter of a range, in order of severity. Racks come before all of them.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct VoterDrawbacks {
+    is_new: bool,
+    is_silent: bool,
+    /// A range that must give up a replica drops one that is still being copied, rather than a complete one.
+    is_incomplete: bool,
+    never_had_range: bool,
+    exceeds_ceiling: bool,
+    /// How far the member is above its share in each dimension, in coarse steps.
+    levels: [i64; 3],
+    repeated_partners: i64,
+}
+
+impl Layout<'_> {
+    /// Plans the voters that each range must have. Existing voters are kept where possible.
+    pub fn heal(&mut self) {
+        self.cancel_copies_that_would_fill_a_disk();
+        let wanted = self.state.replicas_wanted();
+        let mut now = self.replicas();
+        for range in 0..self.ranges.len() {
+            let placed = &self.ranges[range];
+            let wanted = self.voters_wanted_now(placed, wanted[&placed.row.id]);
+            let is_well_placed =
+                |site: &usize| stays(&self.sites[*site]) && self.rack_neighbours(*site, &placed.voters) == 0;
+            if !placed.may_reassign || placed.voters.len() == wanted && placed.voters.iter().all(is_well_placed) {
+                continue;
+            }
+            placed.voters.iter().for_each(|site| now.remove(range, *site));
+            let voters = self.choose_voters(&now, range, wanted);
+            for &site in &voters {
+                now.add(range, site);
+                if !placed.voters.contains(&site) {
+                    let site = &mut self.sites[site];
+                    site.reserve(self.seen.bytes_left(placed.row.id, site.node) as f64);
+                }
+            }
+            self.ranges[range].voters = voters;
+        }
+        self.fill_leaders();
+    }
+
+    /// A copy can take hours, during which the member's other replicas grow. Completing it must not stop their writes.
+    fn cancel_copies_that_would_fill_a_disk(&mut self) {
+        for placed in self.ranges.iter_mut().filter(|placed| placed.may_reassign) {
+            placed.voters.retain(|site| {
+                let site = &mut self.sites[*site];
+                let left = self.seen.bytes_left(placed.row.id, site.node);
+                let goes_on = left == 0 || site.disk.is_none_or(|disk| disk.fits(0, MoveReason::Return));
+                if !goes_on {
+                    site.reserve(-(left as f64));
+                }
+                goes_on
+            });
+        }
+    }
+
+    /// The members that are joining again with a new disk. That ends when they have joined, can't join, or are absent.
+    pub fn returning(&self) -> impl Iterator<Item = &Arc<Member>> {
+        self.state.members().filter(|member| {
+            member.phase == MemberPhase::Declared
+                && !member.former_ranges.is_empty()
+                && self.seen.join_error(member.broker).is_none()
+                && member.node.is_none_or(|node| !self.seen.absent.contains(&node))
+        })
+    }
+
+    /// Leaves a place open for each returning member that had the range.
+    fn voters_wanted_now(&self, placed: &Placed, wanted: usize) -> usize {
+        let returning = self
+            .returning()
+            .filter(|member| member.former_ranges.contains(&placed.row.id));
+        wanted
+            .saturating_sub(returning.count())
+            .max(placed.voters.len())
+            .min(wanted)
+    }
+
+    fn reason(&self, placed: &Placed, site: &Site) -> MoveReason {
+        // An older catalog does not record who had a range, so every member may be one whose disk was replaced.
+        if site.row.former_ranges.contains(&placed.row.id) || !self.state.has_current_placement() {
+            MoveReason::Return
+        } else {
+            MoveReason::Healing
+        }
+    }
+
+    /// Chooses up to `wanted` voters. `now` is the plan so far, without this range.
+    fn choose_voters(&self, now: &ReplicaSpread, range: usize, wanted: usize) -> Vec<usize> {
+        let placed = &self.ranges[range];
+        let id = placed.row.id;
+        let candidate = |(index, site): (usize, &Site)| {
+            let is_new = !placed.voters.contains(&index);
+            let votes = self.seen.replica(id, site.node).is_some_and(|replica| replica.voter);
+            let bytes = self.seen.bytes_left(id, site.node);
+            let is_possible = !is_new || votes || site.takes(bytes, self.reason(placed, site));
+            (is_possible && site.row.holds_data()).then(|| Candidate {
+                node: site.node,
+                is_last_resort: site.is_absent,
+                rank: VoterDrawbacks {
+                    is_new,
+                    is_silent: !site.is_live,
+                    is_incomplete: !votes,
+                    never_had_range: !site.row.former_ranges.contains(&id),
+                    exceeds_ceiling: !site.takes(bytes, MoveReason::Balance),
+                    levels: [1, 2, 3].map(|d| now.shares[index][d].level(now.loads[index][d] + now.weights[range][d])),
+                    repeated_partners: shared_ranges(now, index, range, &placed.voters),
+                },
+            })
+        };
+        let candidates = self.sites.iter().enumerate().filter_map(candidate).collect();
+        let chosen = self.state.choose(candidates, wanted);
+        // A running member that gives up its replicas keeps each of them until another member can take it.
+        let outgoing = self.sites.iter().filter(|site| {
+            let votes = self.seen.replica(id, site.node).is_some_and(|replica| replica.voter);
+            site.is_live && !site.row.holds_data() && (votes || placed.row.voters.contains(&site.node))
+        });
+        let voters = chosen.into_iter().chain(outgoing.map(|site| site.node));
+        let voters = Vec::from_iter(voters.take(wanted).filter_map(|node| self.site_of(node)));
+        if voters.is_empty() {
+            placed.voters.clone()
+        } else {
+            voters
+        }
+    }
+
+    /// What [`Self::heal`] has left undone for lack of disk space.
+    pub fn shortfall(&self) -> SpaceShortfall {
+        let wanted = self.state.replicas_wanted();
+        let holders = self.sites_where(|site| stays(site) && self.seen.load(site.node).is_some());
+        let mut shortfall = SpaceShortfall::default();
+        for placed in self
+            .ranges
+            .iter()
+            .filter(|placed| placed.may_reassign && !placed.row.is_empty())
+        {
+            let staying = placed.voters.iter().filter(|site| stays(&self.sites[**site])).count();
+            let others = holders.iter().filter(|site| !placed.voters.contains(site));
+            let too_full = others.map(|site| &self.sites[*site]).filter(|site| {
+                site.disk
+                    .is_some_and(|disk| !disk.fits(placed.usage.bytes, self.reason(placed, site)))
+            });
+            let missing = self
+                .voters_wanted_now(placed, wanted[&placed.row.id])
+                .saturating_sub(staying)
+                .min(too_full.count());
+            if missing > 0 {
+                shortfall.ranges.push(placed.row.id);
+                shortfall.bytes += missing as u64 * placed.usage.bytes;
+            }
+        }
+        shortfall
+    }
+}
+
+/// Whether the member keeps its replicas.
+fn stays(site: &Site) -> bool {
+    site.row.holds_data() && !site.is_absent
+}
