@@ -90,14 +90,15 @@ impl RangeReport {
         in_sync.map(|(node, _)| *node).collect()
     }
 
-    /// Whether exactly these nodes belong to the range, all of them vote, and none still copies data.
+    /// Whether exactly these nodes belong to the range, and all of them vote.
+    pub fn consists_of(&self, voters: &[NodeId]) -> bool {
+        let votes = |node: &NodeId| self.members.get(node).is_some_and(|member| member.voter);
+        self.members.len() == voters.len() && voters.iter().all(votes)
+    }
+
+    /// Whether the range [consists of](Self::consists_of) these voters, and none still copies data.
     pub fn settled_on(&self, voters: &[NodeId]) -> bool {
-        let whole = |node: &NodeId| {
-            self.members
-                .get(node)
-                .is_some_and(|member| member.voter && !member.is_copying)
-        };
-        self.members.len() == voters.len() && voters.iter().all(whole)
+        self.consists_of(voters) && self.members.values().all(|member| !member.is_copying)
     }
 }
 

@@ -4,6 +4,7 @@
 use super::disks;
 use super::gossip::{ClusterView, RangeReport, ReplicaReport};
 use crate::catalog::CatalogState;
+use crate::raft::DiskState;
 use std::collections::BTreeMap;
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use storage::planted::{self, Bug};
@@ -21,6 +22,8 @@ pub struct Replica {
     /// Whether the member must not get a leadership or a vote: it is stopping, its link to the leader is broken in
     /// either direction, or its disk is full, hung, or clearly slower than those of most voters.
     pub is_ineligible: bool,
+    /// Whether the member is running with a full disk. Such a member is also ineligible.
+    pub is_full: bool,
     /// Whether leaderships are kept away from the member, because it has recently lost one unexpectedly, is
     /// restarting or lags, or because its election would be slow. It is then chosen only as a last resort, when the
     /// current leader must step down and no other voter is ready.
@@ -90,6 +93,8 @@ pub enum Obstacle {
 ///
 /// - The data of `node` is already gone.
 /// - `node` is unreachable, and gives up only its vote.
+///
+/// A member with a full disk does not wait for other full disks to move a range away. They would wait for each other.
 pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>) -> Result<(), Obstacle> {
     if planted::has(Bug::IgnoresRemainingReplicas) {
         return Ok(());
@@ -99,6 +104,7 @@ pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>
         .iter()
         .filter(|(other, replica)| **other != node && replica.voter)
         .collect();
+    let frees_space = own.is_full && matches!(loss, Loss::Vote | Loss::Files);
     let needed = match loss {
         Loss::Vote => others.len() / 2 + 1,
         // Include `node` in the number of voters from which the size of the majority is computed. It remains a voter
@@ -106,6 +112,7 @@ pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>
         Loss::Id | Loss::DataDir { .. } => (others.len() + usize::from(own.voter)) / 2 + 1,
         // Before this replica's files are deleted, all remaining voters must have all the data. A majority would be
         // enough, but the only cost of waiting for all is that the disk space is freed later.
+        Loss::Files if frees_space => others.len() / 2 + 1,
         Loss::Files => others.len().max(1),
     };
     let complete: Vec<_> = others
@@ -125,7 +132,7 @@ pub fn may_give_up(node: NodeId, loss: Loss, members: &BTreeMap<NodeId, Replica>
     // directories. It is not if `node` can't open its own data directory: waiting would then only delay its repair.
     let can_stand_in = !matches!(loss, Loss::DataDir { is_serving: false, .. });
     let mut unhealthy = complete.iter().filter_map(|(other, replica)| {
-        if replica.is_ineligible {
+        if replica.is_ineligible && !(frees_space && replica.is_full) {
             Some(Obstacle::NotWritable(**other))
         } else {
             (replica.has_damaged_data_dir && can_stand_in).then_some(Obstacle::Damaged(**other))
@@ -158,6 +165,7 @@ pub fn replicas(
             is_caught_up: report.is_caught_up() && !report.lacks_committed,
             heard: report.heard,
             is_ineligible: seen.stopping(node) || has_unfit_disk(node),
+            is_full: seen.disk(node) == DiskState::Full && !seen.stopping(node),
             is_held_down: false,
             is_drained: state.member(node).is_some_and(|member| !member.coordinates()),
             gone: !report.heard && state.is_banned(node),

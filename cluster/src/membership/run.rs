@@ -220,11 +220,15 @@ impl Membership {
     /// Whether a range has completely moved to other members, so that this node's copy is no longer needed. Two
     /// conditions must hold. The catalog assigns the range only to other members. And the range's leader, in `term` or
     /// a later term, has recently reported that exactly those members vote and that none of them still copies data.
+    /// If this node's disk is full, a voter may still be copying, because that voter may be waiting for space, too.
     pub fn has_settled_without_me(&self, state: &CatalogState, range: RangeId, term: u64) -> bool {
         let row = state.range(range).filter(|row| !row.voters.contains(&self.me()));
         let seen = self.inner.gossip.seen();
         let report = seen.range(range).filter(|report| report.term >= term);
-        row.is_some_and(|row| report.is_some_and(|report| report.settled_on(&row.voters)))
+        row.zip(report).is_some_and(|(row, report)| match seen.disk(self.me()) {
+            DiskState::Full => report.consists_of(&row.voters),
+            DiskState::Healthy | DiskState::Slow => report.settled_on(&row.voters),
+        })
     }
 
     /// Transfers all leaderships of this node if possible, and accepts no new leaderships. Call this when the node

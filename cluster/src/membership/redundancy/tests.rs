@@ -27,6 +27,7 @@ fn for_all_states(check: impl Fn([Replica; 3], Loss, bool) -> bool) {
                 is_ineligible: bit(3),
                 has_damaged_records: bit(4),
                 has_damaged_data_dir: bit(5),
+                is_full: false,
                 is_held_down: false,
                 is_drained: false,
                 gone: false,
@@ -94,5 +95,40 @@ fn one_silent_member_of_five_holds_back_only_the_deletion_of_files() {
             _ => Ok(()),
         };
         assert_eq!(may_give_up(FIRST, loss, &members), expected, "{loss:?}");
+    }
+}
+
+/// Regression test: members whose disks had filled together could not hand a range to a new member.
+#[test]
+fn full_members_do_not_wait_for_each_other() {
+    let healthy = Replica {
+        voter: true,
+        is_caught_up: true,
+        heard: true,
+        ..Replica::default()
+    };
+    let full = Replica {
+        is_full: true,
+        is_ineligible: true,
+        ..healthy
+    };
+    let lagging = Replica {
+        is_caught_up: false,
+        ..full
+    };
+    for (replicas, is_allowed) in [
+        ([full, full, full, healthy], true),
+        ([full, lagging, healthy, healthy], true),
+        ([full, lagging, lagging, healthy], false),
+        ([healthy, full, full, healthy], false),
+    ] {
+        let members = (0..).map(NodeId).zip(replicas).collect();
+        for loss in [Loss::Vote, Loss::Files] {
+            assert_eq!(
+                may_give_up(FIRST, loss, &members).is_ok(),
+                is_allowed,
+                "{loss:?} of {replicas:?}"
+            );
+        }
     }
 }
