@@ -25,6 +25,7 @@ mod heartbeats;
 mod host;
 mod leadership;
 mod net;
+mod prefetch;
 mod range;
 mod split;
 mod state_machine;
@@ -36,6 +37,7 @@ pub(crate) mod tests;
 mod unsafe_recovery;
 
 pub use change::{ChangeError, MemberProgress, RangeProgress};
+pub(crate) use change::{NEAR_BYTES, NEAR_ENTRIES};
 pub use config::HostConfig;
 pub use disk::DiskState;
 pub use host::{HostError, RangeHost, Start};

@@ -9,6 +9,7 @@
 //!
 //! After a crash the machine has the state of its last checkpoint, and the log is replayed from there.
 
+use crate::ids::NodeId;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -201,10 +202,20 @@ pub trait Machine: Send + 'static {
     /// Called between `apply` calls; must be quick.
     fn snapshot(&mut self) -> io::Result<Bytes>;
 
-    /// Returns a job that replaces the state by another member's snapshot. The job fetches the records that the
-    /// snapshot leaves out. It then makes everything durable atomically, together with `marker` (the log id and
-    /// membership). No entry is applied until the job is done. After a crash during the job, the node restarts from its
-    /// previous checkpoint.
+    /// Returns a job that fetches the records of a snapshot, but leaves the applied state as it is. The snapshot is
+    /// newer than that state. No entry is applied and no checkpoint is written until the job has ended.
+    ///
+    /// The job may give up with `Interrupted`. However far it got, the machine must afterwards be able to apply its
+    /// next entry, or to install any snapshot.
+    fn prefetch(&mut self, snapshot: Bytes, fetch: Box<dyn BulkFetcher>) -> io::Result<CheckpointJob> {
+        let _ = (snapshot, fetch);
+        Ok(Box::new(|| Ok(())))
+    }
+
+    /// Returns a job that replaces the state by another member's snapshot. The job fetches any records that are
+    /// still missing. It then makes everything durable atomically, together with `marker` (the log id and membership).
+    /// No entry is applied until the job is done. After a crash during the job, the node restarts from its previous
+    /// checkpoint.
     fn install(&mut self, snapshot: Bytes, marker: Vec<u8>, fetch: Box<dyn BulkFetcher>) -> io::Result<CheckpointJob>;
 
     /// The reader from which other members fetch this machine's records, which its snapshots leave out. `None` if the
@@ -230,9 +241,9 @@ pub struct RangeUsage {
 /// Serves chunks of records to other members that are installing a snapshot, because a snapshot contains no records. It
 /// works while the state machine keeps applying entries.
 pub trait BulkSource: Send + Sync + 'static {
-    /// Reads a chunk of records for another member. `chunk` says which one, in an encoding that the state machine
-    /// defines. May block. After an error, the requesting member tries a different member.
-    fn read(&self, chunk: &[u8]) -> io::Result<Bytes>;
+    /// Reads a chunk of about `max_bytes` for another member. `query` says which one, in an encoding that the state
+    /// machine defines. May block. After an error, the requesting member tries a different member.
+    fn read(&self, query: &[u8], max_bytes: usize) -> io::Result<Bytes>;
 
     /// How much data this replica stores, and how much traffic it serves. Must be quick.
     fn usage(&self) -> RangeUsage {
@@ -245,24 +256,25 @@ pub trait BulkSource: Send + Sync + 'static {
     }
 }
 
-/// Fetches chunks of records from other members while a snapshot is installed, because a snapshot contains no records.
-/// Its calls block.
-pub trait BulkFetcher: Send {
-    /// Makes one attempt to fetch a chunk of records from another member. `chunk` is the state machine's encoded
-    /// request for it.
-    ///
-    /// Returns `None` if the member did not deliver the chunk, or if the call only paused because of a rate limit or a
-    /// full disk. The caller should then call again if it still needs the chunk. The fetcher itself pauses between
-    /// attempts, and tries the members one after another.
-    ///
-    /// # Errors
-    ///
-    /// `Interrupted` if the range is stopping, `NotFound` if there is no other member.
-    fn fetch(&mut self, chunk: Bytes) -> io::Result<Option<Bytes>>;
+/// The most chunks that one request names.
+pub const MAX_CHUNK_QUERIES: usize = 256;
 
-    /// Reports that the data from the last fetch is invalid, so that the next request goes to another member. Returns
-    /// the same errors as [`Self::fetch`].
-    fn refuse(&mut self, why: &io::Error) -> io::Result<()>;
+/// Fetches the records of a snapshot from other members. Several requests may be in flight. The fetcher limits their
+/// rate and their bytes. Its calls block, and fail with `Interrupted` when the caller must give up.
+pub trait BulkFetcher: Send {
+    /// The members to ask, beginning with the best one for the next request.
+    fn sources(&self) -> Vec<NodeId>;
+
+    /// Starts a request for at least one chunk. The caller chooses the `id`. See [`BulkSource::read`] for `queries`.
+    fn send(&mut self, id: u64, source: NodeId, queries: Vec<Bytes>);
+
+    /// Waits briefly for a request to end. Returns its id, and the chunks for a prefix of its queries. The prefix is
+    /// empty if the source could not serve the first query.
+    fn receive(&mut self) -> io::Result<Option<(u64, Vec<Bytes>)>>;
+
+    /// Pauses because no source has delivered some chunk. `failures` counts these calls since the last progress.
+    /// Afterwards there may be more sources.
+    fn back_off(&mut self, failures: u32) -> io::Result<()>;
 }
 
 /// Makes a checkpoint durable. An error ends the node's writes for good: a failed sync is never retried.

@@ -23,6 +23,7 @@
 mod append;
 mod backup_access;
 mod checkpoint;
+mod chunk_sources;
 mod command;
 mod committed_offsets;
 mod declare;
@@ -309,7 +310,7 @@ pub struct BrokerConfig {
     /// half of what the other accounts leave free. Default 256 MiB.
     pub max_offset_bytes: u64,
     /// While a replica catches up by copying records from another member, it saves its progress each time it has copied
-    /// this many bytes. Default 256 MiB.
+    /// this many bytes. The chunks that it serves are no larger. Default 256 MiB.
     pub transfer_step_bytes: usize,
     /// The rate and the pauses of the scrubber.
     pub scrub: ScrubConfig,

@@ -25,7 +25,7 @@ use super::checkpoint::{CheckpointRows, RangeState, range_marker};
 use super::command::{OffsetChangeResult, RangeCommand, RangeResponse};
 use super::committed_offsets::OffsetTable;
 use super::producers::ProducerTable;
-use super::snapshot::{BatchSource, CHUNK_BYTES};
+use super::snapshot::BatchSource;
 use super::stored_ranges::StoredRanges;
 use super::usage::UsageMeter;
 use crate::queues::WindowTable;
@@ -422,6 +422,10 @@ impl Machine for PartitionMachine {
         Ok(rows.into_snapshot(self.parts.meta.version()))
     }
 
+    fn prefetch(&mut self, snapshot: Bytes, fetch: Box<dyn BulkFetcher>) -> io::Result<CheckpointJob> {
+        self.prefetch_records(&snapshot, fetch)
+    }
+
     fn install(&mut self, snapshot: Bytes, marker: Vec<u8>, fetch: Box<dyn BulkFetcher>) -> io::Result<CheckpointJob> {
         self.install_snapshot(&snapshot, marker, fetch)
     }
@@ -430,7 +434,7 @@ impl Machine for PartitionMachine {
         Some(Arc::new(BatchSource {
             logs: self.parts.logs.clone(),
             view: self.view.clone(),
-            chunk_bytes: CHUNK_BYTES,
+            chunk_bytes: self.parts.transfer_step_bytes,
         }))
     }
 

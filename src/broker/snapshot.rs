@@ -2,30 +2,24 @@
 //!
 //! A snapshot is a checkpoint's rows, without record data ([`CheckpointRows`](super::checkpoint::CheckpointRows)). The
 //! receiver requests the batches between its own log ends and those of the snapshot, chunk by chunk
-//! ([`PartitionLog::read_chunk`]).
+//! ([`PartitionLog::read_chunk`]). A request names many partitions, and several requests are in flight. A partition is
+//! in only one of them, because its next chunk begins where the previous one ends.
 
 use super::checkpoint::save_fetched_logs;
 use super::machine::{MachineParts, RangeView};
-use crate::maintenance::repair::chunk_query;
+use crate::chunk_sources::{SourceSearch, chunk_query};
 use bytes::Bytes;
-use partition_log::Offset;
-use partition_log::{LogCheckpoint, Logs, PartitionLog, has_lost_times};
+use partition_log::{Logs, Offset, PartitionLog};
 use prost::Message;
 use proto::ChunkQuery;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
-use storage::ids::{PartitionId, RangeId};
-use storage::machine::RangeUsage;
-use storage::machine::{BulkFetcher, BulkSource};
+use storage::ids::{NodeId, PartitionId, RangeId};
+use storage::machine::{BulkFetcher, BulkSource, MAX_CHUNK_QUERIES, RangeUsage};
 
-/// Approximately how many bytes of batches a member requests at once when it copies a range's records.
-pub(super) const CHUNK_BYTES: usize = 2 << 20;
-
-/// When a replica copies the batches for a snapshot, the sending member may have lost their append times. The replica
-/// then asks the next member, at most this many times in a row. After that it accepts the batches without times,
-/// because all replicas might have lost them.
-const MAX_LOST_TIME_RETRIES: u32 = 4;
+/// The most requests that one transfer has in flight.
+const MAX_REQUESTS: usize = 4;
 
 /// Sends other members the batches of a range's partitions.
 pub(super) struct BatchSource {
@@ -35,8 +29,8 @@ pub(super) struct BatchSource {
 }
 
 impl BulkSource for BatchSource {
-    fn read(&self, chunk: &[u8]) -> io::Result<Bytes> {
-        let ChunkQuery { topic, index, from, to } = ChunkQuery::decode(chunk)?;
+    fn read(&self, query: &[u8], max_bytes: usize) -> io::Result<Bytes> {
+        let ChunkQuery { topic, index, from, to } = ChunkQuery::decode(query)?;
         let id = PartitionId::new(topic, index);
         if self.view.dropped.lock().contains(&id.topic) {
             return Ok(PartitionLog::empty_chunk(Offset(to)));
@@ -45,7 +39,7 @@ impl BulkSource for BatchSource {
         self.logs
             .get(id)
             .ok_or_else(none)?
-            .read_chunk(Offset(from), Offset(to), self.chunk_bytes)
+            .read_chunk(Offset(from), Offset(to), max_bytes.min(self.chunk_bytes))
     }
 
     fn usage(&self) -> RangeUsage {
@@ -59,84 +53,178 @@ impl BulkSource for BatchSource {
     }
 }
 
-/// Completes a snapshot: fetches the record batches that this replica lacks from other members. It saves its progress
+/// A log that must be extended to the offset `end`.
+struct IncompleteLog {
+    log: Arc<PartitionLog>,
+    end: Offset,
+    search: SourceSearch,
+}
+
+impl IncompleteLog {
+    fn query(&self) -> Bytes {
+        chunk_query(self.log.id(), self.log.log_end()..self.end)
+            .encode_to_vec()
+            .into()
+    }
+}
+
+/// Fetches the record batches that this replica lacks for a snapshot from other members. It saves its progress
 /// periodically, so that it can resume after a restart.
 pub(super) struct Transfer {
     range: RangeId,
     parts: MachineParts,
     fetch: Box<dyn BulkFetcher>,
-    /// The logs that have grown since the transfer's progress was last saved, and their total growth in bytes.
-    unsaved: (BTreeMap<PartitionId, Arc<PartitionLog>>, usize),
+    /// The incomplete logs that no request names.
+    waiting: VecDeque<IncompleteLog>,
+    /// The source and the logs of each request in flight, by its id.
+    in_flight: BTreeMap<u64, (NodeId, Vec<IncompleteLog>)>,
+    next_id: u64,
+    /// How often all sources have failed to deliver a chunk since a log last grew.
+    failures: u32,
+    /// The logs that have grown since the progress was last saved.
+    unsaved: BTreeMap<PartitionId, Arc<PartitionLog>>,
+    unsaved_bytes: usize,
 }
 
 impl Transfer {
     pub fn new(range: RangeId, parts: MachineParts, fetch: Box<dyn BulkFetcher>) -> Self {
-        let unsaved = Default::default();
         Self {
             range,
             parts,
             fetch,
-            unsaved,
+            waiting: VecDeque::new(),
+            in_flight: BTreeMap::new(),
+            next_id: 0,
+            failures: 0,
+            unsaved: BTreeMap::new(),
+            unsaved_bytes: 0,
         }
     }
 
-    /// Fetches batches into `log` until it reaches the end offset in `wanted`, the log's state in the snapshot. If the
-    /// topic was dropped, skips the missing records instead. Blocks.
+    /// Makes the transfer extend `log` to the offset `end`.
+    pub fn add(&mut self, log: &Arc<PartitionLog>, end: Offset) {
+        if log.log_end() < end {
+            self.waiting.push_back(IncompleteLog {
+                log: log.clone(),
+                end,
+                search: SourceSearch::default(),
+            });
+        }
+    }
+
+    /// Fetches all missing batches, and makes them durable. Blocks.
     ///
     /// # Errors
-    ///
-    /// Fails only if the range is stopping or its files can't be written.
-    pub fn fetch_missing(&mut self, log: &Arc<PartitionLog>, wanted: &LogCheckpoint) -> io::Result<()> {
-        let to = wanted.log_end;
-        log.set_clock(wanted.clock.clone());
-        let mut retries = 0;
-        while log.log_end() < to {
-            let at = log.log_end();
-            // If the catalog says that the topic was dropped, skip its records instead of fetching them. The snapshot
-            // lists the topic until the range has committed the drop too, and the range may have no quorum for that
-            // until this replica has caught up.
-            let chunk = if (self.parts.was_dropped)(log.id().topic) {
-                Some(PartitionLog::empty_chunk(to))
-            } else {
-                self.fetch.fetch(chunk_query(log.id(), at..to).encode_to_vec().into())?
-            };
-            let Some(chunk) = chunk else { continue };
-            if !has_lost_times(&chunk) {
-                retries = 0;
-            } else if retries < MAX_LOST_TIME_RETRIES {
-                retries += 1;
-                self.fetch
-                    .refuse(&io::Error::other("the sender has lost the append times"))?;
-                continue;
+    /// `Interrupted` if the fetcher gives up. Any other error means that the files can't be written.
+    pub fn run(mut self) -> io::Result<()> {
+        loop {
+            while self.in_flight.len() < MAX_REQUESTS
+                && let Some(first) = self.waiting.pop_front()
+            {
+                self.request(first)?;
             }
-            self.unsaved.1 += chunk.len();
-            // If the chunk has a malformed batch, the batches before it stay appended, and the next request continues
-            // after them.
-            match log.append_chunk(chunk, to) {
-                Ok(next) if next > at => {}
-                Ok(_) => self
-                    .fetch
-                    .refuse(&io::Error::other("an empty chunk before the end of the log"))?,
-                Err(error) => self.fetch.refuse(&error)?,
+            if self.in_flight.is_empty() {
+                return self.save_progress();
             }
-            self.unsaved.0.insert(log.id(), log.clone());
-            if self.unsaved.1 >= self.parts.transfer_step_bytes {
+            match self.fetch.receive()? {
+                Some((id, chunks)) => self.handle_response(id, chunks),
+                None => self.abandon_dropped(),
+            }
+            if self.unsaved_bytes >= self.parts.transfer_step_bytes {
                 self.save_progress()?;
             }
         }
-        // Take the log start and the leader epochs from the snapshot. But keep the log's own epochs if it extends past
-        // the snapshot's end, as it can after an interrupted transfer of a newer snapshot.
-        if log.log_end() == to {
-            log.finish_transfer(wanted.log_start, wanted.epochs.clone());
-        } else {
-            log.trim(wanted.log_start);
+    }
+
+    /// Requests the next chunk of `first`, and of a share of the waiting logs.
+    fn request(&mut self, mut first: IncompleteLog) -> io::Result<()> {
+        // If the catalog says that the topic was dropped, skip its records instead of fetching them. The snapshot lists
+        // the topic until the range has committed the drop too, and the range may have no quorum for that until this
+        // replica has caught up.
+        let was_dropped = |wanted: &IncompleteLog| (self.parts.was_dropped)(wanted.log.id().topic);
+        if was_dropped(&first) {
+            first.log.skip_to(first.end);
+            self.unsaved.insert(first.log.id(), first.log);
+            return Ok(());
         }
+        let Some(source) = first.search.next_source(&self.fetch.sources()) else {
+            first.search = SourceSearch::default();
+            self.waiting.push_back(first);
+            self.failures += 1;
+            return self.fetch.back_off(self.failures);
+        };
+        let share = self.waiting.len() / (MAX_REQUESTS - self.in_flight.len());
+        let candidates = self.waiting.iter().take(share.min(MAX_CHUNK_QUERIES - 1));
+        let count = candidates
+            .take_while(|next| !next.search.has_asked(source) && !was_dropped(next))
+            .count();
+        let mut logs = vec![first];
+        logs.extend(self.waiting.drain(..count));
+        self.fetch
+            .send(self.next_id, source, logs.iter().map(IncompleteLog::query).collect());
+        self.in_flight.insert(self.next_id, (source, logs));
+        self.next_id += 1;
         Ok(())
     }
 
+    /// Stops waiting for requests that name only dropped topics. The rate limit might delay them for ever.
+    fn abandon_dropped(&mut self) {
+        self.in_flight.retain(|_, (_, logs)| {
+            if logs
+                .iter()
+                .all(|wanted| (self.parts.was_dropped)(wanted.log.id().topic))
+            {
+                self.waiting.extend(logs.drain(..));
+            }
+            !logs.is_empty()
+        });
+    }
+
+    fn handle_response(&mut self, id: u64, chunks: Vec<Bytes>) {
+        let Some((source, mut logs)) = self.in_flight.remove(&id) else {
+            return;
+        };
+        if chunks.is_empty() {
+            logs[0].search.accept(source, None);
+        }
+        for (wanted, chunk) in logs.iter_mut().zip(chunks) {
+            if let Some(chunk) = wanted.search.accept(source, Some(chunk)) {
+                self.append(wanted, source, chunk);
+            }
+        }
+        // Continue with the same logs, so that few files are read and written at a time.
+        for wanted in logs
+            .into_iter()
+            .rev()
+            .filter(|wanted| wanted.log.log_end() < wanted.end)
+        {
+            self.waiting.push_front(wanted);
+        }
+    }
+
+    fn append(&mut self, wanted: &mut IncompleteLog, source: NodeId, chunk: Bytes) {
+        let partition = wanted.log.id();
+        let before = wanted.log.log_end();
+        let bytes = chunk.len();
+        // If the chunk has a malformed batch, the batches before it stay appended.
+        if let Err(error) = wanted.log.append_chunk(chunk, wanted.end) {
+            tracing::warn!(%partition, %source, %error, "bad snapshot data; trying another member");
+        }
+        if wanted.log.log_end() > before {
+            wanted.search = SourceSearch::default();
+            self.failures = 0;
+            self.unsaved.insert(partition, wanted.log.clone());
+            self.unsaved_bytes += bytes;
+        }
+    }
+
     fn save_progress(&mut self) -> io::Result<()> {
+        if self.unsaved.is_empty() {
+            return Ok(());
+        }
         let MachineParts { logs, meta, stop, .. } = &self.parts;
-        let (grown, _) = std::mem::take(&mut self.unsaved);
+        let grown = std::mem::take(&mut self.unsaved);
+        self.unsaved_bytes = 0;
         let checkpoints: Vec<_> = grown.iter().map(|(id, log)| (*id, log.checkpoint())).collect();
         logs.sync_job(grown.into_keys().collect())()?;
         save_fetched_logs(meta, self.range, &checkpoints, stop)

@@ -2,6 +2,7 @@
 
 pub mod balancer;
 mod busy_host;
+mod catch_up;
 mod chaos;
 #[cfg(target_os = "linux")]
 mod clocks;

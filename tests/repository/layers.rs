@@ -31,7 +31,7 @@ const STORAGE: Table = &[
     ("planted", "ids machine"),
     ("meta", "anchor fs threads version"),
     ("version", "machine"),
-    ("machine", ""),
+    ("machine", "ids"),
     ("anchor", "fs"),
     ("fs", "threads"),
     ("clock", ""),

@@ -249,10 +249,16 @@ mod tests {
     fn the_entries_of_a_snapshot_count_as_applied() {
         struct NoRecords;
         impl BulkFetcher for NoRecords {
-            fn fetch(&mut self, _: Bytes) -> io::Result<Option<Bytes>> {
+            fn sources(&self) -> Vec<storage::ids::NodeId> {
                 unreachable!()
             }
-            fn refuse(&mut self, _: &io::Error) -> io::Result<()> {
+            fn send(&mut self, _: u64, _: storage::ids::NodeId, _: Vec<Bytes>) {
+                unreachable!()
+            }
+            fn receive(&mut self) -> io::Result<Option<(u64, Vec<Bytes>)>> {
+                unreachable!()
+            }
+            fn back_off(&mut self, _: u32) -> io::Result<()> {
                 unreachable!()
             }
         }

@@ -40,7 +40,7 @@ pub struct ReplicaReport {
 impl ReplicaReport {
     /// Whether the replica is close enough to the end of the log to become a voter or the leader.
     pub fn is_caught_up(&self) -> bool {
-        !self.is_copying && self.lag_entries <= super::steps::NEAR_ENTRIES && self.lag_bytes <= super::steps::NEAR_BYTES
+        !self.is_copying && self.lag_entries <= crate::raft::NEAR_ENTRIES && self.lag_bytes <= crate::raft::NEAR_BYTES
     }
 }
 

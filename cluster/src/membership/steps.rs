@@ -13,11 +13,6 @@ use super::redundancy::{Loss, Replica, may_give_up};
 use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::NodeId;
 
-/// A member that is more than this many Raft log entries behind may not become a voter or the leader.
-pub(super) const NEAR_ENTRIES: u64 = 1000;
-/// A member that lacks more bytes of log entries than this may neither become a voter nor lead.
-pub(super) const NEAR_BYTES: u64 = 16 << 20;
-
 /// The desired members of a range.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Goal {

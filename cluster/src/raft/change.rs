@@ -14,6 +14,11 @@ use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
 use tracing::Instrument;
 
+/// A member that is more than this many Raft log entries behind may not become a voter or the leader.
+pub(crate) const NEAR_ENTRIES: u64 = 1000;
+/// A member that lacks more bytes of log entries than this may neither become a voter nor lead.
+pub(crate) const NEAR_BYTES: u64 = 16 << 20;
+
 /// Leadership is not transferred to a follower that lacks more entries than this.
 const MAX_TRANSFER_LAG: u64 = 4096;
 

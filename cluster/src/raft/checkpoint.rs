@@ -6,8 +6,8 @@ use super::store::durable;
 use super::{HostConfig, Raft, SnapshotMeta, StateDigest};
 use openraft::async_runtime::watch::WatchReceiver;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use storage::ids::NodeId;
 use storage::wal::{GroupLog, Wal};
@@ -27,6 +27,10 @@ pub(super) struct ReplicaState {
     /// The index after the last applied entry. Raft's metrics can lag far behind it, because they are updated only
     /// after a whole batch of entries is applied.
     pub next: AtomicU64,
+    /// The bytes of all commands that were applied since the range started.
+    pub applied_bytes: AtomicU64,
+    /// The last index of each snapshot that this leader is sending. See [`Self::keep_entries_after`].
+    sent_snapshots: parking_lot::Mutex<Vec<Weak<u64>>>,
     /// How much the range has applied since its last checkpoint. Receivers are woken at only two changes: from
     /// [`Unsaved::Nothing`] to any other value, and to [`Unsaved::Due`].
     pub unsaved: watch::Sender<Unsaved>,
@@ -37,7 +41,7 @@ pub(super) struct ReplicaState {
     pub floor: watch::Sender<u64>,
     /// See [`Machine::split_index`](storage::machine::Machine::split_index).
     pub split_index: AtomicU64,
-    /// Set while the installation of a snapshot is in progress.
+    /// Set while a snapshot's records are fetched, and while it is installed.
     pub is_installing: AtomicBool,
     /// Set while the installation of a snapshot waits for records from another member. Stopping the range ends that
     /// wait at once.
@@ -82,6 +86,8 @@ impl ReplicaState {
         Self {
             durable: tokio::sync::Mutex::new(durable),
             next: AtomicU64::default(),
+            applied_bytes: AtomicU64::default(),
+            sent_snapshots: parking_lot::Mutex::default(),
             unsaved: watch::Sender::default(),
             limit: limit.max(1),
             floor: watch::Sender::default(),
@@ -103,6 +109,7 @@ impl ReplicaState {
     /// `is_due` is true if the state machine requests a checkpoint.
     pub fn applied(&self, next: u64, bytes: u64, is_due: bool) {
         self.next.store(next, Ordering::Relaxed);
+        self.applied_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.unsaved.send_if_modified(|unsaved| {
             let before = *unsaved;
             let bytes = match before {
@@ -117,6 +124,24 @@ impl ReplicaState {
             };
             before == Unsaved::Nothing || *unsaved == Unsaved::Due
         });
+    }
+
+    /// Keeps the entries after a snapshot in the log until the result is dropped, as far as the log has space. Without
+    /// these entries, the snapshot's receiver would need another snapshot.
+    pub fn keep_entries_after(&self, index: u64) -> Arc<u64> {
+        let guard = Arc::new(index);
+        let mut sent = self.sent_snapshots.lock();
+        sent.retain(|index| index.strong_count() > 0);
+        sent.push(Arc::downgrade(&guard));
+        guard
+    }
+
+    /// The last index of the oldest snapshot in flight from which the log still continues.
+    fn oldest_sent_snapshot(&self, group: &GroupLog) -> Option<u64> {
+        let purged = group.state().purged.map_or(0, |last| last.index);
+        let sent = self.sent_snapshots.lock();
+        let indexes = sent.iter().filter_map(|index| index.upgrade().map(|index| *index));
+        indexes.filter(|index| *index >= purged).min()
     }
 
     async fn unsaved_reaches(&self, level: Unsaved) {
@@ -175,6 +200,12 @@ impl NodeLog {
     /// Whether the write-ahead log spans more bytes than its configured limit.
     fn is_too_long(&self) -> bool {
         self.wal.span() > self.longest()
+    }
+
+    /// Whether the log may keep more than `keep_bytes`. It must be able to double without filling the disk.
+    fn may_grow(&self) -> bool {
+        let space = self.wal.space();
+        !self.is_too_long() && self.wal.admits_records() && space.free.saturating_sub(space.headroom) > self.wal.span()
     }
 
     fn longest(&self) -> u64 {
@@ -296,7 +327,9 @@ pub(super) async fn purge_start(raft: &Raft, state: &ReplicaState, log: &NodeLog
 async fn purge_unneeded(raft: &Raft, group: &GroupLog, state: &ReplicaState, log: &NodeLog) -> Option<()> {
     let covered = raft.data_metrics().borrow_watched().snapshot;
     let split = Some(state.split_index.load(Ordering::Relaxed)).filter(|index| *index > 0);
-    let (Some(covered), Some(unneeded)) = (covered, unneeded_upto(raft, group, log).max(split)) else {
+    let sent = state.oldest_sent_snapshot(group).filter(|_| log.may_grow());
+    let unneeded = unneeded_upto(raft, group, log).map(|index| index.min(sent.unwrap_or(u64::MAX)));
+    let (Some(covered), Some(unneeded)) = (covered, unneeded.max(split)) else {
         return Some(());
     };
     let upto = unneeded.min(covered.index);

@@ -91,7 +91,7 @@ pub(super) struct Inner {
     heartbeat_streams: HeartbeatStreams,
     feed: LeadershipFeed,
     elections: Arc<Counters<ElectionReason>>,
-    fetch_throttle: Arc<FetchThrottle>,
+    pub fetch_throttle: Arc<FetchThrottle>,
     /// The instant from which all ranges count their heartbeat intervals, so that they wake together.
     first_tick: Instant,
     pub stop: CancellationToken,
@@ -320,9 +320,14 @@ impl RangeHost {
         ));
         let bulk = machine.bulk();
         let estimator = machine.space_estimator();
-        let throttle = inner.fetch_throttle.clone();
-        let wal = inner.log.wal.clone();
-        let fetcher = Fetcher::new(id, inner.peers.clone(), throttle, wal, state.clone());
+        let fetcher = Fetcher {
+            range: id,
+            peers: inner.peers.clone(),
+            throttle: inner.fetch_throttle.clone(),
+            wal: inner.log.wal.clone(),
+            state: state.clone(),
+            runtime: tokio::runtime::Handle::current(),
+        };
         let checkpoint_meta = checkpoint.unwrap_or_default();
         let space = inner.log.wal.reserve_space();
         let machine = StateMachine::new(machine, checkpoint_meta, group.clone(), state.clone(), fetcher, space);

@@ -11,17 +11,19 @@
 //! Ranges don't block each other: each session has its own flow control, and responses to calls may arrive in any
 //! order.
 
+mod backlog;
 mod commit_delay;
 mod convert;
 mod fetch;
 mod heartbeat_streams;
 mod service;
 mod session;
+mod source_stats;
 mod throttle;
 
-pub(super) use fetch::Fetcher;
+pub(super) use fetch::{FetchOptions, Fetcher};
 pub(super) use heartbeat_streams::HeartbeatStreams;
-pub(super) use throttle::FetchThrottle;
+pub(super) use throttle::{FetchPurpose, FetchThrottle};
 
 use super::checkpoint::ReplicaState;
 use super::{MAX_COMMAND, Types};
@@ -211,6 +213,8 @@ impl RaftNetworkV2<Types> for RangeClient {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let mut client = self.grpc(Class::Bulk)?;
+        let last = snapshot.meta.last_log_id.map_or(0, |last| last.index);
+        let _kept = self.network.state.keep_entries_after(last);
         let request = convert::snapshot_to(self.network.range, &vote, snapshot).map_err(invalid_message)?;
         let response = tokio::select! {
             response = client.snapshot(request) => response.map_err(unreachable)?.into_inner(),

@@ -2,8 +2,8 @@
 
 use super::checkpoint::{ReplicaState, Unsaved};
 use super::headroom::{RESERVATION_LIMIT, checkpoint_space};
-use super::net::Fetcher;
-use super::{Entry, LogId, SnapshotMeta, StoredMembership, Types, store};
+use super::net::{FetchOptions, FetchPurpose, Fetcher};
+use super::{Entry, LogId, SnapshotMeta, StoredMembership, Types, store, vote};
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt};
 use openraft::alias::SnapshotOf;
@@ -22,6 +22,7 @@ use storage::ids::NodeId;
 use storage::machine::{CheckpointJob, EntryPosition, LogIndex, Machine, Payload};
 use storage::planted;
 use storage::wal::{self, GroupLog, SpaceReservation};
+use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// The maximum number of entries that are applied in a row before `Machine::applied` makes their effects visible to
@@ -109,6 +110,8 @@ pub(super) struct StateMachine {
     fetcher: Fetcher,
     /// The disk space that is reserved for the next checkpoint.
     space: SpaceReservation,
+    /// Each checkpoint holds a read lock from its preparation until it is written.
+    checkpoints: Arc<RwLock<()>>,
     /// Set when the machine panicked. It can't be used any more.
     broken: bool,
 }
@@ -132,6 +135,7 @@ impl StateMachine {
             state,
             fetcher,
             space,
+            checkpoints: Arc::default(),
             broken: false,
         };
         this.set_position(position);
@@ -193,6 +197,30 @@ impl StateMachine {
         let entries = pin!(entries.map_ok(|entry| (entry, None)));
         let applied = self.apply_entries(entries, Requester::Peer).await;
         applied.inspect_err(|error| self.state.fail(&format!("range {}: {error}", self.group.id())))
+    }
+
+    /// Fetches the records of a snapshot. See [`Machine::prefetch`].
+    pub async fn prefetch(&mut self, meta: SnapshotMeta, snapshot: Bytes, options: FetchOptions) -> io::Result<()> {
+        if meta.last_log_id <= self.position.last_log_id {
+            return Ok(());
+        }
+        // The fetch saves its progress in the last checkpoint. A checkpoint that was prepared before the fetch must not
+        // be written after it, because the rows of the two would not fit together.
+        drop(self.checkpoints.write().await);
+        let state = self.state.clone();
+        let _durable = state.durable.lock().await;
+        if options.give_up.as_ref().unwrap_or(&state.stop).is_cancelled() {
+            return Err(io::ErrorKind::Interrupted.into());
+        }
+        let fetch = self.fetcher.of(&meta, options);
+        let job = self.with_whole_state(|machine| machine.prefetch(snapshot, fetch));
+        state.is_installing.store(true, Ordering::Relaxed);
+        let fetched = run(job.flatten()).await;
+        state.is_installing.store(false, Ordering::Relaxed);
+        fetched.inspect_err(|error| match error.kind() {
+            io::ErrorKind::Interrupted => tracing::info!(%error, "gave up a snapshot; its fetched records are kept"),
+            _ => state.fail(&format!("the installation of a snapshot failed: {error}")),
+        })
     }
 
     async fn apply_entries<S>(&mut self, mut entries: S, requester: Requester) -> io::Result<()>
@@ -355,6 +383,7 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 
     async fn get_snapshot_builder(&mut self) -> Checkpointer {
+        let pending = self.checkpoints.clone().read_owned().await;
         let marker = encode_marker(&self.position);
         let job = self.with_whole_state(|machine| machine.checkpoint(marker));
         // Hash the state, so that it can be compared with other replicas at the same index. Skip this if the amount of
@@ -365,6 +394,7 @@ impl RaftStateMachine<Types> for StateMachine {
         }
         Checkpointer {
             job: Mutex::new(Some(job)),
+            _pending: pending,
             _space: self.space.take(),
             position: self.position.clone(),
             raft_applied: self.raft_applied,
@@ -377,7 +407,18 @@ impl RaftStateMachine<Types> for StateMachine {
         let size = snapshot.len();
         let state = self.state.clone();
         let mut durable = state.durable.lock().await;
-        let fetch = self.fetcher.of(meta, self.group.state().vote, durable.is_none());
+        // The records were prefetched. Some are missing only if an older snapshot was installed in between.
+        let options = FetchOptions {
+            // Raft has saved the sender's vote or a later one.
+            leader: self
+                .group
+                .state()
+                .vote
+                .map(|saved| vote(saved.term, saved.node, saved.committed)),
+            purpose: FetchPurpose::CatchUp,
+            give_up: None,
+        };
+        let fetch = self.fetcher.of(meta, options);
         if state.stop.is_cancelled() {
             return Err(io::Error::other("the range is stopping"));
         }
@@ -417,21 +458,20 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 }
 
+async fn run(job: io::Result<CheckpointJob>) -> io::Result<()> {
+    storage::threads::blocking(job?).await.map_err(io::Error::other)?
+}
+
 /// Runs a job that writes a checkpoint or installs a snapshot. A failure is fatal: the node stops all writes.
 async fn write(state: &ReplicaState, what: &str, job: io::Result<CheckpointJob>) -> io::Result<()> {
-    let written = match job {
-        Ok(job) => storage::threads::blocking(job)
-            .await
-            .map_err(io::Error::other)
-            .flatten(),
-        Err(error) => Err(error),
-    };
+    let written = run(job).await;
     written.inspect_err(|error| state.fail(&format!("{what} failed: {error}")))
 }
 
 /// Writes one checkpoint of the state machine, while the machine goes on applying entries.
 pub(super) struct Checkpointer {
     job: Mutex<Option<io::Result<CheckpointJob>>>,
+    _pending: OwnedRwLockReadGuard<()>,
     _space: SpaceReservation,
     position: SnapshotMeta,
     raft_applied: Option<LogId>,

@@ -158,14 +158,24 @@ pub(super) async fn install_snapshot_from(
     vote: Vote,
     snapshot: SnapshotOf<Types, Bytes>,
 ) -> Result<Vote, RaftError<Types>> {
-    match raft
-        .append_entries(commit_notice(vote, snapshot.meta.last_log_id))
-        .await?
-    {
-        Ok(_) => Ok(vote),
-        Err(AppendError::HigherVote(higher)) => Ok(higher),
-        Err(AppendError::Conflict { .. }) => Ok(raft.install_full_snapshot(vote, snapshot).await?.vote),
+    match decline_snapshot(raft, vote, snapshot.meta.last_log_id).await? {
+        Some(vote) => Ok(vote),
+        None => Ok(raft.install_full_snapshot(vote, snapshot).await?.vote),
     }
+}
+
+/// The first step of [`install_snapshot_from`], for a snapshot that ends with the entry `last`. Returns this node's
+/// vote if the snapshot is not needed, or if its sender is deposed.
+pub(super) async fn decline_snapshot(
+    raft: &Raft,
+    vote: Vote,
+    last: Option<LogId>,
+) -> Result<Option<Vote>, RaftError<Types>> {
+    Ok(match raft.append_entries(commit_notice(vote, last)).await? {
+        Ok(_) => Some(vote),
+        Err(AppendError::HigherVote(higher)) => Some(higher),
+        Err(AppendError::Conflict { .. }) => None,
+    })
 }
 
 /// A heartbeat that commits the log up to `last`. The leader that `vote` names must have that entry.

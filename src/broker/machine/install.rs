@@ -1,6 +1,6 @@
 //! Replaces a replica's state by another member's snapshot.
 
-use super::{LogEnds, MachineParts, PartitionMachine};
+use super::{LogEnds, MachineParts, Partition, PartitionMachine};
 use crate::checkpoint::CheckpointRows;
 use crate::snapshot::Transfer;
 use partition_log::{LogCheckpoint, PartitionLog};
@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Release;
-use storage::ids::PartitionId;
+use storage::ids::{PartitionId, RangeId};
 use storage::machine::{BulkFetcher, CheckpointJob};
 
 /// The partition logs of a snapshot that is being installed. Each comes with its checkpoint from the snapshot, which
@@ -16,6 +16,37 @@ use storage::machine::{BulkFetcher, CheckpointJob};
 pub(super) type WantedLogs = Vec<(PartitionId, Arc<PartitionLog>, LogCheckpoint)>;
 
 impl PartitionMachine {
+    /// See [`Machine::prefetch`](storage::machine::Machine::prefetch). The logs get ahead of the applied state, just as
+    /// they are after a restart during a transfer.
+    pub(super) fn prefetch_records(
+        &mut self,
+        snapshot: &[u8],
+        fetch: Box<dyn BulkFetcher>,
+    ) -> io::Result<CheckpointJob> {
+        let version = self.parts.meta.version();
+        let mut rows = CheckpointRows::new(self.range, Vec::new());
+        let mut state = rows.add_snapshot(snapshot, version)?;
+        // The partitions of a child belong to this replica until it has passed the split.
+        if RangeId(state.splits.last_child) > self.splits.last_child() && !state.splits.child_marker.is_empty() {
+            let child = rows.add_snapshot(&state.splits.child_snapshot, version)?;
+            state.partitions.extend(child.partitions);
+        }
+        self.view.is_installing.store(true, Release);
+        let mut transfer = Transfer::new(self.range, self.parts.clone(), fetch);
+        for (id, (wanted, _)) in state.partitions {
+            let create = || Partition::create(id, &self.parts.logs, &self.view);
+            let partition = self.partitions.entry(id).or_insert_with(create);
+            partition.was_ahead |= partition.end < wanted.log_end;
+            transfer.add(&partition.log, wanted.log_end);
+        }
+        let view = self.view.clone();
+        Ok(Box::new(move || {
+            let fetched = transfer.run();
+            view.is_installing.store(false, Release);
+            fetched
+        }))
+    }
+
     /// See [`Machine::install`](storage::machine::Machine::install).
     pub(super) fn install_snapshot(
         &mut self,
@@ -36,22 +67,32 @@ impl PartitionMachine {
         let mut children = self.save_children(&mut rows, &mut ends);
         let child = self.unreleased_child(passed, &mut children)?;
         let mut transfer = Transfer::new(self.range, self.parts.clone(), fetch);
+        for (_, log, checkpoint) in wanted.iter().chain(child.iter().flat_map(|(_, wanted)| wanted)) {
+            transfer.add(log, checkpoint.log_end);
+        }
         let MachineParts { logs, meta, stop, .. } = self.parts.clone();
         let view = self.view.clone();
         Ok(Box::new(move || {
-            let mut fetch_logs = |rows: &mut CheckpointRows, wanted: WantedLogs| {
+            transfer.run()?;
+            let mut add_logs = |rows: &mut CheckpointRows, wanted: WantedLogs| {
                 for (id, log, wanted) in wanted {
-                    transfer.fetch_missing(&log, &wanted)?;
                     let log_end = log.log_end();
+                    log.set_clock(wanted.clock);
+                    // Take the log start and the leader epochs from the snapshot. But keep the log's own epochs if it
+                    // extends past the snapshot's end, as it can after an interrupted transfer of a newer snapshot.
+                    if log_end == wanted.log_end {
+                        log.finish_transfer(wanted.log_start, wanted.epochs);
+                    } else {
+                        log.trim(wanted.log_start);
+                    }
                     rows.log(id, &log.checkpoint());
                     rows.applied_end(id, wanted.log_end, log_end);
                     ends.push((log, log_end));
                 }
-                io::Result::Ok(())
             };
-            fetch_logs(&mut rows, wanted)?;
+            add_logs(&mut rows, wanted);
             if let Some((mut child_rows, wanted)) = child {
-                fetch_logs(&mut child_rows, wanted)?;
+                add_logs(&mut child_rows, wanted);
                 rows.append(child_rows);
             }
             logs.sync_job(ends.iter().map(|(log, _)| log.id()).collect())()?;

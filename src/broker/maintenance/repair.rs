@@ -7,24 +7,26 @@
 //! Repairs and compaction both replace segments, so they take turns: `Compactor::run` calls [`Repairer::run`] before
 //! each of its rounds.
 
+use crate::chunk_sources::{SourceSearch, chunk_query};
 use crate::maintenance::throttle::Throttle;
 use crate::ranges::{LocalRange, Ranges};
-use crate::snapshot::CHUNK_BYTES;
 use bytes::Bytes;
 use cluster::catalog::Catalog;
 use cluster::forward::Forward;
 use metrics::BrokerMetrics;
-use partition_log::{Logs, Offset, PartitionLog, Repair, RepairStart, RewriteError, RewriteResult, has_lost_times};
+use partition_log::{Logs, Offset, PartitionLog, Repair, RepairStart, RewriteError, RewriteResult};
 use proto::{ChunkQuery, peer_request::Request, peer_response::Part};
 use std::collections::HashMap;
 use std::io;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::{NodeId, PartitionId};
 use storage::planted::{self, Bug};
 use storage::threads;
 use tokio::time::Instant;
+
+/// Approximately how many bytes of batches a repair gets at once.
+const CHUNK_BYTES: usize = 2 << 20;
 
 /// Pause before a repair that failed is tried again.
 const BACKOFF: Duration = Duration::from_secs(15);
@@ -161,30 +163,30 @@ impl Repairer {
         replicas.into_iter().chain(others).collect()
     }
 
-    /// Fetches the requested batches from the first member that has them. A copy that lacks the batches' append times
-    /// is used only if no member has a copy with them. The last resort is a member that can't start: it is asked to
-    /// salvage the batches from its damaged data directory.
+    /// Fetches the requested batches from the first member that has them. The last resort is a member that can't start:
+    /// it is asked to salvage the batches from its damaged data directory.
     async fn fetch(&self, replica: &LocalRange, query: ChunkQuery) -> io::Result<Bytes> {
         let limit = self.forward.timing().bulk_response();
         let mut refusals = Vec::new();
         let mut absent = Vec::new();
-        let mut without_times = None;
-        for node in self.sources(replica) {
-            match self.forward.request(node, Request::Chunk(query), limit).await {
-                Ok(Part::Chunk(chunk)) if chunk.is_empty() => {
-                    refusals.push(format!("node {node} can't read it either"))
-                }
-                Ok(Part::Chunk(chunk)) if has_lost_times(&chunk) => without_times = without_times.or(Some(chunk)),
-                Ok(Part::Chunk(chunk)) => return Ok(chunk),
-                Ok(_) => refusals.push(format!("node {node}: an unexpected response")),
+        let sources = self.sources(replica);
+        let mut search = SourceSearch::default();
+        while let Some(node) = search.next_source(&sources) {
+            let response = self.forward.request(node, Request::Chunk(query), limit).await;
+            let chunk = match &response {
+                Ok(Part::Chunk(chunk)) => Some(chunk.clone()),
+                _ => None,
+            };
+            if let Some(chunk) = search.accept(node, chunk) {
+                return Ok(chunk);
+            }
+            match response {
+                Ok(_) => refusals.push(format!("node {node} can't read it either")),
                 Err(error) => {
                     refusals.push(format!("node {node}: {error}"));
                     absent.push(node);
                 }
             }
-        }
-        if let Some(chunk) = without_times {
-            return Ok(chunk);
         }
         let store = self.catalog.view().incarnation().unwrap_or_default();
         for node in absent {
@@ -235,14 +237,4 @@ pub fn read_chunk(logs: &Logs, query: ChunkQuery) -> io::Result<Bytes> {
         .min(log.log_end())
         .max(Offset(query.from.saturating_add(1)));
     log.read_chunk(Offset(query.from), to, CHUNK_BYTES)
-}
-
-/// A request for these offsets of a partition.
-pub(crate) fn chunk_query(partition: PartitionId, offsets: Range<Offset>) -> ChunkQuery {
-    ChunkQuery {
-        topic: partition.topic.0,
-        index: partition.index,
-        from: offsets.start.0,
-        to: offsets.end.0,
-    }
 }

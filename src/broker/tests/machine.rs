@@ -6,12 +6,12 @@ mod deletion;
 mod lost_times;
 mod replay;
 mod splits;
+mod transfers;
 mod versions;
 
 use crate::command::{Append, AppendItem, BatchVerdict, RangeCommand, RangeResponse};
 use crate::machine::{MachineParts, PartitionMachine};
 use crate::reads::wakeups::Wakeups;
-use crate::snapshot::BatchSource;
 use crate::{CommittedOffset, ReaderChange, log_checkpoints};
 use bytes::Bytes;
 use cluster::catalog::ScopeKey;
@@ -25,10 +25,11 @@ use std::sync::Arc;
 use storage::fs::MemoryFs;
 use storage::ids::{NodeId, PartitionId, RangeId, TopicId};
 use storage::machine::LogIndex;
-use storage::machine::{BulkFetcher, BulkSource, EntryPosition, Machine, Payload};
+use storage::machine::{EntryPosition, Machine, Payload};
 use storage::meta::MetaStore;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use transfers::LocalFetcher;
 
 const ME: NodeId = NodeId(1);
 const RANGE: RangeId = RangeId(3);
@@ -206,18 +207,12 @@ impl Node {
 
     /// Replaces this node's state with a snapshot of `other`. Every third chunk of data arrives damaged.
     fn install_from(&mut self, other: &mut Node, marker: &[u8]) -> std::io::Result<()> {
-        let from = BatchSource {
-            logs: other.logs.clone(),
-            view: other.machine.view(),
-            chunk_bytes: 700,
-        };
-        let fetcher = DamagingFetcher {
-            from,
-            count: 0,
-            refused: 0,
-        };
         let snapshot = other.machine.snapshot()?;
-        self.machine.install(snapshot, marker.to_vec(), Box::new(fetcher))?()
+        let mut fetcher = LocalFetcher::new(&[other]);
+        fetcher.damages = true;
+        self.machine.prefetch(snapshot.clone(), fetcher)?()?;
+        self.machine
+            .install(snapshot, marker.to_vec(), LocalFetcher::new(&[]))?()
     }
 
     fn content(&self, id: PartitionId) -> Vec<u8> {
@@ -266,37 +261,5 @@ fn set(topic: u64, index: u32, offset: i64) -> RangeCommand {
                 has_short_name: None,
             },
         )],
-    }
-}
-
-/// Fetches chunks from another node, and damages every third chunk.
-struct DamagingFetcher {
-    from: BatchSource,
-    count: usize,
-    refused: usize,
-}
-
-impl BulkFetcher for DamagingFetcher {
-    fn fetch(&mut self, ask: Bytes) -> std::io::Result<Option<Bytes>> {
-        let piece = self.from.read(&ask)?;
-        self.count += 1;
-        if self.count.is_multiple_of(3) {
-            let mut piece = piece.to_vec();
-            *piece.last_mut().unwrap() ^= 0x80;
-            return Ok(Some(piece.into()));
-        }
-        Ok(Some(piece))
-    }
-
-    fn refuse(&mut self, _why: &std::io::Error) -> std::io::Result<()> {
-        assert_eq!(self.count % 3, 0, "a good piece was refused");
-        self.refused += 1;
-        Ok(())
-    }
-}
-
-impl Drop for DamagingFetcher {
-    fn drop(&mut self) {
-        assert_eq!(self.refused, self.count / 3, "a bad piece was taken");
     }
 }

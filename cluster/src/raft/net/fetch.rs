@@ -1,191 +1,263 @@
 //! Fetches the record data that a snapshot leaves out. Any member that has the data can serve it.
 
 use super::super::checkpoint::ReplicaState;
-use super::super::{LogId, SnapshotMeta, Vote, vote};
-use super::{FetchThrottle, MAX_MESSAGE, convert};
+use super::super::{SnapshotMeta, Vote};
+use super::source_stats::SourceStats;
+use super::throttle::{FetchPurpose, FetchThrottle};
+use super::{MAX_MESSAGE, convert};
 use crate::peer::{Class, PeerError, Peers};
 use bytes::Bytes;
-use proto::FetchRequest;
 use proto::raft_client::RaftClient;
-use std::collections::VecDeque;
+use proto::{FetchRequest, FetchResponse};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
 use storage::machine::BulkFetcher;
-use storage::threads;
-use storage::wal::{self, Wal};
+use storage::wal::Wal;
+use storage::{tasks, threads};
 use tokio::runtime::Handle;
-use tokio::time::{sleep, timeout};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
-/// The first and the longest pause after all members have failed to deliver a chunk of a snapshot's records.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// The pause after all members have failed to deliver a chunk grows by this much each time.
+const BACKOFF_STEP: Duration = Duration::from_millis(100);
+/// A prefetch gives up after this many pauses without progress.
+const MAX_BACKOFFS: u32 = 10;
+/// The longest wait for a response before the caller can check whether it still needs the records.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Fetches a range's records from other members, a chunk at a time. A snapshot needs this, because it contains no
-/// records.
+/// What a range needs to fetch records from other members.
 #[derive(Clone)]
 pub(in crate::raft) struct Fetcher {
-    range: RangeId,
-    peers: Option<Peers>,
-    throttle: Arc<FetchThrottle>,
-    wal: Arc<Wal>,
-    state: Arc<ReplicaState>,
-    runtime: Handle,
-    /// The last entry that the snapshot covers. It is sent with each fetch, so that the serving member can apply its
-    /// log up to there.
-    committed: Option<LogId>,
-    /// The vote of the leader that sent the snapshot, or a later vote. It is sent with each fetch. The serving member
-    /// uses the vote's term to check that it can safely apply the entries that the snapshot covers.
-    leader: Option<Vote>,
-    /// Whether the records are fetched for a reassignment, so that the reassignment rate limits them.
-    is_reassignment: bool,
-    /// The members to fetch from. The member at the front gets the next request.
-    members: VecDeque<NodeId>,
-    /// The number of requests that have failed in a row.
-    failures: usize,
+    pub range: RangeId,
+    pub peers: Option<Peers>,
+    pub throttle: Arc<FetchThrottle>,
+    pub wal: Arc<Wal>,
+    pub state: Arc<ReplicaState>,
+    pub runtime: Handle,
+}
+
+/// How the records of one snapshot are fetched.
+pub(in crate::raft) struct FetchOptions {
+    /// The vote of the leader that sent the snapshot, or a later vote. The serving member uses its term to check that
+    /// it can safely apply the entries that the snapshot covers.
+    pub leader: Option<Vote>,
+    pub purpose: FetchPurpose,
+    /// Ends the fetch. It must be a child of the token that stops the range. `None` if the fetch must not give up
+    /// while the range runs.
+    pub give_up: Option<CancellationToken>,
+}
+
+/// A request that has ended.
+struct Completion {
+    id: u64,
+    source: NodeId,
+    response: Result<FetchResponse, PeerError>,
+    /// The time from sending the request to its end.
+    elapsed: Duration,
+    _memory: OwnedSemaphorePermit,
+}
+
+fn data_bytes(response: &FetchResponse) -> usize {
+    response.data.len() + response.more_data.iter().map(Bytes::len).sum::<usize>()
 }
 
 impl Fetcher {
-    /// Creates a fetcher, whose fetches end when the range stops. Must be called within a tokio runtime.
-    pub fn new(
-        range: RangeId,
-        peers: Option<Peers>,
-        throttle: Arc<FetchThrottle>,
-        wal: Arc<Wal>,
-        state: Arc<ReplicaState>,
-    ) -> Self {
-        Self {
-            range,
-            peers,
-            throttle,
-            wal,
-            state,
-            runtime: Handle::current(),
-            committed: None,
-            leader: None,
-            is_reassignment: false,
-            members: VecDeque::new(),
-            failures: 0,
+    /// Creates a fetcher for the records of one snapshot. Use it on a thread that may block.
+    pub fn of(&self, snapshot: &SnapshotMeta, options: FetchOptions) -> Box<dyn BulkFetcher> {
+        let me = self.peers.as_ref().map(Peers::node);
+        let replicas = snapshot.last_membership.nodes().map(|(node, _)| *node);
+        let others = replicas.filter(|node| Some(*node) != me);
+        Box::new(SnapshotFetcher {
+            fetcher: self.clone(),
+            snapshot: snapshot.clone(),
+            options,
+            sources: others.map(|node| (node, SourceStats::default())).collect(),
+            asks_all_members: false,
+            written_bytes: 0,
+            requests: JoinSet::new(),
+        })
+    }
+
+    fn is_down(&self, node: NodeId) -> bool {
+        self.peers
+            .as_ref()
+            .is_none_or(|peers| peers.liveness().state(node).is_down())
+    }
+
+    fn name_of(&self, node: NodeId) -> Option<String> {
+        self.peers.as_ref().map(|peers| peers.name_of(node))
+    }
+
+    /// Sends a request once the disk and the node's limits allow it.
+    async fn fetch(self, id: u64, source: NodeId, mut request: FetchRequest, purpose: FetchPurpose) -> Completion {
+        // The write-ahead log's check for free space does not cover fetched records, because they bypass that log.
+        while self.wal.space().full {
+            sleep(BACKOFF_STEP).await;
+        }
+        let memory = self.throttle.admit(request.max_bytes, purpose).await;
+        let admitted = memory.num_permits();
+        request.max_bytes = admitted as u32;
+        let sent = Instant::now();
+        let response = self.call(source, request).await;
+        self.throttle
+            .settle(admitted, response.as_ref().map_or(0, data_bytes), purpose);
+        Completion {
+            id,
+            source,
+            response,
+            elapsed: sent.elapsed(),
+            _memory: memory,
         }
     }
 
-    /// Creates a fetcher for the records of one snapshot. It first tries the members in the snapshot's membership. Use
-    /// it on a thread that may block.
-    ///
-    /// The rate limit for reassignments applies only to a learner's first snapshot (`is_first`). Later snapshots only
-    /// add the records that were written during the first transfer. If the limit applied to those snapshots too, a
-    /// replica of a busy range would never catch up.
-    pub fn of(&self, snapshot: &SnapshotMeta, saved_vote: Option<wal::Vote>, is_first: bool) -> Box<dyn BulkFetcher> {
-        let mut fetcher = self.clone();
-        let me = self.peers.as_ref().map(Peers::node);
-        fetcher.is_reassignment = is_first && snapshot.last_membership.voter_ids().all(|voter| Some(voter) != me);
-        fetcher.committed = snapshot.last_log_id;
-        // This node's saved vote can stand in for the vote of the leader that sent the snapshot. Raft saves that
-        // leader's vote before it installs the snapshot, so `saved_vote` is that vote or a later one.
-        fetcher.leader = saved_vote.map(|saved| vote(saved.term, saved.node, saved.committed));
-        fetcher.add(snapshot.last_membership.nodes().map(|(node, _)| *node));
-        Box::new(fetcher)
-    }
-
-    /// Adds `nodes` to the members to fetch from, except for this node and for duplicates.
-    fn add(&mut self, nodes: impl Iterator<Item = NodeId>) {
-        let me = self.peers.as_ref().map(Peers::node);
-        for node in nodes.filter(|node| Some(*node) != me) {
-            if !self.members.contains(&node) {
-                self.members.push_back(node);
-            }
-        }
-    }
-
-    async fn fetch_from(&self, node: NodeId, chunk: Bytes) -> Result<Bytes, PeerError> {
+    async fn call(&self, node: NodeId, request: FetchRequest) -> Result<FetchResponse, PeerError> {
         let peers = self.peers.as_ref().ok_or(PeerError::NoAddress(node))?;
         let channel = peers.channel(node, Class::Bulk)?;
         let mut client = RaftClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
-        let request = FetchRequest {
-            range: self.range.0,
-            chunk,
-            committed: convert::log_id_to(self.committed),
-            leader: self.leader.as_ref().map(convert::vote_to),
+        // A member that counts as down may have the only replica, so it gets some time to respond.
+        let grace = if self.is_down(node) {
+            peers.timing().lease()
+        } else {
+            Duration::ZERO
         };
-        // A member that counts as down is skipped while there are others to try. It is still tried as a last resort,
-        // because it may have the only replica.
-        let has_alternative = self.failures + 1 < self.members.len();
+        let down = async {
+            sleep(grace).await;
+            peers.liveness().until_down(node).await;
+        };
         let response = tokio::select! {
             biased;
-            () = peers.liveness().until_down(node), if has_alternative => {
-                return Err(PeerError::Unreachable("it is down".into()));
-            }
             response = timeout(peers.timing().bulk_response(), client.fetch(request)) => response,
+            () = down => return Err(PeerError::Unreachable("it is down".into())),
         };
         let response = response.map_err(|_| PeerError::Unreachable("no response in time".into()))??;
-        Ok(response.into_inner().data)
+        Ok(response.into_inner())
     }
 
-    /// Blocks until the future completes. Fails with `Interrupted` if the range stops first.
-    fn wait<T>(&self, until: impl Future<Output = T>) -> io::Result<T> {
+    /// Blocks until the future completes. Fails with `Interrupted` if the fetch is cancelled first.
+    fn wait<T>(&self, options: &FetchOptions, until: impl Future<Output = T>) -> io::Result<T> {
+        let cancel = options.give_up.as_ref().unwrap_or(&self.state.stop);
         self.state.awaits_chunk.send_replace(true);
-        let done = threads::wait(&self.runtime, self.state.stop.run_until_cancelled(until));
+        let done = threads::wait(&self.runtime, cancel.run_until_cancelled(until));
         self.state.awaits_chunk.send_replace(false);
-        done.ok_or_else(|| io::Error::new(io::ErrorKind::Interrupted, "the range is stopping"))
-    }
-
-    /// Switches to the next member after a failed request. Pauses each time all members have failed. The pause grows
-    /// each time, up to a limit.
-    fn next_member(&mut self) -> io::Result<()> {
-        self.members.rotate_left(1.min(self.members.len()));
-        self.failures += 1;
-        let members = self.members.len().max(1);
-        if self.failures.is_multiple_of(members) {
-            let rounds = (self.failures / members) as u32;
-            self.wait(sleep(BACKOFF.0.saturating_mul(rounds).min(BACKOFF.1)))?;
-            // The range may have been reassigned since the snapshot was taken, so all known nodes are tried. A node
-            // that never had the range just responds with an error.
-            let known = self.peers.as_ref().map(Peers::known).unwrap_or_default();
-            self.add(known.into_iter());
-        }
-        Ok(())
-    }
-
-    /// The name of the member that gets the next request.
-    fn source_name(&self) -> Option<String> {
-        Some(self.peers.as_ref()?.name_of(*self.members.front()?))
+        done.ok_or_else(|| io::Error::new(io::ErrorKind::Interrupted, "the snapshot is no longer wanted"))
     }
 }
 
-impl BulkFetcher for Fetcher {
-    fn fetch(&mut self, chunk: Bytes) -> io::Result<Option<Bytes>> {
-        // Pause while the disk is full. The write-ahead log's check for free space does not cover fetched records,
-        // because they bypass that log.
-        let for_space = self.wal.space().full.then_some(BACKOFF.0);
-        if let Some(delay) = for_space.or_else(|| self.throttle.delay(self.is_reassignment)) {
-            self.wait(sleep(delay))?;
-            return Ok(None);
-        }
-        let Some(node) = self.members.front().copied() else {
-            return Err(io::Error::new(io::ErrorKind::NotFound, "the range has no other member"));
-        };
-        match self.wait(self.fetch_from(node, chunk))? {
-            Ok(piece) => {
-                self.failures = 0;
-                self.throttle.count(piece.len(), self.is_reassignment);
-                Ok(Some(piece))
+struct SnapshotFetcher {
+    fetcher: Fetcher,
+    snapshot: SnapshotMeta,
+    options: FetchOptions,
+    sources: BTreeMap<NodeId, SourceStats>,
+    /// Set once the live replicas have all failed to deliver a chunk.
+    asks_all_members: bool,
+    /// The bytes that were written to the range since the first response.
+    written_bytes: u64,
+    requests: JoinSet<Completion>,
+}
+
+impl SnapshotFetcher {
+    /// Records how a request has ended, and returns its chunks.
+    fn complete(&mut self, done: Completion) -> Vec<Bytes> {
+        let stats = self.sources.entry(done.source).or_default();
+        match done.response {
+            Ok(response) => {
+                stats.note_response(data_bytes(&response), done.elapsed);
+                let written = stats.new_writes(response.applied_bytes, self.written_bytes);
+                self.written_bytes += written;
+                if self.options.purpose == FetchPurpose::Reassignment {
+                    self.fetcher.throttle.credit(written);
+                }
+                std::iter::once(response.data).chain(response.more_data).collect()
             }
             Err(error) => {
-                let range = self.range;
-                let member = self.source_name();
+                stats.note_failure(done.elapsed);
+                let range = self.fetcher.range;
+                let member = self.fetcher.name_of(done.source);
                 tracing::warn!(%range, member, %error, "cannot fetch snapshot data; trying another member");
-                self.next_member()?;
-                Ok(None)
+                Vec::new()
             }
         }
     }
+}
 
-    fn refuse(&mut self, why: &io::Error) -> io::Result<()> {
-        let member = self.source_name();
-        tracing::warn!(range = %self.range, member, error = %why, "bad snapshot data; trying another member");
-        // Pauses after every invalid chunk. The backoff in `next_member` would not slow the retries, because each
-        // received chunk resets the failure count, even an invalid one.
-        self.wait(sleep(BACKOFF.0))?;
-        self.next_member()
+impl BulkFetcher for SnapshotFetcher {
+    fn sources(&self) -> Vec<NodeId> {
+        let mut ranked = Vec::new();
+        for (node, stats) in &self.sources {
+            let is_down = self.fetcher.is_down(*node);
+            let is_voter = self.snapshot.last_membership.voter_ids().any(|voter| voter == *node);
+            if !is_down || self.asks_all_members {
+                ranked.push((is_down, !is_voter, stats.rank(), *node));
+            }
+        }
+        ranked.sort_unstable();
+        ranked.into_iter().map(|(.., node)| node).collect()
+    }
+
+    fn send(&mut self, id: u64, source: NodeId, queries: Vec<Bytes>) {
+        let stats = self.sources.entry(source).or_default();
+        stats.note_request();
+        let mut queries = queries.into_iter().take(stats.max_queries());
+        let request = FetchRequest {
+            range: self.fetcher.range.0,
+            chunk: queries.next().unwrap_or_default(),
+            more_chunks: queries.collect(),
+            max_bytes: stats.max_bytes,
+            committed: convert::log_id_to(self.snapshot.last_log_id),
+            leader: self.options.leader.as_ref().map(convert::vote_to),
+        };
+        let fetch = self.fetcher.clone().fetch(id, source, request, self.options.purpose);
+        let requests = &mut self.requests;
+        threads::wait(&self.fetcher.runtime, async {
+            tasks::spawn_in(requests, "snapshot-fetch", fetch)
+        });
+    }
+
+    fn receive(&mut self) -> io::Result<Option<(u64, Vec<Bytes>)>> {
+        let requests = &mut self.requests;
+        let next = async { timeout(POLL_INTERVAL, requests.join_next()).await };
+        let Ok(Some(joined)) = self.fetcher.wait(&self.options, next)? else {
+            return Ok(None);
+        };
+        let done = joined.map_err(|error| io::Error::new(io::ErrorKind::Interrupted, error))?;
+        Ok(Some((done.id, self.complete(done))))
+    }
+
+    fn back_off(&mut self, failures: u32) -> io::Result<()> {
+        if failures > MAX_BACKOFFS && self.options.give_up.is_some() {
+            return Err(io::Error::new(
+                io::ErrorKind::Interrupted,
+                "no member delivers the records",
+            ));
+        }
+        // The range may have been reassigned since the snapshot was taken, so all known nodes are tried. A node that
+        // never had the range just responds with an error.
+        self.asks_all_members = true;
+        if let Some(peers) = &self.fetcher.peers {
+            for node in peers.known().into_iter().filter(|node| *node != peers.node()) {
+                self.sources.entry(node).or_default();
+            }
+        }
+        self.fetcher
+            .wait(&self.options, sleep(BACKOFF_STEP * failures.min(MAX_BACKOFFS)))
+    }
+}
+
+impl Drop for SnapshotFetcher {
+    fn drop(&mut self) {
+        for (node, stats) in self.sources.iter().filter(|(_, stats)| stats.bytes > 0) {
+            tracing::info!(
+                range = %self.fetcher.range,
+                from = self.fetcher.name_of(*node),
+                requests = stats.requests,
+                bytes = stats.bytes,
+                "fetched records for a snapshot"
+            );
+        }
     }
 }

@@ -1,12 +1,14 @@
 //! The gRPC service through which peers reach this node's ranges.
 
 use super::super::host::RangeHost;
-use super::super::synthetic::{install_snapshot_from, vote_despite_lease};
+use super::super::synthetic::{decline_snapshot, install_snapshot_from, vote_despite_lease};
 use super::super::{Entry, Raft, Range, Types, from_raft};
+use super::backlog::Backlog;
 use super::heartbeat_streams::MAX_HEARTBEATS;
+use super::source_stats::MAX_FETCH_BYTES;
 use super::{MAX_MESSAGE, convert};
 use crate::peer::{CallingNode, PeerServer};
-use bytes::Bytes;
+use futures::FutureExt;
 use futures::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
 use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest};
@@ -15,12 +17,14 @@ use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use storage::ids::RangeId;
-use storage::machine::{BulkSource, Payload};
+use storage::machine::{BulkSource, MAX_CHUNK_QUERIES, Payload};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 
 /// The most chunks of record data that this node reads from disk at once for other members.
 const MAX_CHUNK_READS: usize = 4;
+/// The size of a chunk for a request that names no size, as those of release 0.1.0 do.
+const DEFAULT_FETCH_BYTES: u32 = 2 << 20;
 
 struct Service {
     host: RangeHost,
@@ -29,11 +33,43 @@ struct Service {
 }
 
 impl Service {
-    async fn read_chunk(&self, bulk: Arc<dyn BulkSource>, chunk: Bytes) -> Result<Bytes, Status> {
+    async fn read_chunks(
+        &self,
+        bulk: Arc<dyn BulkSource>,
+        request: Arc<proto::FetchRequest>,
+    ) -> Result<proto::FetchResponse, Status> {
         let _permit = self.permits.acquire().await.map_err(stopped)?;
-        let read = storage::threads::blocking(move || bulk.read(&chunk));
+        let read = storage::threads::blocking(move || read_chunks(&*bulk, &request));
         read.await.map_err(stopped)?.map_err(stopped)
     }
+}
+
+/// Reads the requested chunks in order, until the response is full or a read fails. Only a failure of the first read
+/// is an error. The requester asks again for the chunks that it did not get.
+fn read_chunks(bulk: &dyn BulkSource, request: &proto::FetchRequest) -> std::io::Result<proto::FetchResponse> {
+    let max_bytes = match request.max_bytes {
+        0 => DEFAULT_FETCH_BYTES,
+        bytes => bytes.min(MAX_FETCH_BYTES),
+    } as usize;
+    let data = bulk.read(&request.chunk, max_bytes)?;
+    let mut bytes = data.len();
+    let mut more_data = Vec::new();
+    for query in request.more_chunks.iter().take(MAX_CHUNK_QUERIES) {
+        // A read returns at least one batch, so a nearly full response would usually grow beyond its limit.
+        if bytes > max_bytes / 2 {
+            break;
+        }
+        let Ok(chunk) = bulk.read(query, max_bytes - bytes) else {
+            break;
+        };
+        bytes += chunk.len();
+        more_data.push(chunk);
+    }
+    Ok(proto::FetchResponse {
+        data,
+        more_data,
+        applied_bytes: 0,
+    })
 }
 
 impl RangeHost {
@@ -84,8 +120,11 @@ fn requests(
     rest: Streaming<proto::AppendRequest>,
 ) -> impl Stream<Item = AppendEntriesRequest<Types>> + Send + 'static {
     let range = first.range;
+    let mut backlog = Backlog::default();
+    let receiver = host.clone();
     stream::once(ready(Ok(first)))
         .chain(rest)
+        .and_then(move |request| backlog.throttle(&receiver, &request).map(move |()| Ok(request)))
         .map(move |request| {
             let request = request?;
             if request.range != range {
@@ -206,8 +245,7 @@ impl RaftRpc for Service {
     ) -> Result<Response<proto::SnapshotResponse>, Status> {
         let from = request.extensions().get::<CallingNode>().map(|CallingNode(node)| *node);
         let request = request.into_inner();
-        // Refuse the snapshot if the disk is full. Without space for the records, the installation could not finish.
-        // This member would then be unable to vote, because it does not vote during an installation.
+        // Without space for the records, the installation could not finish.
         if self.host.bulk(RangeId(request.range)).is_some() && self.host.space().full {
             return Err(disk_is_full());
         }
@@ -217,41 +255,50 @@ impl RaftRpc for Service {
             bytes = request.data.len(),
             "received a snapshot"
         );
-        let raft = replica(&self.host, request.range)?;
+        let range = running(&self.host, request.range)?;
         let id = RangeId(request.range);
         if self.host.needs_snapshot(id) && request.last.map_or(0, |last| last.index) < self.host.split_index(id) {
             return Err(predates_split());
         }
         let (vote, snapshot) = convert::snapshot_from(request)?;
-        let vote = install_snapshot_from(&raft, vote, snapshot).await.map_err(stopped)?;
+        let declined = decline_snapshot(range.raft(), vote, snapshot.meta.last_log_id).await;
+        let vote = match declined.map_err(stopped)? {
+            Some(vote) => vote,
+            None => {
+                range.prefetch(vote, &snapshot).await.map_err(stopped)?;
+                install_snapshot_from(range.raft(), vote, snapshot)
+                    .await
+                    .map_err(stopped)?
+            }
+        };
         let vote = Some(convert::vote_to(&vote));
         Ok(Response::new(proto::SnapshotResponse { vote }))
     }
 
     async fn fetch(&self, request: Request<proto::FetchRequest>) -> Result<Response<proto::FetchResponse>, Status> {
-        let proto::FetchRequest {
-            range,
-            chunk,
-            committed,
-            leader,
-        } = request.into_inner();
+        let request = Arc::new(request.into_inner());
+        let range = request.range;
         let missing = || Status::not_found(format!("this node has no data of range {range}"));
         // If the requested range does not run here, try to read the records through any other range. A split may have
         // moved them to a range that does run here.
         let bulk = self.host.bulk(RangeId(range)).or_else(|| self.host.any_bulk());
         let bulk = bulk.ok_or_else(missing)?;
-        let mut read = self.read_chunk(bulk.clone(), chunk.clone()).await;
+        let mut read = self.read_chunks(bulk.clone(), request.clone()).await;
         if read.is_err()
-            && let (Some(committed), Ok(range)) = (convert::log_id_from(committed), running(&self.host, range))
+            && let (Some(committed), Ok(range)) = (convert::log_id_from(request.committed), running(&self.host, range))
         {
             // The read may have failed because the records are in log entries that this replica has not applied yet. So
             // it applies them and reads again.
-            let term = convert::vote_from(leader)?.leader_id.term;
+            let term = convert::vote_from(request.leader.clone())?.leader_id.term;
             let applied = range.apply_without_leader(from_raft(committed), term).await;
             applied.map_err(stopped)?;
-            read = self.read_chunk(bulk, chunk).await;
+            read = self.read_chunks(bulk, request).await;
         }
-        Ok(Response::new(proto::FetchResponse { data: read? }))
+        let mut response = read?;
+        if let Some(range) = self.host.range(RangeId(range)) {
+            response.applied_bytes = range.state().applied_bytes.load(Relaxed);
+        }
+        Ok(Response::new(response))
     }
 
     async fn transfer_leader(

@@ -173,7 +173,7 @@ fn silent(time: Duration) -> RPCError<Types> {
 }
 
 /// The total bytes of the entries in a request.
-fn size(request: &AppendRequest) -> usize {
+pub(super) fn size(request: &AppendRequest) -> usize {
     let body = |body: &Body| match body {
         Body::Blank(_) => 0,
         Body::Command(command) => command.head.len() + command.parts.iter().map(bytes::Bytes::len).sum::<usize>(),

@@ -1,17 +1,41 @@
-//! Limits the rate at which a node fetches records from other replicas. All ranges of the node share the limit.
+//! Limits the rate and the memory with which a node fetches records from other replicas. All ranges share the limits.
+//!
+//! A new replica that only got the reassignment rate would never catch up with a range that is written faster. So the
+//! bytes that are written to its range meanwhile are credited, and the rate limits how fast the backlog shrinks.
 
+use super::source_stats::{MAX_FETCH_BYTES, MIN_FETCH_BYTES};
 use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep};
 
+/// The most bytes that a node has requested and not yet passed to its ranges.
+const MAX_IN_FLIGHT_BYTES: usize = 4 * MAX_FETCH_BYTES as usize;
+/// The most unused credit, in bytes. It bounds the burst after a period in which the link was the bottleneck.
+const MAX_CREDIT: f64 = 64e6;
+/// Unused credit expires once none was added for this long, so that a later reassignment does not inherit it.
+const CREDIT_LIFETIME: Duration = Duration::from_secs(3);
 /// In the recent fetch rate, the weight of fetched bytes decays exponentially with their age. This is the time constant
 /// of that decay, in seconds.
 const RECENT_SECONDS: f64 = 3.0;
 /// A throttled fetch checks the limits again after at most this time, because the settings may have changed.
 const LONGEST_WAIT: Duration = Duration::from_millis(250);
 
+/// Why a replica fetches records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::raft) enum FetchPurpose {
+    /// A voter has fallen behind.
+    CatchUp,
+    /// The replica is new, so the reassignment rate applies.
+    Reassignment,
+}
+
 /// Limits and measures the rate at which this node fetches the records of snapshots from other members.
-pub(in crate::raft) struct FetchThrottle(Mutex<Fetches>);
+pub(in crate::raft) struct FetchThrottle {
+    fetches: Mutex<Fetches>,
+    memory: Arc<Semaphore>,
+}
 
 struct Fetches {
     /// The rate limit for all records that this node fetches from other members, in bytes per second.
@@ -20,8 +44,9 @@ struct Fetches {
     reassignment_rate: Option<u64>,
     /// Bytes that were fetched in excess of `rate`. Fetches wait until this debt is paid off.
     debt: f64,
-    /// Bytes that were fetched in excess of `reassignment_rate`.
+    /// Bytes that were fetched in excess of `reassignment_rate`. Negative while there is unused credit.
     reassignment_debt: f64,
+    credited: Instant,
     /// The recent fetch rate in bytes per second, as an exponentially weighted average.
     recent: f64,
     updated: Instant,
@@ -34,96 +59,170 @@ impl Fetches {
             .as_secs_f64();
         let repaid = |debt: f64, rate: Option<u64>| rate.map_or(0.0, |rate| (debt - seconds * rate as f64).max(0.0));
         self.debt = repaid(self.debt, self.rate);
-        self.reassignment_debt = repaid(self.reassignment_debt, self.reassignment_rate);
+        if self.reassignment_debt > 0.0 || self.credited.elapsed() > CREDIT_LIFETIME {
+            self.reassignment_debt = repaid(self.reassignment_debt, self.reassignment_rate);
+        }
         self.recent *= (-seconds / RECENT_SECONDS).exp();
         self
+    }
+
+    fn charge(&mut self, bytes: f64, purpose: FetchPurpose) {
+        self.debt += bytes;
+        if purpose == FetchPurpose::Reassignment {
+            self.reassignment_debt += bytes;
+        }
+    }
+
+    /// The limits that apply, each as its rate and its debt.
+    fn limits(&self, purpose: FetchPurpose) -> impl Iterator<Item = (f64, f64)> + use<> {
+        let reassignment_rate = self.reassignment_rate.filter(|_| purpose == FetchPurpose::Reassignment);
+        let limits = [(self.rate, self.debt), (reassignment_rate, self.reassignment_debt)];
+        limits.into_iter().filter_map(|(rate, debt)| Some((rate? as f64, debt)))
+    }
+
+    /// How long to wait before checking the limits again. `None` if a fetch may begin now.
+    fn delay(&self, purpose: FetchPurpose) -> Option<Duration> {
+        let waits = self
+            .limits(purpose)
+            .map(|(rate, debt)| if rate > 0.0 { debt / rate } else { f64::MAX });
+        let seconds = waits.fold(0.0, f64::max).min(LONGEST_WAIT.as_secs_f64());
+        (seconds > 0.0).then(|| Duration::from_secs_f64(seconds.max(0.001)))
+    }
+
+    /// Charges a request and returns its size, or returns how long to wait. A low rate makes requests small, so that
+    /// the traffic is even.
+    fn try_admit(&mut self, wanted: u32, purpose: FetchPurpose) -> Result<u32, Duration> {
+        if let Some(delay) = self.delay(purpose) {
+            return Err(delay);
+        }
+        let allowed = self.limits(purpose).map(|(rate, debt)| (rate / 8.0 - debt) as u32);
+        let bytes = allowed.fold(wanted, u32::min).clamp(MIN_FETCH_BYTES, MAX_FETCH_BYTES);
+        self.charge(bytes.into(), purpose);
+        Ok(bytes)
     }
 }
 
 impl FetchThrottle {
     pub fn new(rate: Option<u64>) -> Self {
-        Self(Mutex::new(Fetches {
-            rate: rate.map(|rate| rate.max(1)),
-            reassignment_rate: None,
-            debt: 0.0,
-            reassignment_debt: 0.0,
-            recent: 0.0,
-            updated: Instant::now(),
-        }))
+        Self {
+            fetches: Mutex::new(Fetches {
+                rate: rate.map(|rate| rate.max(1)),
+                reassignment_rate: None,
+                debt: 0.0,
+                reassignment_debt: 0.0,
+                credited: Instant::now(),
+                recent: 0.0,
+                updated: Instant::now(),
+            }),
+            memory: Arc::new(Semaphore::new(MAX_IN_FLIGHT_BYTES)),
+        }
     }
 
     pub fn set_reassignment_rate(&self, rate: Option<u64>) {
-        self.0.lock().update().reassignment_rate = rate;
+        self.fetches.lock().update().reassignment_rate = rate;
     }
 
-    /// Charges fetched bytes to the limits. `is_reassignment` says whether the bytes are for a new replica.
-    pub fn count(&self, bytes: usize, is_reassignment: bool) {
-        let mut fetches = self.0.lock();
-        let fetches = fetches.update();
-        let bytes = bytes as f64;
-        fetches.debt += bytes;
-        fetches.reassignment_debt += if is_reassignment { bytes } else { 0.0 };
-        fetches.recent += bytes / RECENT_SECONDS;
+    /// Waits until a request may be sent. The result has a permit for each byte that the request may ask for. These
+    /// bytes are charged at once, so that concurrent requests can't exceed the rate together.
+    pub async fn admit(&self, wanted: u32, purpose: FetchPurpose) -> OwnedSemaphorePermit {
+        loop {
+            let admitted = self.fetches.lock().update().try_admit(wanted, purpose);
+            match admitted {
+                Ok(bytes) => {
+                    let memory = self.memory.clone().acquire_many_owned(bytes).await;
+                    return memory.expect("the semaphore is never closed");
+                }
+                Err(delay) => sleep(delay).await,
+            }
+        }
     }
 
-    /// How long to wait because of the rate limits before calling `delay` again. `None` if the fetch may begin now.
-    pub fn delay(&self, is_reassignment: bool) -> Option<Duration> {
-        let mut fetches = self.0.lock();
+    /// Corrects the charge for a request to the bytes that have arrived.
+    pub fn settle(&self, admitted: usize, received: usize, purpose: FetchPurpose) {
+        let mut fetches = self.fetches.lock();
+        fetches.update().charge(received as f64 - admitted as f64, purpose);
+        fetches.recent += received as f64 / RECENT_SECONDS;
+    }
+
+    /// Lets new replicas fetch `bytes` beyond the reassignment rate, because that much was written to their ranges.
+    pub fn credit(&self, bytes: u64) {
+        let mut fetches = self.fetches.lock();
         let fetches = fetches.update();
-        let seconds = |debt: f64, rate: Option<u64>| match rate {
-            None => 0.0,
-            Some(0) => f64::MAX,
-            Some(rate) => debt / rate as f64,
-        };
-        let for_reassignment = seconds(
-            fetches.reassignment_debt,
-            fetches.reassignment_rate.filter(|_| is_reassignment),
-        );
-        let longest = seconds(fetches.debt, fetches.rate).max(for_reassignment);
-        let seconds = longest.min(LONGEST_WAIT.as_secs_f64());
-        (seconds > 0.0).then(|| Duration::from_secs_f64(seconds))
+        fetches.reassignment_debt = (fetches.reassignment_debt - bytes as f64).max(-MAX_CREDIT);
+        fetches.credited = Instant::now();
+    }
+
+    /// Waits until the bytes that were charged so far are within the rates.
+    pub async fn until_repaid(&self, purpose: FetchPurpose) {
+        loop {
+            let delay = self.fetches.lock().update().delay(purpose);
+            let Some(delay) = delay else { return };
+            sleep(delay).await;
+        }
     }
 
     /// The average fetch rate of the last few seconds, in bytes per second.
     pub fn recent_rate(&self) -> u64 {
-        self.0.lock().update().recent as u64
+        self.fetches.lock().update().recent as u64
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::FetchPurpose::{CatchUp, Reassignment};
     use super::*;
+    use futures::FutureExt;
 
-    /// Seconds that it takes to fetch 100 MB.
-    async fn seconds(throttle: &FetchThrottle, is_reassignment: bool) -> u64 {
+    /// The MB per second that a replica fetches while its range gets `write_rate` bytes per second.
+    async fn fetch_rate(throttle: &FetchThrottle, purpose: FetchPurpose, write_rate: f64) -> u64 {
         let start = Instant::now();
-        for _ in 0..100 {
-            throttle.count(1_000_000, is_reassignment);
-            while let Some(delay) = throttle.delay(is_reassignment) {
-                tokio::time::sleep(delay).await;
-            }
+        let mut total = 0;
+        while start.elapsed().as_secs() < 100 {
+            let before = Instant::now();
+            let bytes = throttle.admit(MAX_FETCH_BYTES, purpose).await.num_permits();
+            sleep(Duration::from_millis(5)).await;
+            throttle.settle(bytes, bytes, purpose);
+            throttle.credit((before.elapsed().as_secs_f64() * write_rate) as u64);
+            total += bytes;
         }
-        start.elapsed().as_secs()
+        (total as f64 / 100e6).round() as u64
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_reassignment_rate_limits_only_new_replicas() {
         let throttle = FetchThrottle::new(Some(20_000_000));
         throttle.set_reassignment_rate(Some(5_000_000));
-        assert_eq!(seconds(&throttle, false).await, 5);
-        assert_eq!(seconds(&throttle, true).await, 20);
+        assert_eq!(fetch_rate(&throttle, CatchUp, 0.0).await, 20);
+        assert_eq!(fetch_rate(&throttle, Reassignment, 0.0).await, 5);
         assert!((4_500_000..5_500_000).contains(&throttle.recent_rate()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_replica_fetches_the_rate_plus_what_is_written() {
+        let throttle = FetchThrottle::new(None);
+        throttle.set_reassignment_rate(Some(5_000_000));
+        assert_eq!(fetch_rate(&throttle, Reassignment, 40e6).await, 45);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_pause_stops_only_new_replicas() {
         let throttle = FetchThrottle::new(None);
+        let admits = |purpose| throttle.admit(1, purpose).now_or_never().is_some();
         throttle.set_reassignment_rate(Some(0));
-        assert_eq!(
-            (throttle.delay(false), throttle.delay(true)),
-            (None, Some(LONGEST_WAIT))
-        );
+        throttle.credit(1_000_000);
+        assert!(admits(CatchUp) && !admits(Reassignment));
         throttle.set_reassignment_rate(None);
-        assert_eq!(throttle.delay(true), None);
+        assert!(admits(Reassignment));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_bytes_in_flight_are_bounded() {
+        let throttle = FetchThrottle::new(None);
+        let requests = (0..9).filter_map(|_| throttle.admit(u32::MAX, CatchUp).now_or_never());
+        let permits: Vec<_> = requests.collect();
+        assert_eq!(
+            permits.iter().map(OwnedSemaphorePermit::num_permits).sum::<usize>(),
+            MAX_IN_FLIGHT_BYTES
+        );
     }
 }

@@ -17,6 +17,10 @@ pub(crate) struct Saved {
     pub installed: usize,
     /// Whether an installation waits for a member that serves the snapshot's commands, as if they were records.
     pub fetches: bool,
+    /// Like `fetches`, but for the step before the installation.
+    pub prefetches: bool,
+    /// Number of snapshots whose prefetch has begun.
+    pub offered: usize,
     /// Whether this machine serves the commands that it has applied to members that install a snapshot.
     pub serves: bool,
     /// Number of chunks that other members have requested.
@@ -65,7 +69,7 @@ impl MachineHistory {
 
 /// A chunk names a number of commands. Reading it succeeds only once this machine has applied that many.
 impl BulkSource for MachineHistory {
-    fn read(&self, chunk: &[u8]) -> io::Result<Bytes> {
+    fn read(&self, chunk: &[u8], _max_bytes: usize) -> io::Result<Bytes> {
         self.saved.lock().requested_chunks += 1;
         let applied = self.seen.lock().len();
         if self.saved.lock().serves && applied >= serde_json::from_slice(chunk)? {
@@ -73,6 +77,25 @@ impl BulkSource for MachineHistory {
         } else {
             Err(io::ErrorKind::NotFound.into())
         }
+    }
+}
+
+/// Asks the members in turn until one of them serves `count` commands.
+fn fetch_commands(fetch: &mut dyn BulkFetcher, count: usize) -> io::Result<()> {
+    let mut failures = 0;
+    loop {
+        for source in fetch.sources() {
+            fetch.send(0, source, vec![count.to_string().into()]);
+            loop {
+                match fetch.receive()? {
+                    Some((_, chunks)) if chunks.is_empty() => break,
+                    Some(_) => return Ok(()),
+                    None => {}
+                }
+            }
+        }
+        failures += 1;
+        fetch.back_off(failures)?;
     }
 }
 
@@ -113,6 +136,15 @@ impl Machine for Journal {
         Ok(serde_json::to_vec(&self.commands)?.into())
     }
 
+    fn prefetch(&mut self, snapshot: Bytes, mut fetch: Box<dyn BulkFetcher>) -> io::Result<CheckpointJob> {
+        self.saved.lock().offered += 1;
+        if !self.saved.lock().prefetches {
+            return Ok(Box::new(|| Ok(())));
+        }
+        let count = serde_json::from_slice::<Vec<Vec<u8>>>(&snapshot)?.len();
+        Ok(Box::new(move || fetch_commands(&mut *fetch, count)))
+    }
+
     fn install(
         &mut self,
         snapshot: Bytes,
@@ -127,7 +159,7 @@ impl Machine for Journal {
         let checkpoint = self.checkpoint(marker);
         Ok(Box::new(move || {
             if fetches {
-                while fetch.fetch(count.to_string().into())?.is_none() {}
+                fetch_commands(&mut *fetch, count)?;
             }
             checkpoint()
         }))

@@ -12,7 +12,7 @@ use storage::machine::Payload;
 use uuid::Uuid;
 
 /// A cluster of three members with 70 commands. The third member is stopped, and will need a snapshot.
-async fn with_third_behind_the_log() -> RaftCluster {
+pub(super) async fn with_third_behind_the_log() -> RaftCluster {
     let config = HostConfig {
         keep_bytes: 64 << 10,
         ..config()

@@ -4,20 +4,6 @@ use super::*;
 use partition_log::{Offset, UNKNOWN_TIME};
 use storage::fs::FileSystem;
 
-/// A fetcher that switches to the next source after each refused chunk.
-struct RotatingFetcher(Vec<BatchSource>);
-
-impl BulkFetcher for RotatingFetcher {
-    fn fetch(&mut self, query: Bytes) -> std::io::Result<Option<Bytes>> {
-        self.0[0].read(&query).map(Some)
-    }
-
-    fn refuse(&mut self, _why: &std::io::Error) -> std::io::Result<()> {
-        self.0.rotate_left(1);
-        Ok(())
-    }
-}
-
 /// Regression: one damaged index made every replica that fetched from that member lose the append times.
 #[test]
 fn a_new_replica_gets_the_append_times_if_any_sender_has_them() {
@@ -31,12 +17,7 @@ fn a_new_replica_gets_the_append_times_if_any_sender_has_them() {
     damaged.files.remove(Path::new(&index)).unwrap();
     let snapshot = intact.machine.snapshot().unwrap();
     let first_time = |senders: &[&Node]| {
-        let sources = senders.iter().map(|sender| BatchSource {
-            logs: sender.logs.clone(),
-            view: sender.machine.view(),
-            chunk_bytes: 700,
-        });
-        let fetcher = Box::new(RotatingFetcher(sources.collect()));
+        let fetcher = LocalFetcher::new(senders);
         let mut replica = node();
         replica
             .machine

@@ -30,6 +30,8 @@ enum Step {
     },
     /// Like `Fill`, but power fails at a sync during the transfer.
     CrashInFill(u64),
+    /// The node restarts, gives up a snapshot after this many responses, and gets the entries instead.
+    GiveUp(usize),
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -53,6 +55,7 @@ fn step() -> impl Strategy<Value = Step> {
         2 => Just(Step::Crash),
         2 => any::<bool>().prop_map(|lost| Step::Fill { lost }),
         1 => (0..8u64).prop_map(Step::CrashInFill),
+        3 => (0..8usize).prop_map(Step::GiveUp),
     ]
 }
 
@@ -154,6 +157,18 @@ impl Pair {
                 self.crash();
             }
             Step::Crash => self.crash(),
+            Step::GiveUp(responses) => {
+                let mut node = self.node.take().unwrap().crash();
+                let digest = node.machine.digest();
+                let mut fetcher = LocalFetcher::new(&[&self.steady]);
+                fetcher.responses_left = responses;
+                let snapshot = self.steady.machine.snapshot().unwrap();
+                if let Err(error) = node.machine.prefetch(snapshot, fetcher).unwrap()() {
+                    assert_eq!(error.kind(), std::io::ErrorKind::Interrupted);
+                }
+                assert_eq!(node.machine.digest(), digest);
+                self.replay(node);
+            }
             Step::Fill { lost } => {
                 let node = self.node.take().unwrap();
                 let node = if lost {
@@ -186,7 +201,12 @@ impl Pair {
     }
 
     fn crash(&mut self) {
-        let mut node = self.node.take().unwrap().crash();
+        let node = self.node.take().unwrap().crash();
+        self.replay(node);
+    }
+
+    /// Applies the entries after the checkpoint from which `node` has started.
+    fn replay(&mut self, mut node: Node) {
         let marker = node.machine.recovered();
         let applied: usize = marker.map_or(0, |m| String::from_utf8(m).unwrap().parse().unwrap());
         assert!(applied <= self.entries.len());
