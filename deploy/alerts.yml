@@ -132,13 +132,11 @@ groups:
           runbook: docs/operate/operations.md#respond-to-an-alert
 
       - alert: TessaridbDiskAlmostFull
-        expr: |
-          tessaridb_disk_free_bytes <= 0.2 * tessaridb_disk_size_bytes
-          or tessaridb_disk_free_bytes < 10 * tessaridb_disk_headroom_bytes
+        expr: tessaridb_disk_almost_full == 1 or tessaridb_disk_free_bytes < 10 * tessaridb_disk_headroom_bytes
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of free disk space left."
+          summary: "The disk of {{ $labels.instance }} is almost full."
           description: Enlarge the disk or lower the retention of large topics.
           runbook: docs/operate/operations.md#plan-disk-space
 

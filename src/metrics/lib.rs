@@ -68,8 +68,8 @@ metrics! {
         uptime_seconds: Gauge<f64, AtomicU64>,
         /// Free bytes on the disk of the data directory.
         disk_free_bytes: Gauge,
-        /// Used and free bytes of the disk of the data directory.
-        disk_size_bytes: Gauge,
+        /// 1 while a volume of the data directory is at least as full as --disk-warning-percent.
+        disk_almost_full: Gauge,
         /// 1 while the disk's sustained growth would fill it within --disk-warning-seconds.
         disk_fills_soon: Gauge,
         /// Records are refused while the disk has fewer free bytes than this.

@@ -119,7 +119,7 @@ impl Node {
         tasks::spawn_in(&mut tasks, "limit-warnings", limits);
         if config.storage.disk_warning_seconds > 0 {
             let horizon = Duration::from_secs(config.storage.disk_warning_seconds);
-            let forecast = monitoring::disk_forecast::run(store.host.clone(), broker.clone(), load.clone(), horizon);
+            let forecast = monitoring::disk_forecast::run(broker.clone(), load.clone(), horizon);
             tasks::spawn_in(&mut tasks, "disk-forecast", forecast);
         }
         let membership = store.membership();

@@ -24,8 +24,7 @@ tests:
       - {series: 'tessaridb_certificate_expiry_timestamp_seconds{job="tessaridb", instance="b", for="members"}', values: 1000000x500}
       - {series: 'tessaridb_disk_free_bytes{job="tessaridb", instance="a"}', values: 500000000000-500000000x500}
       - {series: 'tessaridb_disk_free_bytes{job="tessaridb", instance="b"}', values: 1000000000x500}
-      - {series: 'tessaridb_disk_free_bytes{job="tessaridb", instance="c"}', values: 190000000000x500}
-      - {series: 'tessaridb_disk_size_bytes{job="tessaridb", instance="c"}', values: 1000000000000x500}
+      - {series: 'tessaridb_disk_almost_full{job="tessaridb", instance="c"}', values: 1x500}
       - {series: 'tessaridb_disk_fills_soon{job="tessaridb", instance="a"}', values: 1x500}
       - {series: 'tessaridb_early_producer_evictions_total{job="tessaridb", instance="a"}', values: 0x470 80x30}
       - {series: 'tessaridb_disk_headroom_bytes{job="tessaridb", instance="a"}', values: 268435456x500}
@@ -92,7 +91,6 @@ tests:
       - {series: 'tessaridb_early_producer_evictions_total{job="tessaridb", instance="a"}', values: 0x400 80x100}
       # A member that has received ranges.
       - {series: 'tessaridb_disk_free_bytes{job="tessaridb", instance="b"}', values: 500000000000x300 500000000000-6000000000x40 260000000000x160}
-      - {series: 'tessaridb_disk_size_bytes{job="tessaridb", instance="b"}', values: 1000000000000x500}
       - {series: 'tessaridb_disk_headroom_bytes{job="tessaridb", instance="b"}', values: 268435456x500}
       # A consumer that restarts, and one that reads all it can.
       - {series: 'tessaridb_group_lag_records{job="tessaridb", instance="a", group="billing", topic="shop.orders.paid"}', values: 0x462 0+5000x9 0x30}

@@ -35,12 +35,12 @@ impl Node {
             let space = host.space();
             node.uptime_seconds.set(started.elapsed().as_secs_f64());
             node.disk_free_bytes.set(space.free as i64);
-            node.disk_size_bytes.set(space.size as i64);
             node.disk_headroom_bytes.set(space.headroom as i64);
             node.disk_full.set(space.full.into());
             let load = meter.measure();
             node.limits_nearly_reached.set(load.near_limits.len() as i64);
             node.disk_slow.set(load.disk_slow.into());
+            node.disk_almost_full.set(load.disk_warning_percent.is_some().into());
             node.disk_fills_soon.set(load.disk_warning_seconds.is_some().into());
             node.damaged_segments.set(load.damaged_segments as i64);
             node.damaged_data_dir.set((!load.damaged_data_dir.is_empty()).into());

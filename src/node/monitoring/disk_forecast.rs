@@ -12,7 +12,6 @@
 
 use super::load::LoadMeter;
 use broker::Broker;
-use cluster::raft::RangeHost;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,17 +22,27 @@ const TREND_SAMPLES: usize = 6 * SAMPLES_PER_PERIOD;
 const MAX_SAMPLES: usize = 25 * TREND_SAMPLES;
 
 /// Tells `meter` the time until the disk is full, whenever that is within `horizon`. Runs until the future is dropped.
-pub(crate) async fn run(host: RangeHost, broker: Arc<Broker>, meter: Arc<LoadMeter>, horizon: Duration) {
+pub(crate) async fn run(broker: Arc<Broker>, meter: Arc<LoadMeter>, horizon: Duration) {
     let interval = horizon / SAMPLES_PER_HORIZON;
-    let mut history = DiskHistory::default();
+    let mut histories = <[DiskHistory; 2]>::default();
     loop {
         tokio::time::sleep(interval).await;
         if broker.ranges.is_installing() {
-            history.restart_trend();
+            histories.iter_mut().for_each(DiskHistory::restart_trend);
         }
-        let space = host.space();
-        history.push(space.size.saturating_sub(space.free));
-        let samples_left = history.samples_left(space.free.saturating_sub(space.headroom));
+        let load = meter.measure();
+        // If the log has a small volume of its own, the partitions' volume is the one that fills.
+        let tightest = (load.disk_free, load.disk_size);
+        let of_topics = match load.topics_disk_size {
+            0 => tightest,
+            size => (load.topics_disk_free, size),
+        };
+        let volumes = histories.iter_mut().zip([tightest, of_topics]);
+        let forecasts = volumes.filter_map(|(history, (free, size))| {
+            history.push(size.saturating_sub(free));
+            history.samples_left(free.saturating_sub(load.disk_headroom))
+        });
+        let samples_left = forecasts.min();
         *meter.disk_time_left.lock() = samples_left.map(|samples| interval * samples);
     }
 }

@@ -189,11 +189,12 @@ impl LoadMeter {
         }
         let (appends, append_micros, recent_append_micros) = self.append_times();
         let space = self.host.space();
-        let used_percent = space.size.saturating_sub(space.free).saturating_mul(100) / space.size.max(1);
-        let is_nearly_full = self.disk_warning_percent > 0 && used_percent >= self.disk_warning_percent;
         let last_early_eviction = *self.last_early_eviction.lock();
         let topics = self.logs.upgrade().and_then(|logs| logs.volume_space().ok());
         let topics = topics.filter(|topics| topics.size != space.size);
+        let of_topics = topics.map_or(0, |topics| percent_used(topics.free, topics.size));
+        let used_percent = percent_used(space.free, space.size).max(of_topics);
+        let is_nearly_full = self.disk_warning_percent > 0 && used_percent >= self.disk_warning_percent;
         let (scrub_done_bytes, scrub_total_bytes) = self.scrub.bytes();
         MemberLoad {
             received_bytes,
@@ -231,6 +232,10 @@ impl LoadMeter {
             certificate_expiry: self.certificates().iter().map(|(_, expiry)| expiry.seconds()).min(),
         }
     }
+}
+
+fn percent_used(free: u64, size: u64) -> u64 {
+    size.saturating_sub(free).saturating_mul(100) / size.max(1)
 }
 
 /// The resident memory of this process in bytes. `None` if `/proc/self/status` is not available.

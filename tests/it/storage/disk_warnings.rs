@@ -25,11 +25,11 @@ fn warns(node: &Process, text: &str) -> bool {
 #[ignore = "needs user namespaces"]
 fn health_warns_from_a_percentage_of_the_disk() {
     let node = Process::start_by(&on_a_disk(600), &["--disk-warning-percent", "30"]);
-    assert_eq!(node.metric("tessaridb_disk_size_bytes"), 600 << 20);
     assert!(!warns(&node, "% of its disk"));
     let file = ballast(&node);
     grow_to(&file, node.metric("tessaridb_disk_free_bytes") - (400 << 20));
     until("health warns", || warns(&node, "% of its disk"));
+    assert_eq!(node.metric("tessaridb_disk_almost_full"), 1);
     file.set_len(0).expect("a truncation");
     until("the warning ends", || !warns(&node, "% of its disk"));
 }

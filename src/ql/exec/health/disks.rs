@@ -17,11 +17,11 @@ pub(super) fn check_space(name: &str, load: &MemberLoad, mut report: impl FnMut(
         return;
     }
     let advice = "Enlarge the disk, or lower the retention of large topics.";
-    let free = megabytes(load.disk_free);
     if let Some(percent) = load.disk_warning_percent {
-        let what = format!("{name} uses {percent} % of its disk, and has {free} left");
+        let what = format!("{name} uses {percent} % of its disk");
         report(WARNING, what, advice);
     } else if load.disk_free < load.disk_headroom.saturating_mul(LOW_DISK_FACTOR) {
+        let free = megabytes(load.disk_free);
         report(WARNING, format!("{name} has only {free} of free disk space"), advice);
     }
     if let Some(seconds) = load.disk_warning_seconds {
