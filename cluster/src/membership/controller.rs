@@ -20,9 +20,9 @@ const PLACEMENT_INTERVAL: Duration = Duration::from_secs(3);
 /// The state of the controller, for as long as this node leads the catalog.
 pub struct Controller {
     since: Instant,
-    /// The time and the inputs of the last planning of range placement, if it found nothing to change. While the inputs
-    /// stay the same, the controller does not plan again for `PLACEMENT_INTERVAL`.
-    idle: Option<(Instant, PlacementInputs)>,
+    /// The time and the inputs of the last planning of range placement. While the inputs stay the same, the controller
+    /// does not plan again for `PLACEMENT_INTERVAL`.
+    planned: Option<(Instant, PlacementInputs)>,
     disks: DiskHistory,
     next_disk_sample: Instant,
 }
@@ -35,7 +35,7 @@ impl Controller {
     pub fn new() -> Self {
         Self {
             since: Instant::now(),
-            idle: None,
+            planned: None,
             disks: DiskHistory::default(),
             next_disk_sample: Instant::now(),
         }
@@ -66,24 +66,30 @@ impl Controller {
             .collect()
     }
 
-    /// The commands that the controller should propose next. Empty once the catalog needs no change.
-    pub fn commands(&mut self, state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
-        let mut commands = commands(state, seen);
+    /// Returns a job that computes the commands to propose next, unless there is nothing to do. In a large store, the
+    /// job may take most of a second.
+    pub fn plan(
+        &mut self,
+        state: &CatalogState,
+        seen: ClusterView,
+    ) -> Option<impl FnOnce() -> Vec<MemberCommand> + use<>> {
+        let commands = commands(state, &seen);
         if Instant::now() >= self.next_disk_sample {
             self.next_disk_sample = Instant::now() + PLACEMENT_INTERVAL;
-            self.disks.record(state, seen);
+            self.disks.record(state, &seen);
         }
         let led = state.ranges().filter(|row| seen.range(row.id).is_some()).count();
         let live = seen.live.iter().copied().filter(|node| seen.load(*node).is_some());
         let inputs = (state.version(), live.collect(), led);
-        let is_idle = |(at, known): &(Instant, _)| at.elapsed() < PLACEMENT_INTERVAL && *known == inputs;
-        if !self.idle.as_ref().is_some_and(is_idle) {
-            let placement = placement(state, seen, &self.disks);
-            self.idle = placement.is_empty().then(|| (Instant::now(), inputs));
-            // The placement commands come first, because a later command may remove a range that they refer to.
-            commands.splice(0..0, placement);
+        let is_current = |(at, known): &(Instant, _)| at.elapsed() < PLACEMENT_INTERVAL && *known == inputs;
+        if commands.is_empty() && self.planned.as_ref().is_some_and(is_current) {
+            return None;
         }
-        commands
+        self.planned = Some((Instant::now(), inputs));
+        let state = state.clone();
+        let disks = self.disks.clone();
+        // The placement commands come first, because a later command may remove a range that they refer to.
+        Some(move || [placement(&state, &seen, &disks), commands].concat())
     }
 }
 

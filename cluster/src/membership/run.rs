@@ -429,7 +429,7 @@ impl Membership {
                 () = self.next_round(&store, &mut tick, &mut work.cadence), if !is_alone => continue,
                 () = liveness.next() => {}
                 Ok(()) = broken_links.changed() => {}
-                Some(_) = work.proposals.join_next() => {}
+                Some(_) = work.proposals.join_next() => continue,
                 changed = changed.changed() => if changed.is_err() { return },
             }
             work.cadence.note_change();
@@ -540,15 +540,15 @@ impl Membership {
         if let Some(controller) = &mut work.controller {
             inner.adoptions.check_members(store, me, &state, &seen);
             inner.gossip.retain(|node| node == me || state.member(node).is_some());
-            if work.proposals.is_empty() {
-                let commands = controller.commands(&state, &seen);
-                if !commands.is_empty() {
-                    tasks::spawn_in(
-                        &mut work.proposals,
-                        "placement",
-                        propose(store.catalog.clone(), store.host.liveness().clone(), commands),
-                    );
-                }
+            if work.proposals.is_empty()
+                && let Some(plan) = controller.plan(&state, seen)
+            {
+                let catalog = store.catalog.clone();
+                let members = store.host.liveness().clone();
+                tasks::spawn_in(&mut work.proposals, "placement", async move {
+                    let commands = storage::threads::blocking(plan).await.unwrap_or_default();
+                    propose(catalog, members, commands).await;
+                });
             }
         }
     }

@@ -107,7 +107,7 @@ fn shares_by_size(disks: &[DiskSpace], total: f64) -> Vec<f64> {
 ///
 /// Space returns only a while after a replica or a topic is deleted. Meanwhile it looks as if other files had grown,
 /// and the member would give up one range after another. So a rise of other files counts only once it has lasted.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct DiskHistory(BTreeMap<NodeId, VecDeque<DiskSample>>);
 
 #[derive(Clone, Copy)]
