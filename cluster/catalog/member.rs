@@ -3,7 +3,7 @@
 use super::error::CatalogError;
 use super::reassignments::ReassignmentChange;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::{BrokerId, NodeId, RangeId};
 use storage::machine::LogIndex;
 use uuid::Uuid;
@@ -135,10 +135,10 @@ pub struct Member {
     pub phase: MemberPhase,
     /// The addresses that the member's node reports for itself, as opposed to the declared ones.
     pub reported: ReportedAddresses,
-    /// The ranges that the member held when it lost its disk, and should get back. A range leaves this list when the
-    /// lost replica is replaced. Empty before store version 2.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub former_ranges: Vec<RangeId>,
+    /// The ranges that the member held when it lost its disk, and should get back. A range leaves this set when it is
+    /// removed, or goes to another member instead. Empty before store version 2.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub former_ranges: BTreeSet<RangeId>,
 }
 
 impl Member {

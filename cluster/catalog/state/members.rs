@@ -8,7 +8,7 @@ use super::super::member::{
 };
 use super::super::names::check_name;
 use super::{CatalogState, name_taken, unknown};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage::ids::{BrokerId, NodeId, RangeId};
 use uuid::Uuid;
@@ -209,7 +209,7 @@ impl CatalogState {
             leads: None,
             phase,
             reported: ReportedAddresses::default(),
-            former_ranges: Vec::new(),
+            former_ranges: BTreeSet::new(),
         }
     }
 
@@ -333,11 +333,11 @@ impl CatalogState {
         if self.is_splitting(row) && row.voters != voters {
             return Err(CatalogError::InvalidValue(format!("range {range} is being split")));
         }
-        for node in added {
-            let returns = self
-                .member(node)
-                .is_some_and(|member| member.former_ranges.contains(&range));
-            self.forget_former_range(range, |member| !returns || member.node == Some(node));
+        if !added.is_empty() {
+            let is_voter = |member: &Member| member.node.is_some_and(|node| voters.contains(&node));
+            self.forget_former_range(range, |member| {
+                member.phase != MemberPhase::Declared && !is_voter(member)
+            });
         }
         self.change_range(range, |row| {
             if !row.moved && row.founders != voters {
@@ -356,7 +356,7 @@ impl CatalogState {
         for (_, member) in self.members.clone() {
             if member.former_ranges.contains(&range) && is_selected(&member) {
                 let mut member = Arc::unwrap_or_clone(member);
-                member.former_ranges.retain(|former| *former != range);
+                member.former_ranges.remove(&range);
                 self.put_member(member);
             }
         }

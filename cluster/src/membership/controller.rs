@@ -4,7 +4,7 @@ use super::gossip::{ClusterView, Gossip, ReplicaReport};
 use super::placement::{DiskHistory, placement};
 use super::steps::Goal;
 use crate::catalog::{Candidate, CatalogState, MemberCommand, MemberPhase, RangeRow};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
@@ -23,6 +23,8 @@ pub struct Controller {
     /// The time and the inputs of the last planning of range placement. While the inputs stay the same, the controller
     /// does not plan again for `PLACEMENT_INTERVAL`.
     planned: Option<(Instant, PlacementInputs)>,
+    /// Since when each member that has not joined yet has been trying to.
+    joining: BTreeMap<NodeId, Instant>,
     disks: DiskHistory,
     next_disk_sample: Instant,
 }
@@ -36,20 +38,24 @@ impl Controller {
         Self {
             since: Instant::now(),
             planned: None,
+            joining: BTreeMap::new(),
             disks: DiskHistory::default(),
             next_disk_sample: Instant::now(),
         }
     }
 
-    /// The members that have been silent for so long (the setting `replace_after_ms`) that their replicas should be
-    /// rebuilt elsewhere. `started` is when this node began to receive status reports.
+    /// The members that have been silent or joining for so long (the setting `replace_after_ms`) that their replicas
+    /// should be rebuilt elsewhere. `started` is when this node began to receive status reports.
     pub fn absent(
-        &self,
+        &mut self,
         state: &CatalogState,
         gossip: &Gossip,
         seen: &ClusterView,
         started: Instant,
     ) -> BTreeSet<NodeId> {
+        let declared = state.members().filter(|member| member.phase == MemberPhase::Declared);
+        let since = |node: NodeId| (node, self.joining.get(&node).copied().unwrap_or_else(Instant::now));
+        self.joining = declared.filter_map(|member| member.node).map(since).collect();
         let limit = state.reassignments().replace_after_ms.map(Duration::from_millis);
         // Declare no member absent just after this node has started or become the controller. Reports from other
         // members may be missing only because this node itself was down or cut off.
@@ -62,7 +68,9 @@ impl Controller {
         state
             .members()
             .filter_map(|member| member.node)
-            .filter(|node| !present.contains(node))
+            .filter(|node| {
+                !present.contains(node) || self.joining.get(node).is_some_and(|since| since.elapsed() >= limit)
+            })
             .collect()
     }
 

@@ -195,6 +195,8 @@ pub fn check_range(
     members
         .iter_mut()
         .for_each(|(member, replica)| replica.heard &= seen.live.contains(member));
+    // A member that deletes its files is no longer in the leader's report.
+    members.entry(node).or_default().is_full = seen.disk(node) == DiskState::Full;
     let name = |node| state.member_name(node);
     may_give_up(node, loss, &members).map_err(|obstacle| match obstacle {
         Obstacle::Incomplete if matches!(loss, Loss::Files | Loss::DataDir { is_serving: true, .. }) => {

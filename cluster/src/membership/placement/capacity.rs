@@ -57,6 +57,12 @@ impl DiskSpace {
         self.free - bytes as f64 >= self.reserve(reason)
     }
 
+    /// Whether the running copies may go on. They get a little more space than new ones, so that a small change of the
+    /// free space does not cancel and restart them.
+    pub fn may_finish_copies(&self, reason: MoveReason) -> bool {
+        self.free >= 0.8 * self.reserve(reason)
+    }
+
     /// The bytes of replicas beyond which the member gives ranges to others.
     pub fn ceiling(&self) -> u64 {
         (self.size - self.reserve(MoveReason::Balance) - self.other_files) as u64
@@ -151,6 +157,13 @@ impl DiskHistory {
     pub fn record(&mut self, state: &CatalogState, seen: &ClusterView) {
         self.0.retain(|node, _| state.member(*node).is_some());
         for node in state.data_members().filter(|node| seen.live.contains(node)) {
+            // The size of a range without a leader is unknown, so its bytes would count as other files.
+            let mut own = state
+                .ranges()
+                .filter(|row| row.voters.contains(&node) && !row.is_empty());
+            if own.any(|row| seen.range(row.id).is_none()) {
+                continue;
+            }
             let samples = self.0.entry(node).or_default();
             samples.extend(DiskSample::take(state, seen, node));
             samples.drain(..samples.len().saturating_sub(SAMPLES));

@@ -4,6 +4,7 @@ use super::capacity::MoveReason;
 use super::layout::{Layout, Placed, Site};
 use super::replicas::{ReplicaSpread, shared_ranges};
 use crate::catalog::{Candidate, Member, MemberPhase};
+use std::cmp::Reverse;
 use std::sync::Arc;
 use storage::ids::RangeId;
 
@@ -60,16 +61,21 @@ impl Layout<'_> {
 
     /// A copy can take hours, during which the member's other replicas grow. Completing it must not stop their writes.
     fn cancel_copies_that_would_fill_a_disk(&mut self) {
-        for placed in self.ranges.iter_mut().filter(|placed| placed.may_reassign) {
-            placed.voters.retain(|site| {
-                let site = &mut self.sites[*site];
-                let left = self.seen.bytes_left(placed.row.id, site.node);
-                let goes_on = left == 0 || site.disk.is_none_or(|disk| disk.fits(0, MoveReason::Return));
-                if !goes_on {
-                    site.reserve(-(left as f64));
-                }
-                goes_on
-            });
+        let mut copies = Vec::new();
+        for (range, placed) in self.ranges.iter().enumerate().filter(|(_, placed)| placed.may_reassign) {
+            let left = |site: usize| self.seen.bytes_left(placed.row.id, self.sites[site].node);
+            copies.extend(placed.voters.iter().map(|site| (Reverse(left(*site)), range, *site)));
+        }
+        copies.sort_unstable();
+        for (Reverse(left), range, site) in copies {
+            let reason = self.reason(&self.ranges[range], &self.sites[site]);
+            let disk = self.sites[site]
+                .disk
+                .filter(|_| self.seen.load(self.sites[site].node).is_some());
+            if left > 0 && disk.is_some_and(|disk| !disk.may_finish_copies(reason)) {
+                self.ranges[range].voters.retain(|voter| *voter != site);
+                self.sites[site].reserve(-(left as f64));
+            }
         }
     }
 
@@ -83,15 +89,19 @@ impl Layout<'_> {
         })
     }
 
-    /// Leaves a place open for each returning member that had the range.
+    /// Leaves a place open for each returning member that had the range, unless a running replica can fill it.
     fn voters_wanted_now(&self, placed: &Placed, wanted: usize) -> usize {
         let returning = self
             .returning()
             .filter(|member| member.former_ranges.contains(&placed.row.id));
-        wanted
-            .saturating_sub(returning.count())
-            .max(placed.voters.len())
-            .min(wanted)
+        let actual = self
+            .seen
+            .range(placed.row.id)
+            .into_iter()
+            .flat_map(|report| report.voters());
+        let running = actual.filter(|node| self.seen.live.contains(node) && self.site_of(*node).is_some());
+        let present = running.count().max(placed.voters.len());
+        wanted.saturating_sub(returning.count()).max(present).min(wanted)
     }
 
     fn reason(&self, placed: &Placed, site: &Site) -> MoveReason {
@@ -111,7 +121,7 @@ impl Layout<'_> {
             let is_new = !placed.voters.contains(&index);
             let votes = self.seen.replica(id, site.node).is_some_and(|replica| replica.voter);
             let bytes = self.seen.bytes_left(id, site.node);
-            let is_possible = !is_new || votes || site.takes(bytes, self.reason(placed, site));
+            let is_possible = !is_new || votes && site.is_live || site.takes(bytes, self.reason(placed, site));
             (is_possible && site.row.holds_data()).then(|| Candidate {
                 node: site.node,
                 is_last_resort: site.is_absent,

@@ -76,12 +76,9 @@ impl Layout<'_> {
             .collect()
     }
 
-    /// Reassigns replicas to balance the members. A range is not moved unless all its voters are live.
+    /// Reassigns replicas to balance the members.
     pub fn balance_replicas(&mut self) {
-        let is_movable = |range: &usize| {
-            let placed = &self.ranges[*range];
-            placed.may_reassign && placed.voters.iter().all(|site| self.sites[*site].is_live)
-        };
+        let is_movable = |range: &usize| self.ranges[*range].may_reassign;
         let rules = ReplicaMoves {
             layout: self,
             ranges: (0..self.ranges.len()).filter(is_movable).collect(),
@@ -149,7 +146,10 @@ impl MoveRules<4> for ReplicaMoves<'_> {
     fn judge(&self, now: &ReplicaSpread, Shift { range, from, to }: Shift, dimension: usize) -> Option<MoveDrawbacks> {
         let Layout { sites, ranges, .. } = self.layout;
         let magnitude = (ranges[range].usage.bytes / BYTES_SLACK).checked_ilog2();
-        if dimension == RANGES && magnitude.is_some() {
+        let is_live = |site: &usize| sites[*site].is_live;
+        // A silent voter may soon return. Only a disk that is filling up does not wait for it.
+        let may_move = now.members[range].iter().all(is_live) || dimension == CEILING && is_live(&from);
+        if !may_move || dimension == RANGES && magnitude.is_some() {
             return None;
         }
         let staying = Vec::from_iter(now.members[range].iter().copied().filter(|site| *site != from));

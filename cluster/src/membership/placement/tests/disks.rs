@@ -2,6 +2,8 @@
 
 use super::model::{GB, Store};
 use super::*;
+use crate::membership::redundancy::{Loss, check_range};
+use storage::ids::RangeId;
 
 /// Members with disks of 100 GB, which a topic fills to `percent`.
 fn filled(members: u128, percent: u64) -> Store {
@@ -15,6 +17,25 @@ fn filled(members: u128, percent: u64) -> Store {
 
 fn shortfall(store: &Store) -> u64 {
     space_shortfall(&store.state, store.seen()).bytes
+}
+
+/// Reassigns a range of the members 1 to 3 from member 1 to member 4.
+fn move_first_range(store: &mut Store) -> RangeId {
+    let range = store.state.ranges().next().unwrap().id;
+    store.apply(MemberCommand::Place {
+        range,
+        voters: Vec::from_iter(nodes(2..=4)),
+        leader: None,
+    });
+    range
+}
+
+/// The voters of a range after one plan that is based on `seen`.
+fn next_voters(store: &mut Store, seen: &ClusterView, range: RangeId) -> BTreeSet<NodeId> {
+    for command in placement(&store.state, seen, &DiskHistory::default()) {
+        store.apply(command);
+    }
+    store.state.range(range).unwrap().voters.iter().copied().collect()
 }
 
 #[test]
@@ -73,7 +94,6 @@ fn a_replaced_disk_gets_its_ranges_back_if_they_fit_at_all() {
         store.live.insert(node);
         store.settle();
         assert_eq!((store.copied, store.bytes()), (before[3], before));
-        assert!(store.state.members().all(|member| member.former_ranges.is_empty()));
     }
 }
 
@@ -96,16 +116,8 @@ fn a_copy_is_cancelled_before_it_fills_a_disk() {
     let mut store = filled(3, 60);
     store.add([4]).other_files.insert(NodeId(4), 95 * GB);
     let copy_not_begun = store.seen();
-    let range = store.state.ranges().next().unwrap().id;
-    store.apply(MemberCommand::Place {
-        range,
-        voters: Vec::from_iter(nodes(2..=4)),
-        leader: None,
-    });
-    for command in placement(&store.state, &copy_not_begun, &DiskHistory::default()) {
-        store.apply(command);
-    }
-    assert_eq!(store.state.range(range).unwrap().voters, Vec::from_iter(nodes(1..=3)));
+    let range = move_first_range(&mut store);
+    assert_eq!(next_voters(&mut store, &copy_not_begun, range), nodes(1..=3));
 }
 
 #[test]
@@ -142,4 +154,53 @@ fn a_small_volume_for_the_write_ahead_log_does_not_limit_healing() {
         load.topics_disk_free = std::mem::replace(&mut load.disk_free, GB);
     }
     assert_eq!(space_shortfall(&store.state, seen).bytes, 0);
+}
+
+#[test]
+fn a_full_member_may_delete_a_range_that_has_left_it_for_a_new_member() {
+    let mut store = filled(3, 100);
+    let range = move_first_range(store.add([4]));
+    store.other_files.insert(NodeId(1), 100 * GB);
+    assert_eq!(
+        check_range(&store.state, &store.seen(), range, NodeId(1), Loss::Files),
+        Ok(())
+    );
+}
+
+#[test]
+fn the_source_of_a_move_keeps_its_replica_if_the_target_loses_its_disk() {
+    let mut store = filled(3, 60);
+    let copy_not_begun = store.add([4]).seen();
+    let range = move_first_range(&mut store);
+    let node = NodeId(4);
+    let broker = store.state.member(node).unwrap().broker;
+    store.apply(MemberCommand::Unbind { broker, node });
+    assert_eq!(next_voters(&mut store, &copy_not_begun, range), nodes(1..=3));
+}
+
+#[test]
+fn a_new_controller_does_not_return_a_healing_range_to_the_dead_member() {
+    let mut store = filled(3, 60);
+    store.add([4]).set_racks("abcc").live = nodes(2..=4);
+    let copy_not_begun = store.seen();
+    let range = move_first_range(&mut store);
+    assert_eq!(next_voters(&mut store, &copy_not_begun, range), nodes(2..=4));
+}
+
+#[test]
+fn a_dead_partner_does_not_keep_a_member_from_shedding() {
+    let mut store = filled(3, 85);
+    store.add(4..=5).live.remove(&NodeId(3));
+    store.settle();
+    assert!(store.fractions().iter().all(|own| *own <= 0.8));
+}
+
+#[test]
+fn a_range_without_a_leader_does_not_count_as_other_files() {
+    let store = filled(6, 65);
+    let mut reports = store.seen().reports;
+    Arc::make_mut(reports.get_mut(&NodeId(1)).unwrap()).led.clear();
+    let mut history = DiskHistory::default();
+    history.record(&store.state, &ClusterView::new(reports, store.live.clone()));
+    assert!(placement(&store.state, &store.seen(), &history).is_empty());
 }
