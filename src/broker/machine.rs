@@ -14,6 +14,7 @@
 //! checkpoint. A replay skips the batches that such a log already has.
 
 mod append;
+mod fetched;
 mod install;
 mod restore;
 mod space_use;
@@ -127,6 +128,9 @@ pub struct PartitionMachine {
     /// Changes since the last checkpoint.
     unsaved: UnsavedChanges,
     splits: Splits,
+    /// Set while a forced recovery applies entries that a later leader may have replaced. Their terms may contradict
+    /// the leader epochs of fetched batches, which reads verify.
+    is_adopting: bool,
 }
 
 struct Partition {
@@ -203,6 +207,7 @@ impl PartitionMachine {
             to_wake: Vec::new(),
             unsaved: UnsavedChanges::default(),
             splits: Splits::default(),
+            is_adopting: false,
             parts,
             range,
         };

@@ -81,7 +81,7 @@ pub(super) struct Transfer {
     next_id: u64,
     /// How often all sources have failed to deliver a chunk since a log last grew.
     failures: u32,
-    /// The logs that have grown since the progress was last saved.
+    /// The logs that have changed since the progress was last saved.
     unsaved: BTreeMap<PartitionId, Arc<PartitionLog>>,
     unsaved_bytes: usize,
 }
@@ -112,11 +112,17 @@ impl Transfer {
         }
     }
 
+    /// Makes the transfer save the state of `log` before it fetches anything.
+    pub fn save_first(&mut self, log: &Arc<PartitionLog>) {
+        self.unsaved.insert(log.id(), log.clone());
+    }
+
     /// Fetches all missing batches, and makes them durable. Blocks.
     ///
     /// # Errors
     /// `Interrupted` if the fetcher gives up. Any other error means that the files can't be written.
     pub fn run(mut self) -> io::Result<()> {
+        self.save_progress()?;
         loop {
             while self.in_flight.len() < MAX_REQUESTS
                 && let Some(first) = self.waiting.pop_front()

@@ -17,6 +17,15 @@ impl Epochs {
         }
     }
 
+    /// Like [`Self::note`], for a batch anywhere in the log. Does nothing if that would break the order of the list.
+    pub fn insert(&mut self, epoch: i32, offset: Offset) {
+        let at = self.list.partition_point(|(known, _)| *known < epoch);
+        if epoch >= 0 && at == self.list.partition_point(|(_, first)| *first <= offset) {
+            self.list.insert(at, (epoch, offset));
+            self.list.dedup_by_key(|(known, _)| *known);
+        }
+    }
+
     /// Drops the epochs that began before `log_start`, except the epoch that contains `log_start`.
     pub fn trim(&mut self, log_start: Offset) {
         let below = self.list.partition_point(|(_, first)| *first <= log_start);
@@ -94,5 +103,15 @@ mod tests {
         epochs.trim(Offset(50));
         assert_eq!(epochs.list, [(6, Offset(50))]);
         assert_eq!(epochs.end(6, Offset(50)), Some((6, Offset(50))));
+    }
+
+    #[test]
+    fn a_replay_restores_the_epochs_that_fillers_have_hidden() {
+        let mut epochs = Epochs::default();
+        epochs.note(4, Offset(25));
+        for (epoch, offset) in [(-1, 0), (2, 0), (2, 5), (4, 20), (4, 25), (3, 27), (6, 30)] {
+            epochs.insert(epoch, Offset(offset));
+        }
+        assert_eq!(epochs.list, [(2, Offset(0)), (4, Offset(20)), (6, Offset(30))]);
     }
 }

@@ -155,6 +155,14 @@ impl PartitionLog {
         Ok(self.log_end())
     }
 
+    /// Records the leader epoch of the batch at `offset`, which was already copied from another member. If compaction
+    /// had removed the batch there, it has arrived as a filler without an epoch.
+    pub fn note_epoch(&self, epoch: i32, offset: Offset) {
+        let state = &mut *self.state.lock();
+        state.epochs.insert(epoch, offset.max(state.log_start));
+        state.epochs.trim(state.log_start);
+    }
+
     /// Completes the copying of batches for a snapshot: sets the log start and the leader epochs to the snapshot's
     /// values.
     pub fn finish_transfer(self: &Arc<Self>, log_start: Offset, epochs: Vec<(i32, Offset)>) {

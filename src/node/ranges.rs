@@ -66,7 +66,11 @@ fn start_mode(row: &RangeRow, node: NodeId, left: bool) -> Start {
 
 async fn start(host: &RangeHost, broker: &Broker, row: &RangeRow, how: Start) -> anyhow::Result<()> {
     broker.hosting.finish_recovery(host, row.id).await?;
-    let machine = broker.hosting.machine(row.id)?;
+    let mut machine = broker.hosting.machine(row.id)?;
+    if machine.has_unapplied_records() {
+        let host = host.clone();
+        machine = storage::threads::blocking(move || machine.adopt_records_if_alone(&host)).await??;
+    }
     let range = host.start(row.id, Box::new(machine), how).await?;
     broker.hosting.add_range(row.id, range);
     Ok(())

@@ -18,6 +18,8 @@ use tokio_util::sync::CancellationToken;
 /// The pause before a range tries again to purge its entries from a damaged file of the write-ahead log. A retry may be
 /// needed because entries can be purged only once they are applied.
 const DAMAGE_RETRY: Duration = Duration::from_secs(1);
+/// The pause before an urgent checkpoint is requested again.
+const CHECKPOINT_RETRY: Duration = Duration::from_secs(1);
 
 /// The state of this node's replica of a range. The range's state machine and its background tasks share it.
 pub(super) struct ReplicaState {
@@ -283,6 +285,14 @@ async fn checkpoint(raft: &Raft, state: &ReplicaState, wait: Duration) -> Option
     }
 }
 
+/// Takes a checkpoint if anything was applied since the last one. `None` if the range has stopped.
+pub(super) async fn save_changes(raft: &Raft, state: &ReplicaState) -> Option<()> {
+    if *state.unsaved.borrow() == Unsaved::Nothing {
+        return Some(());
+    }
+    checkpoint(raft, state, CHECKPOINT_RETRY).await
+}
+
 /// Purges a range's entries from damaged files of the write-ahead log, even entries that other members still lack.
 /// Returns `None` once the range has stopped.
 pub(super) async fn purge_damaged(
@@ -302,9 +312,7 @@ pub(super) async fn purge_damaged(
         });
         written.await.ok()?;
         if let Some(last) = group.last_up_to_segment(newest) {
-            if *state.unsaved.borrow() != Unsaved::Nothing {
-                checkpoint(&raft, &state, DAMAGE_RETRY).await?;
-            }
+            save_changes(&raft, &state).await?;
             let covered = raft.data_metrics().borrow_watched().snapshot;
             if let Some(upto) = covered.map(|covered| covered.index.min(last)) {
                 raft.trigger().purge_log(upto).await.ok()?;

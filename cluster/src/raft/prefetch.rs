@@ -4,6 +4,7 @@
 //! impossible. So it happens first, while Raft still regards the replica as an ordinary follower that lags. The
 //! records are committed, so they stay valid whether this snapshot, another one or the log follows.
 
+use super::checkpoint::save_changes;
 use super::net::{FetchOptions, FetchPurpose};
 use super::{Range, Types, Vote};
 use bytes::Bytes;
@@ -17,6 +18,11 @@ impl Range {
     /// No member delivers the records, a later term has begun, or the range has stopped.
     pub(super) async fn prefetch(&self, leader: Vote, snapshot: &SnapshotOf<Types, Bytes>) -> io::Result<()> {
         let raft = self.raft();
+        // No checkpoint is possible during the fetch, which a pause or a full disk can prolong without limit. Unsaved
+        // entries would pin the node's write-ahead log for that long.
+        save_changes(raft, self.state())
+            .await
+            .ok_or(io::ErrorKind::Interrupted)?;
         let meta = snapshot.meta.clone();
         let data = snapshot.snapshot.clone();
         let is_voter = meta.last_membership.voter_ids().any(|voter| voter == *raft.node_id());

@@ -212,7 +212,7 @@ impl StateMachine {
         if options.give_up.as_ref().unwrap_or(&state.stop).is_cancelled() {
             return Err(io::ErrorKind::Interrupted.into());
         }
-        let fetch = self.fetcher.of(&meta, options);
+        let fetch = self.fetcher.of(&meta, self.position.last_log_id, options);
         let job = self.with_whole_state(|machine| machine.prefetch(snapshot, fetch));
         state.is_installing.store(true, Ordering::Relaxed);
         let fetched = run(job.flatten()).await;
@@ -418,7 +418,7 @@ impl RaftStateMachine<Types> for StateMachine {
             purpose: FetchPurpose::CatchUp,
             give_up: None,
         };
-        let fetch = self.fetcher.of(meta, options);
+        let fetch = self.fetcher.of(meta, self.position.last_log_id, options);
         if state.stop.is_cancelled() {
             return Err(io::Error::other("the range is stopping"));
         }

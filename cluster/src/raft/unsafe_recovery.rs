@@ -6,7 +6,7 @@
 //! which no lost member can have led. After a restart, the node elects itself and commits its whole log.
 
 use super::host::{HostError, RangeHost};
-use super::state_machine::{decode_marker, quorum};
+use super::state_machine::{decode_marker, encode_marker, quorum};
 use super::store::{decode, durable, encode};
 use super::{Entry, SnapshotMeta, StoredMembership, from_raft, to_raft};
 use openraft::{EntryPayload, Membership};
@@ -137,6 +137,28 @@ impl RangeHost {
         })?;
         durable(|done| group.append(vec![entry], done)).await?;
         Ok(())
+    }
+
+    /// The marker for a checkpoint that replaces the whole log of a stopped range. `None` unless this node is the
+    /// range's only member, whose entries are all certain to commit. Blocks on file I/O.
+    ///
+    /// The marker lies one entry beyond the log. Raft then discards the log when it starts, as after a snapshot. So
+    /// every later replica begins with a snapshot, and the checkpoint may have changes that no entry describes.
+    ///
+    /// # Errors
+    /// The log or `marker`, which belongs to the last checkpoint, can't be read.
+    pub fn marker_beyond_log(&self, range: RangeId, marker: Option<&[u8]>) -> Result<Option<Vec<u8>>, HostError> {
+        let group = self.group(range);
+        let me = self.inner.node;
+        if group.state().vote.is_none_or(|vote| vote.node != me) {
+            return Ok(None);
+        }
+        let mut position = newest(&group, marker)?;
+        if let Some(last) = &mut position.last_log_id {
+            last.index += 1;
+        }
+        let is_alone = position.last_membership.nodes().map(|(node, _)| *node).eq([me]);
+        Ok(is_alone.then(|| encode_marker(&position)))
     }
 
     /// Raises the terms of all ranges beyond any that the store may have used since this data directory was copied.

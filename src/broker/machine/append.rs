@@ -128,9 +128,20 @@ impl PartitionMachine {
         }
         self.unsaved.partitions.entry(id).or_default().has_producers |= batch.claim.is_some();
         // Append the batch unless the log already has it, as it may if it was copied from another member.
-        if partition.end > log_end {
-            let stamped = batch.stamp(base_offset, context.leader_epoch, append_ms, &mut context.heads);
+        if base_offset >= log_end {
+            let mut epoch = context.leader_epoch;
+            if self.is_adopting {
+                epoch = epoch.max(partition.log.latest_epoch().unwrap_or(epoch));
+            }
+            let stamped = batch.stamp(base_offset, epoch, append_ms, &mut context.heads);
             partition.log.append(stamped);
+        } else {
+            if !self.is_adopting {
+                partition.log.note_epoch(context.leader_epoch, base_offset);
+            }
+            // A forced recovery also applies entries that a later leader had replaced. Such a batch was never
+            // acknowledged, and may reach beyond the copied records.
+            StampedBatch::fillers(log_end..partition.end, append_ms).for_each(|filler| partition.log.append(filler));
         }
         let is_silent = planted::has(Bug::SilentAppend) && rand::random_ratio(1, 4);
         if self.to_wake.last() != Some(&id) && !is_silent {

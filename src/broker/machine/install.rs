@@ -36,6 +36,14 @@ impl PartitionMachine {
         for (id, (wanted, _)) in state.partitions {
             let create = || Partition::create(id, &self.parts.logs, &self.view);
             let partition = self.partitions.entry(id).or_insert_with(create);
+            // Free the space of expired records first. Also save what a transfer that gave up has left unsaved: it
+            // could not write any more, because its range might have stopped.
+            let (log_start, log_end) = partition.log.bounds();
+            if log_start < wanted.log_start.min(log_end) || partition.end < log_end {
+                partition.log.trim(wanted.log_start);
+                partition.was_ahead = true;
+                transfer.save_first(&partition.log);
+            }
             partition.was_ahead |= partition.end < wanted.log_end;
             transfer.add(&partition.log, wanted.log_end);
         }

@@ -59,6 +59,7 @@ impl PartitionMachine {
                     .log
                     .append(batch.stamp(header.base_offset, header.leader_epoch, append_ms, &mut heads));
             } else {
+                partition.log.note_epoch(header.leader_epoch, header.base_offset);
                 // A log copied from another member may end with a filler that covers only part of this batch's offsets.
                 // The batch can't be appended then, so cover its remaining offsets with fillers too.
                 StampedBatch::fillers(missing, append_ms).for_each(|filler| partition.log.append(filler));

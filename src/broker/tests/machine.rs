@@ -3,6 +3,7 @@
 mod appends;
 mod checkpoints;
 mod deletion;
+mod forced_recovery;
 mod lost_times;
 mod replay;
 mod splits;

@@ -68,7 +68,8 @@ fn read_chunks(bulk: &dyn BulkSource, request: &proto::FetchRequest) -> std::io:
     Ok(proto::FetchResponse {
         data,
         more_data,
-        applied_bytes: 0,
+        // The count begins at 1, because 0 identifies a member of 0.1.0.
+        applied_bytes: 1,
     })
 }
 
@@ -296,7 +297,7 @@ impl RaftRpc for Service {
         }
         let mut response = read?;
         if let Some(range) = self.host.range(RangeId(range)) {
-            response.applied_bytes = range.state().applied_bytes.load(Relaxed);
+            response.applied_bytes += range.state().applied_bytes.load(Relaxed);
         }
         Ok(Response::new(response))
     }

@@ -5,13 +5,18 @@
 
 use super::source_stats::{MAX_FETCH_BYTES, MIN_FETCH_BYTES};
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::ids::NodeId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 
 /// The most bytes that a node has requested and not yet passed to its ranges.
 const MAX_IN_FLIGHT_BYTES: usize = 4 * MAX_FETCH_BYTES as usize;
+/// The most debt of new replicas, in bytes. Entries arrive even if the rate does not allow them, and must not stall
+/// later reassignments.
+const MAX_DEBT: f64 = 64e6;
 /// The most unused credit, in bytes. It bounds the burst after a period in which the link was the bottleneck.
 const MAX_CREDIT: f64 = 64e6;
 /// Unused credit expires once none was added for this long, so that a later reassignment does not inherit it.
@@ -35,6 +40,25 @@ pub(in crate::raft) enum FetchPurpose {
 pub(in crate::raft) struct FetchThrottle {
     fetches: Mutex<Fetches>,
     memory: Arc<Semaphore>,
+    /// The share of `memory` for each member with requests. It is half, so that a hung member can't block all fetches.
+    shares: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
+}
+
+/// The memory that is reserved for one request.
+pub(in crate::raft) struct FetchPermit {
+    _share: OwnedSemaphorePermit,
+    memory: OwnedSemaphorePermit,
+}
+
+impl FetchPermit {
+    pub fn bytes(&self) -> usize {
+        self.memory.num_permits()
+    }
+}
+
+async fn acquire(semaphore: Arc<Semaphore>, bytes: u32) -> OwnedSemaphorePermit {
+    let permit = semaphore.acquire_many_owned(bytes).await;
+    permit.expect("the semaphore is never closed")
 }
 
 struct Fetches {
@@ -68,8 +92,8 @@ impl Fetches {
 
     fn charge(&mut self, bytes: f64, purpose: FetchPurpose) {
         self.debt += bytes;
-        if purpose == FetchPurpose::Reassignment {
-            self.reassignment_debt += bytes;
+        if purpose == FetchPurpose::Reassignment && self.reassignment_rate != Some(0) {
+            self.reassignment_debt = MAX_DEBT.min(self.reassignment_debt + bytes);
         }
     }
 
@@ -115,6 +139,7 @@ impl FetchThrottle {
                 updated: Instant::now(),
             }),
             memory: Arc::new(Semaphore::new(MAX_IN_FLIGHT_BYTES)),
+            shares: Mutex::default(),
         }
     }
 
@@ -124,17 +149,26 @@ impl FetchThrottle {
 
     /// Waits until a request may be sent. The result has a permit for each byte that the request may ask for. These
     /// bytes are charged at once, so that concurrent requests can't exceed the rate together.
-    pub async fn admit(&self, wanted: u32, purpose: FetchPurpose) -> OwnedSemaphorePermit {
+    pub async fn admit(&self, source: NodeId, wanted: u32, purpose: FetchPurpose) -> FetchPermit {
         loop {
             let admitted = self.fetches.lock().update().try_admit(wanted, purpose);
             match admitted {
                 Ok(bytes) => {
-                    let memory = self.memory.clone().acquire_many_owned(bytes).await;
-                    return memory.expect("the semaphore is never closed");
+                    return FetchPermit {
+                        _share: acquire(self.share_of(source), bytes).await,
+                        memory: acquire(self.memory.clone(), bytes).await,
+                    };
                 }
                 Err(delay) => sleep(delay).await,
             }
         }
+    }
+
+    fn share_of(&self, source: NodeId) -> Arc<Semaphore> {
+        let mut shares = self.shares.lock();
+        shares.retain(|_, share| Arc::strong_count(share) > 1);
+        let create = || Arc::new(Semaphore::new(MAX_IN_FLIGHT_BYTES / 2));
+        shares.entry(source).or_insert_with(create).clone()
     }
 
     /// Corrects the charge for a request to the bytes that have arrived.
@@ -179,7 +213,7 @@ mod tests {
         let mut total = 0;
         while start.elapsed().as_secs() < 100 {
             let before = Instant::now();
-            let bytes = throttle.admit(MAX_FETCH_BYTES, purpose).await.num_permits();
+            let bytes = throttle.admit(NodeId(1), MAX_FETCH_BYTES, purpose).await.bytes();
             sleep(Duration::from_millis(5)).await;
             throttle.settle(bytes, bytes, purpose);
             throttle.credit((before.elapsed().as_secs_f64() * write_rate) as u64);
@@ -207,7 +241,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_pause_stops_only_new_replicas() {
         let throttle = FetchThrottle::new(None);
-        let admits = |purpose| throttle.admit(1, purpose).now_or_never().is_some();
+        let admits = |purpose| throttle.admit(NodeId(1), 1, purpose).now_or_never().is_some();
         throttle.set_reassignment_rate(Some(0));
         throttle.credit(1_000_000);
         assert!(admits(CatchUp) && !admits(Reassignment));
@@ -218,11 +252,29 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_bytes_in_flight_are_bounded() {
         let throttle = FetchThrottle::new(None);
-        let requests = (0..9).filter_map(|_| throttle.admit(u32::MAX, CatchUp).now_or_never());
+        let requests = (0..9).filter_map(|node| throttle.admit(NodeId(node), u32::MAX, CatchUp).now_or_never());
         let permits: Vec<_> = requests.collect();
         assert_eq!(
-            permits.iter().map(OwnedSemaphorePermit::num_permits).sum::<usize>(),
+            permits.iter().map(FetchPermit::bytes).sum::<usize>(),
             MAX_IN_FLIGHT_BYTES
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_hung_source_leaves_memory_for_the_others() {
+        let throttle = FetchThrottle::new(None);
+        let admit = |node| throttle.admit(NodeId(node), u32::MAX, CatchUp).now_or_never();
+        let _hung = [1; 9].map(admit);
+        assert!(admit(2).is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn entries_leave_a_bounded_debt_and_none_during_a_pause() {
+        for (rate, debt) in [(0, 0.0), (1000, MAX_DEBT)] {
+            let throttle = FetchThrottle::new(None);
+            throttle.set_reassignment_rate(Some(rate));
+            throttle.settle(0, 1 << 30, Reassignment);
+            assert!(throttle.fetches.lock().reassignment_debt <= debt);
+        }
     }
 }

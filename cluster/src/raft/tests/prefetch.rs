@@ -55,3 +55,16 @@ async fn the_leader_keeps_the_entries_after_a_snapshot_in_flight() {
     cluster.agree().await;
     assert_eq!(saved.lock().installed, 1);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_prefetch_begins_with_a_checkpoint() {
+    let mut cluster = RaftCluster::new(1, HostConfig::default(), None).await;
+    cluster.start(1, Start::Bootstrap).await;
+    cluster.write(1, 10).await;
+    let range = cluster.range(1);
+    let snapshot = range.raft().get_snapshot().await.unwrap().unwrap();
+    let vote = range.raft().metrics().borrow_watched().vote;
+    range.prefetch(vote, &snapshot).await.unwrap();
+    let saved = range.raft().data_metrics().borrow_watched().snapshot;
+    assert_eq!(saved, snapshot.meta.last_log_id);
+}

@@ -3,6 +3,7 @@
 use super::*;
 use crate::snapshot::BatchSource;
 use parking_lot::Mutex;
+use partition_log::Offset;
 use std::io;
 use storage::machine::{BulkFetcher, BulkSource};
 
@@ -112,4 +113,21 @@ fn a_transfer_gives_up_only_if_no_source_has_some_partition() {
     prefetch(&mut leader, LocalFetcher::new(&[&even, &odd])).unwrap();
     let error = prefetch(&mut leader, LocalFetcher::new(&[&even])).unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::Interrupted);
+}
+
+#[test]
+fn a_transfer_first_deletes_expired_records_and_saves_earlier_progress() {
+    let expired = partition(1, 0);
+    let fetched = partition(1, 1);
+    let mut leader = with_partitions(0..3);
+    leader.run(&RangeCommand::TrimLogStart(vec![(expired, Offset(1))]));
+    let mut replica = with_partitions(0..1);
+    let chunk = leader.logs.partition(fetched).read_chunk(Offset(0), Offset(1), 700);
+    let appended = replica.logs.partition(fetched).append_chunk(chunk.unwrap(), Offset(1));
+    appended.unwrap();
+    let snapshot = leader.machine.snapshot().unwrap();
+    replica.machine.prefetch(snapshot, LocalFetcher::new(&[])).unwrap()().unwrap_err();
+    let replica = replica.crash();
+    assert_eq!(replica.logs.partition(expired).log_start(), Offset(1));
+    assert_eq!(replica.content(fetched), leader.content(fetched));
 }
