@@ -335,18 +335,6 @@ impl Cluster {
         });
     }
 
-    /// Waits until the catalog names a preferred leader for each range of a new store, after [`Self::define_topic`].
-    /// Until then, any leader counts as preferred, although it may soon have to hand over.
-    pub fn until_placed(&self) {
-        // A store begins with two ranges for each member.
-        for range in 1..=2 * self.nodes.len() {
-            let proposal = format!("Place {{ range: RangeId({range}),");
-            crate::wait::until("the range is placed", || self.logs().contains(&proposal));
-        }
-        // This command is applied after those proposals.
-        self.anywhere(&[0], "USE NAMESPACE shop; DEFINE DATABASE IF NOT EXISTS placed");
-    }
-
     /// A script that describes `shop.orders.<name>`.
     pub fn topic(&self, name: &str) -> String {
         format!("USE NAMESPACE shop DATABASE orders; INFO FOR TOPIC {name}")

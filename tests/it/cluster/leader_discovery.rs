@@ -68,7 +68,6 @@ fn the_first_response_after_a_kill_names_the_new_leaders_and_lists_the_old_one()
 #[ignore = "slow"]
 fn a_restarted_member_is_neither_listed_nor_given_leaderships_before_its_port_is_open() {
     let mut cluster = form();
-    cluster.until_placed();
     elect_preferred_leaders(&cluster.nodes[0]);
     assert!(cluster.nodes[2].terminate().success());
     let mut wire = Wire::connect(cluster.nodes[0].kafka);
@@ -103,7 +102,6 @@ fn a_restarted_member_is_neither_listed_nor_given_leaderships_before_its_port_is
 #[ignore = "slow"]
 fn a_stopping_member_redirects_its_clients_before_it_closes_their_connections() {
     let mut cluster = form();
-    cluster.until_placed();
     elect_preferred_leaders(&cluster.nodes[0]);
     let leader = cluster.leading_members("t")[0];
     let leader = &mut cluster.nodes[leader];

@@ -30,7 +30,6 @@ fn form(arguments: &[&str]) -> Cluster {
     cluster.define_topic("late", 4);
     cluster.define_topic("other", 1);
     cluster.until_whole();
-    cluster.until_placed();
     elect_preferred_leaders(&cluster.nodes[0]);
     for node in &cluster.nodes {
         client::append(node, 0);

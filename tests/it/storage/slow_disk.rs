@@ -50,7 +50,6 @@ impl SlowDisks {
 
     /// Waits until each member leads its share, so that no further election is due.
     fn until_balanced(&self) {
-        self.cluster.until_placed();
         until("each member leads", || {
             elect_preferred_leaders(&self.cluster.nodes[0]);
             let leaders = self.cluster.leading_members("kept");
