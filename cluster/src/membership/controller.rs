@@ -15,7 +15,7 @@ use tokio::time::Instant;
 const MAX_CATALOG_VOTERS: usize = 5;
 /// The interval at which the controller recomputes the placement of ranges when neither the catalog nor the live
 /// members have changed. This picks up changes in the sizes of the ranges.
-const PLACEMENT_INTERVAL: Duration = Duration::from_secs(3);
+pub(super) const PLACEMENT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The state of the controller, for as long as this node leads the catalog.
 pub struct Controller {
@@ -25,8 +25,6 @@ pub struct Controller {
     planned: Option<(Instant, PlacementInputs)>,
     /// Since when each member that has not joined yet has been trying to.
     joining: BTreeMap<NodeId, Instant>,
-    disks: DiskHistory,
-    next_disk_sample: Instant,
 }
 
 /// The values whose change makes the controller recompute the placement at once: the catalog's version, the live
@@ -39,8 +37,6 @@ impl Controller {
             since: Instant::now(),
             planned: None,
             joining: BTreeMap::new(),
-            disks: DiskHistory::default(),
-            next_disk_sample: Instant::now(),
         }
     }
 
@@ -80,12 +76,9 @@ impl Controller {
         &mut self,
         state: &CatalogState,
         seen: ClusterView,
+        disks: &DiskHistory,
     ) -> Option<impl FnOnce() -> Vec<MemberCommand> + use<>> {
         let commands = commands(state, &seen);
-        if Instant::now() >= self.next_disk_sample {
-            self.next_disk_sample = Instant::now() + PLACEMENT_INTERVAL;
-            self.disks.record(state, &seen);
-        }
         let led = state.ranges().filter(|row| seen.range(row.id).is_some()).count();
         let live = seen.live.iter().copied().filter(|node| seen.load(*node).is_some());
         let inputs = (state.version(), live.collect(), led);
@@ -95,7 +88,7 @@ impl Controller {
         }
         self.planned = Some((Instant::now(), inputs));
         let state = state.clone();
-        let disks = self.disks.clone();
+        let disks = disks.clone();
         // The placement commands come first, because a later command may remove a range that they refer to.
         Some(move || [placement(&state, &seen, &disks), commands].concat())
     }

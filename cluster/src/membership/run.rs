@@ -6,7 +6,7 @@ use super::changes::Changes;
 use super::commits::{CommitHistory, EarlierCommits};
 use super::congestion::{self, SlowCommits};
 use super::connectivity::{are_connected, is_isolated};
-use super::controller::{Controller, range_goal, system_goal};
+use super::controller::{Controller, PLACEMENT_INTERVAL, range_goal, system_goal};
 use super::disks;
 use super::gossip::{ClusterView, Gossip, REPORT_INTERVAL, RangeReport, StatusReport};
 use super::hold_down::HoldDowns;
@@ -14,7 +14,7 @@ use super::identity::Identity;
 use super::in_sync::{NotInSync, SyncWatch};
 use super::listen::listen;
 use super::overview::{Overview, overview};
-use super::placement::{SpaceShortfall, space_shortfall};
+use super::placement::{DiskHistory, SpaceShortfall, space_shortfall};
 use super::progress::ProgressWatch;
 use super::proposals::propose;
 use super::redundancy::{self, Loss, Replica};
@@ -392,6 +392,8 @@ impl Membership {
             changes: Changes::default(),
             hold_downs: HoldDowns::default(),
             slow_commits: SlowCommits::default(),
+            disks: DiskHistory::default(),
+            next_disk_sample: started,
             controller: None,
             proposals: JoinSet::new(),
         };
@@ -451,6 +453,10 @@ impl Membership {
         store.host.set_reassignment_rate(state.reassignments().rate());
         store.host.wal().write_commit_indexes();
         let mut seen = inner.gossip.seen();
+        if Instant::now() >= work.next_disk_sample {
+            work.next_disk_sample = Instant::now() + PLACEMENT_INTERVAL;
+            work.disks.record(&state, &seen);
+        }
         if led.contains_key(&SYSTEM_RANGE) {
             let controller = work.controller.get_or_insert_with(Controller::new);
             seen.absent = controller.absent(&state, &inner.gossip, &seen, work.started);
@@ -541,7 +547,7 @@ impl Membership {
             inner.adoptions.check_members(store, me, &state, &seen);
             inner.gossip.retain(|node| node == me || state.member(node).is_some());
             if work.proposals.is_empty()
-                && let Some(plan) = controller.plan(&state, seen)
+                && let Some(plan) = controller.plan(&state, seen, &work.disks)
             {
                 let catalog = store.catalog.clone();
                 let members = store.host.liveness().clone();
@@ -563,6 +569,9 @@ struct LoopState {
     changes: Changes,
     hold_downs: HoldDowns,
     slow_commits: SlowCommits,
+    /// Every member keeps this history, because the catalog's leader often changes just when disks fill or are freed.
+    disks: DiskHistory,
+    next_disk_sample: Instant,
     /// Set while this node leads the catalog.
     controller: Option<Controller>,
     proposals: JoinSet<()>,

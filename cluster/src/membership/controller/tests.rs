@@ -137,7 +137,9 @@ impl Cluster {
     /// Runs one round of all controllers. Returns whether anything changed.
     fn round(&mut self) -> bool {
         let seen = self.seen();
-        let commands = Controller::new().plan(&self.state, seen.clone()).unwrap()();
+        let commands = Controller::new()
+            .plan(&self.state, seen.clone(), &DiskHistory::default())
+            .unwrap()();
         let mut changed = !commands.is_empty();
         for command in commands {
             self.apply(CatalogCommand::Member(command));

@@ -109,7 +109,7 @@ fn shares_by_size(disks: &[DiskSpace], total: f64) -> Vec<f64> {
     shares
 }
 
-/// What the controller remembers of each member's disk.
+/// Recent samples of each member's disk.
 ///
 /// Space returns only a while after a replica or a topic is deleted. Meanwhile it looks as if other files had grown,
 /// and the member would give up one range after another. So a rise of other files counts only once it has lasted.
