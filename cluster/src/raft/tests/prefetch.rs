@@ -2,6 +2,7 @@
 
 use super::cluster::{RANGE, RaftCluster, config, until};
 use super::replicated::with_third_behind_the_log;
+use crate::liveness::Evidence;
 use crate::raft::{HostConfig, Start};
 use openraft::async_runtime::watch::WatchReceiver;
 use storage::ids::NodeId;
@@ -17,6 +18,12 @@ async fn a_member_that_cannot_fetch_a_snapshot_gives_up_and_votes() {
     let (sender, _) = cluster.led().await;
     let other = 3 - sender;
     cluster.kill(sender).await;
+    for survivor in [other, 3] {
+        cluster
+            .host(survivor)
+            .liveness()
+            .observe(NodeId(sender), Evidence::ProcessEnded);
+    }
     until("member 3 elects a leader", || {
         cluster.host(other).progress(RANGE).is_some()
     })
