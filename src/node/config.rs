@@ -355,7 +355,7 @@ pub struct Storage {
     pub scrub_pause_seconds: u64,
 
     /// Replication throttle: maximum bytes per second that a member fetches to catch up. 0: no limit. If clients write
-    /// faster than this, the member never catches up.
+    /// faster than this, the member never catches up. Writes wait for it if another replica fails meanwhile.
     #[arg(
         long,
         value_name = "BYTES",
