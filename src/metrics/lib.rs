@@ -526,7 +526,7 @@ mod tests {
             );
             count += 1;
         }
-        assert_eq!(count, 95);
+        assert_eq!(count, 99);
     }
 
     #[test]
