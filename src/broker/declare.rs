@@ -16,6 +16,7 @@ use cluster::catalog::{Catalog, CatalogCommand, CatalogFailure, CatalogReply};
 use cluster::forward::Forward;
 use cluster::routes::Routes;
 use futures::future::join_all;
+use parking_lot::Mutex;
 use proto::{peer_request::Request, peer_response::Part};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -66,6 +67,8 @@ pub struct Declarations {
     forward: Forward,
     live: LiveMembers,
     range_wait: Duration,
+    /// Set while this node is starting: the last declaration that it has promised to apply before it serves clients.
+    promised: Mutex<Option<LogIndex>>,
 }
 
 impl Declarations {
@@ -77,6 +80,7 @@ impl Declarations {
             forward: parts.forward.clone(),
             live: parts.live_members.clone(),
             range_wait: parts.config.range_wait,
+            promised: Mutex::default(),
         }
     }
 
@@ -166,9 +170,31 @@ impl Declarations {
         }
     }
 
+    /// Makes this node confirm other members' declarations at once, so that they don't wait for its start. It must not
+    /// serve clients before [`Self::finish_start`] has returned.
+    pub fn begin_start(&self) {
+        *self.promised.lock() = Some(LogIndex::default());
+    }
+
+    /// Waits until this node has applied the declarations that it has confirmed since [`Self::begin_start`]. They are
+    /// committed, so any leader of the catalog ends the wait.
+    pub async fn finish_start(&self) {
+        let promised = self.promised.lock().take();
+        self.catalog.wait_applied(promised.unwrap_or_default()).await;
+    }
+
+    /// Responds to another member's [`Self::wait_for_members`].
+    pub(super) async fn confirm(&self, declared: DeclarationTarget) -> bool {
+        if let Some(promised) = &mut *self.promised.lock() {
+            *promised = declared.index.max(*promised);
+            return true;
+        }
+        self.wait_until_applied(declared).await
+    }
+
     /// Waits until this node has applied the declaration, and knows a leader for each partition of the declared topics.
     /// Returns `false` if that takes too long.
-    pub(super) async fn wait_until_applied(&self, declared: DeclarationTarget) -> bool {
+    async fn wait_until_applied(&self, declared: DeclarationTarget) -> bool {
         let DeclarationTarget { index, topics } = declared;
         let limit = self.forward.timing().synced_response();
         if timeout(limit, self.catalog.wait_applied(index)).await.is_err() {

@@ -152,6 +152,7 @@ impl LocalStore {
             clock: clock.clone(),
             config: settings.broker.clone(),
         });
+        broker.declarations.begin_start();
         let backup = Backup::new(broker.clone(), settings.bucket.clone());
         let mut links = peering.map(|peering| peering.serve(&host, &broker)).transpose()?;
         let broker_id = while_writing(&host, join(&catalog, &system, id, adopted.is_some(), reason)).await?;
@@ -217,8 +218,13 @@ impl LocalStore {
     /// The node was dropped from its store, or no longer writes.
     pub async fn catch_up(&self, reason: &NotReadyReason) -> anyhow::Result<()> {
         let Some(links) = &self.links else { return Ok(()) };
+        let current = async {
+            catch_up(self.broker.catalog(), self.id, reason).await?;
+            self.broker.declarations.finish_start().await;
+            Ok(())
+        };
         tokio::select! {
-            caught_up = while_writing(&self.host, catch_up(self.broker.catalog(), self.id, reason)) => caught_up,
+            caught_up = while_writing(&self.host, current) => caught_up,
             // If this node was dropped from its store, the catalog's leader never responds. So stop waiting when the
             // other members report the drop.
             () = links.dropped() => Err(dropped(self.id)),

@@ -123,11 +123,7 @@ impl MemberServer {
             Request::Declaration(declared) => {
                 let topics = declared.topics.into_iter().map(TopicId).collect();
                 let index = LogIndex(declared.index);
-                Part::Known(
-                    self.declarations
-                        .wait_until_applied(DeclarationTarget { index, topics })
-                        .await,
-                )
+                Part::Known(self.declarations.confirm(DeclarationTarget { index, topics }).await)
             }
             Request::Compaction(query) => {
                 let ends = from_columns(query.topics, query.indexes)

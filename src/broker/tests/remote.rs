@@ -3,9 +3,11 @@
 use super::member::until;
 use super::replicated::ReplicatedCluster;
 use super::store::{batch_of, content, partitions, to};
+use crate::declare::DeclarationTarget;
 use crate::{AppendError, Broker, CommittedOffset, ReaderChange};
 use cluster::catalog::{CatalogCommand, CatalogReply, ScopeKey, Topic};
 use cluster::raft::ProposeError;
+use futures::FutureExt;
 use futures::future::join_all;
 use partition_log::Offset;
 use record::{BatchBuilder, BatchHeader};
@@ -13,6 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::PartitionId;
+use storage::machine::LogIndex;
 use tokio_util::sync::CancellationToken;
 
 /// An idempotent producer like a Kafka client, with five batches in flight. Batches that may not have been stored are
@@ -281,4 +284,18 @@ async fn committed_offsets_are_changed_from_any_member_and_by_a_coordinator_in_i
         one.committed_offsets.of_reader(scope, "r").await.unwrap()[0].1.offset,
         6
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_starting_member_confirms_a_declaration_at_once_and_applies_it_before_it_serves() {
+    let many = ReplicatedCluster::new().await;
+    let declarations = &many.member(2).broker.declarations;
+    declarations.begin_start();
+    let not_received = DeclarationTarget {
+        index: LogIndex(u64::MAX),
+        topics: Vec::new(),
+    };
+    assert_eq!(declarations.confirm(not_received.clone()).now_or_never(), Some(true));
+    assert_eq!(declarations.finish_start().now_or_never(), None);
+    assert_eq!(declarations.confirm(not_received).now_or_never(), None);
 }
