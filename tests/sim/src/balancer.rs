@@ -1,6 +1,6 @@
 //! A load balancer with the health checks of the shipped `haproxy.cfg`.
 
-use crate::endpoints::{Endpoints, Life};
+use crate::endpoints::Endpoints;
 use crate::net::{Socket, Sockets};
 use crate::node::id_of;
 use parking_lot::Mutex;
@@ -80,10 +80,7 @@ impl Balancer {
         if self.sockets.is_silent(id_of(node)) {
             return std::future::pending().await;
         }
-        self.endpoints
-            .ask(node, |life: Life| async move { life.node().is_ready() })
-            .await
-            .ok()
+        self.endpoints.is_ready(node).await.ok()
     }
 }
 

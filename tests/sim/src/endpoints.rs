@@ -1,7 +1,7 @@
 //! How operators and the workers of queues reach nodes: they call the modules below the ports.
 
 use crate::history::History;
-use crate::node::Node;
+use crate::node::{Node, ProcessPhase};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -97,10 +97,26 @@ impl Endpoints {
         F: Future<Output = T> + Send + 'static,
         T: Send + 'static,
     {
+        // The process of a dropped member ends, so no client waits for it.
+        self.ask_if(node, |open| open.stop_reason.get().is_none(), work).await
+    }
+
+    /// Requests `/ready`, to which a stopping node responds for as long as its ports are open.
+    pub async fn is_ready(&self, node: usize) -> Result<bool, Gone> {
+        let listens = |open: &Node| open.stop_reason.get().is_none() || open.phase() == ProcessPhase::HandingOver;
+        self.ask_if(node, listens, |life: Life| async move { life.node().is_ready() })
+            .await
+    }
+
+    async fn ask_if<T, F, W>(&self, node: usize, listens: fn(&Node) -> bool, work: W) -> Result<T, Gone>
+    where
+        W: FnOnce(Life) -> F + Send + 'static,
+        F: Future<Output = T> + Send + 'static,
+        T: Send + 'static,
+    {
         self.pause(3).await;
         let life = self.lives.lock()[node].clone();
-        // The process of a dropped member ends, so no client waits for it.
-        let serves = |life: &Life| life.node.get().is_some_and(|node| node.stop_reason.get().is_none());
+        let serves = |life: &Life| life.node.get().is_some_and(listens);
         let life = life.filter(serves).ok_or(Gone::Closed)?;
         let runtime = life.runtime.clone();
         let response = runtime.spawn(async move { work(life).await });

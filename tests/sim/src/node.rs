@@ -64,6 +64,10 @@ pub struct Node {
 pub enum ProcessPhase {
     Starting,
     Serving,
+    /// It transfers its leaderships. Its ports are open, and `/ready` responds with an error.
+    HandingOver,
+    /// Its ports accept no connections, and the last requests finish.
+    Draining,
     /// Its ports are closed, and it closes its files.
     Closing,
     Exited,
@@ -196,9 +200,12 @@ impl Beginning {
                 std::future::pending::<()>().await;
             }
             serving.send_replace(false);
-            store
-                .stop_serving(Some(StopReason::Signal), ports, || groups.close())
-                .await;
+            phase.send_replace(ProcessPhase::HandingOver);
+            let end_waits = || {
+                phase.send_replace(ProcessPhase::Draining);
+                groups.close();
+            };
+            store.stop_serving(Some(StopReason::Signal), ports, end_waits).await;
             dead_letters.abort();
             phase.send_replace(ProcessPhase::Closing);
             // The store closes its peer port first, but a simulated port belongs to the network.
