@@ -1,6 +1,6 @@
 //! Stores that are formed, changed and recovered with TessariQL.
 
-use crate::support::requests::{batch, create, produce};
+use crate::support::requests::{batch, create, elect_preferred_leaders, produce};
 use harness::cluster::{Cluster, led, metadata, node_id, stored_partitions};
 use harness::process::Process;
 use harness::wait::{TIMEOUT, until};
@@ -386,6 +386,8 @@ fn a_member_with_a_first_owner_never_serves_a_store_without_users() {
         "DEFINE NAMESPACE IF NOT EXISTS shop; USE NAMESPACE shop; DEFINE DATABASE IF NOT EXISTS orders; \
          DEFINE TOPIC IF NOT EXISTS shop.orders.t PARTITIONS 4",
     );
+    // The store itself gives no leadership to a member with closed ports.
+    elect_preferred_leaders(&cluster.nodes[0]);
     cluster.wait_for("the member leads", &[0], &cluster.topic("t"), |reported| {
         Cluster::leaders(reported).contains(&node_id(1))
     });
