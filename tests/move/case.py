@@ -15,8 +15,8 @@ atexit.register(SHARED.close)
 
 
 @cache
-def shared_kafka(brokers):
-    return Kafka(SHARED, brokers=brokers)
+def shared_kafka(brokers, version):
+    return Kafka(SHARED, brokers=brokers, version=version)
 
 
 @cache
@@ -51,10 +51,11 @@ def move_command(stack, step, source, store, **keys):
 
 class MoveCase(unittest.TestCase):
     brokers = 1
+    version = "4"
     store_options = {}
 
     def setUp(self):
-        self.kafka = shared_kafka(self.brokers)
+        self.kafka = shared_kafka(self.brokers, self.version)
         self.addCleanup(lambda: self.kafka.delete(*self.kafka.topics()))
         self.addCleanup(self.kafka.set_acls, [])
         self.stack = ExitStack()

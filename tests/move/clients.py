@@ -179,6 +179,11 @@ class Endpoint:
     def until_empty(self, group):
         until(f"{group} has no members", lambda: not results(self.admin.describe_consumer_groups([group]))[0].members)
 
+    def add_scram_users(self, users):
+        kind = admin.ScramCredentialInfo(admin.ScramMechanism.SCRAM_SHA_512, 4096)
+        credentials = [admin.UserScramCredentialUpsertion(user, kind, PASSWORD.encode()) for user in users]
+        results(self.admin.alter_user_scram_credentials(credentials))
+
     def set_acls(self, acls):
         results(self.admin.delete_acls([ANY_ACL]))
         if acls:

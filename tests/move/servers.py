@@ -1,7 +1,7 @@
 """Runs Apache Kafka, stores and other processes. Each ends with the `ExitStack` that it was given.
 
-The environment names the programs: TESSARIDB is the broker, KAFKA_JARS the class path of Apache Kafka, and TOOL_JARS
-that of Kafka Streams and MirrorMaker.
+The environment names the programs: TESSARIDB is the broker, KAFKA_JARS the class path of Apache Kafka 4, and TOOL_JARS
+that of Kafka Streams and MirrorMaker. KAFKA_2_8_JARS and KAFKA_3_9_JARS are those of the older versions.
 """
 
 import base64
@@ -16,7 +16,8 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 
-from clients import PASSWORD, Endpoint, until
+from clients import PASSWORD, TIMEOUT, Endpoint, results, until
+from confluent_kafka.admin import NewTopic
 
 HERE = Path(__file__).resolve().parent
 TESSARIDB = os.environ["TESSARIDB"]
@@ -99,31 +100,39 @@ class Process:
         return self.output()
 
 
-class Kafka(Endpoint):
-    """A cluster with ACLs. As an `Endpoint`, it is a super user on a port without authentication."""
+def start_zookeeper(stack, java, address):
+    host, port = address.split(":")
+    settings = {"clientPortAddress": host, "clientPort": port, "dataDir": new_directory(stack)}
+    file = properties_file(stack, settings | {"admin.enableServer": "false", "forceSync": "no"})
+    process = Process(stack, [*java, "org.apache.zookeeper.server.ZooKeeperServerMain", file])
+    process.until("ZooKeeper listens", lambda: is_listening(address))
 
-    def __init__(self, stack, java=QUICK_JAVA, brokers=1):
+
+class Kafka(Endpoint):
+    """A cluster with ACLs. As an `Endpoint`, it is a super user on a port without authentication.
+
+    The version is "2.8", which runs with ZooKeeper, "3.9" or "4". `properties` are further settings of the brokers.
+    """
+
+    def __init__(self, stack, java=QUICK_JAVA, brokers=1, version="4", properties=None):
+        self.version = version
+        self.jars = KAFKA_JARS if version == "4" else os.environ[f"KAFKA_{version.replace('.', '_')}_JARS"]
         directory = new_directory(stack)
         plain, controller, self.secured = free_address(), free_address(), free_address()
         self.data = directory / "data"
         self.authority, certificate, key = certificates(directory)
-        (directory / "keystore.pem").write_text(key.read_text() + certificate.read_text())
         modules = "org.apache.kafka.common.security"
         settings = {
-            "process.roles": "broker,controller",
-            "node.id": 1,
-            "controller.quorum.voters": f"1@{controller}",
-            "controller.listener.names": "CONTROLLER",
-            "listeners": f"PLAINTEXT://{plain},USERS://{self.secured},CONTROLLER://{controller}",
+            "listeners": f"PLAINTEXT://{plain},USERS://{self.secured}",
             "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,USERS:SASL_SSL,CONTROLLER:PLAINTEXT",
             "ssl.keystore.type": "PEM",
-            "ssl.keystore.location": directory / "keystore.pem",
+            "ssl.keystore.key": key.read_text().replace("\n", r"\n"),
+            "ssl.keystore.certificate.chain": certificate.read_text().replace("\n", r"\n"),
             "sasl.enabled.mechanisms": "SCRAM-SHA-512,OAUTHBEARER",
             "listener.name.users.scram-sha-512.sasl.jaas.config": f"{modules}.scram.ScramLoginModule required;",
             "listener.name.users.oauthbearer.sasl.jaas.config": (
                 f'{modules}.oauthbearer.OAuthBearerLoginModule required unsecuredLoginStringClaim_sub="broker";'
             ),
-            "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users": "User:ANONYMOUS;User:admin",
             "log.dirs": self.data,
             "log.retention.hours": 100,
@@ -137,27 +146,51 @@ class Kafka(Endpoint):
             "transaction.state.log.min.isr": 1,
             "group.initial.rebalance.delay.ms": 0,
         }
-        users = [f"--add-scram=SCRAM-SHA-512=[name={user},password={PASSWORD}]" for user in SCRAM_USERS]
-        self.id = "MoveTestClusterOfKafkQ"
-        tool = [*QUICK_JAVA, "-cp", KAFKA_JARS, "kafka.tools.StorageTool"]
+        java = [*java, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", self.jars]
+        if version == "2.8":
+            start_zookeeper(stack, java, controller)
+            settings |= {
+                "zookeeper.connect": controller,
+                "authorizer.class.name": "kafka.security.authorizer.AclAuthorizer",
+            }
+        else:
+            settings |= {
+                "controller.quorum.voters": f"1@{controller}",
+                "controller.listener.names": "CONTROLLER",
+                "listeners": f"{settings['listeners']},CONTROLLER://{controller}",
+                "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            }
 
-        def start(own_settings, *format_options):
-            file = properties_file(stack, settings | own_settings)
-            Process(stack, [*tool, "format", "-t", self.id, "-c", file, *format_options]).ended()
-            return Process(stack, [*java, "-cp", KAFKA_JARS, "kafka.Kafka", file])
+        def start(number, roles, own_settings):
+            identity = {"broker.id": number} if version == "2.8" else {"node.id": number, "process.roles": roles}
+            file = properties_file(stack, settings | identity | own_settings | (properties or {}))
+            if version != "2.8":
+                tool = [*QUICK_JAVA, "-cp", self.jars, "kafka.tools.StorageTool"]
+                Process(stack, [*tool, "format", "-t", "MoveTestClusterOfKafkQ", "-c", file]).ended()
+            return Process(stack, [*java, "kafka.Kafka", file])
 
         # Only the first node is a controller, and has the port for users.
-        self.process = start({}, *users)
+        self.process = start(1, "broker,controller", {})
         self.other_brokers = []
         for number in range(2, brokers + 1):
-            own = {"node.id": number, "listeners": f"PLAINTEXT://{free_address()}", "log.dirs": directory / str(number)}
-            self.other_brokers.append(start(own | {"process.roles": "broker"}))
+            own = {"listeners": f"PLAINTEXT://{free_address()}", "log.dirs": directory / str(number)}
+            self.other_brokers.append(start(number, "broker", own))
         super().__init__({"bootstrap.servers": plain})
         self.until_ready()
+        self.id = self.admin.list_topics(timeout=TIMEOUT).cluster_id
+        self.add_scram_users(SCRAM_USERS)
+        until("users can authenticate", lambda: self.user(SCRAM_USERS[-1]).admin.list_topics(timeout=5))
 
     def until_ready(self):
         self.process.until("Kafka listens", lambda: is_listening(self.secured))
         until("Kafka serves groups", lambda: self.position("unknown", "unknown"))
+
+    def delete(self, *topics):
+        super().delete(*topics)
+        # ZooKeeper still has a topic for a moment after the brokers have stopped listing it.
+        if topics and self.version == "2.8":
+            again = [NewTopic(topic, 1) for topic in topics]
+            until("the names are free", lambda: results(self.admin.create_topics(again, validate_only=True)))
 
     def user(self, name):
         return Endpoint.signed_in(self.secured, "SCRAM-SHA-512", name, self.authority)

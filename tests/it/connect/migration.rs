@@ -15,6 +15,12 @@ fn run(cases: &str) {
         .env("TESSARIDB", paths::broker())
         .env("KAFKA_JARS", kafka.join("*"))
         .env("TOOL_JARS", java().get_args().last().expect("a class path"));
+    for version in ["2_8", "3_9"] {
+        let pom = format!("../move/kafka-{}/pom.xml", version.replace('_', "."));
+        let java = install::java_with("kafka", &pom);
+        let jars = java.get_args().last().expect("a class path");
+        command.env(format!("KAFKA_{version}_JARS"), jars);
+    }
     if let Ok(name) = std::env::var("MOVE_CASE") {
         command.args(["-k", &name]);
     }
