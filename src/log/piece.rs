@@ -95,13 +95,15 @@ pub struct Slice {
     /// The offset at which the next read begins. It follows the last returned batch. If compaction has removed the
     /// offsets that come next, it skips them too.
     pub next: Offset,
+    /// Whether the read has skipped a filler after its last batch of records. Not set for a read at another member.
+    pub ends_in_gap: bool,
     /// Whether the caller should now load the following batches into the page cache (prefetch). True if the next batch
     /// is not cached, or if the reader has reached the batches of the last prefetch.
     pub is_next_cold: bool,
 }
 
 impl Slice {
-    /// Adds a filler if the read, which began at `from`, found only offsets whose records were removed. A client
+    /// Adds a filler if the read, which began at `from`, found only offsets whose records were removed. A reader
     /// advances its offset only past batches that it receives. Without the filler, it would never get past a gap at the
     /// end of the log.
     pub fn cover_gap(&mut self, from: Offset, limit: ReadLimit) {

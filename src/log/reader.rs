@@ -236,6 +236,7 @@ impl PartitionLog {
                 }
             }
             slice.next = batch.last + 1;
+            slice.ends_in_gap = batch.is_filler;
             added += 1;
             end = batch.end();
         };

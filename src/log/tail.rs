@@ -3,6 +3,7 @@
 use super::format::SegmentId;
 use super::partition::Cursor;
 use super::{Offset, Piece, ReadLimit, Slice, StampedBatch};
+use record::HEADER_LEN;
 use std::collections::VecDeque;
 
 /// The bookkeeping memory, in bytes, that is charged for each unwritten batch in addition to the batch's size.
@@ -59,17 +60,24 @@ impl Tail {
     }
 
     /// Adds batches that are not yet written to a segment file to `slice`. Begins at the offset `slice.next`, and
-    /// continues as long as they fit within `limit`. Returns a cursor that points after the last added batch, or `None`
-    /// if no batch was added.
+    /// continues as long as they fit within `limit`. Skips fillers. Returns a cursor that points after the last batch
+    /// that was added or skipped, or `None` if there was none.
     pub fn read(&self, slice: &mut Slice, limit: ReadLimit) -> Option<Cursor> {
         let mut end = None;
         for tail in self.from(slice.next) {
             let batch = &tail.batch;
-            if !slice.admits(batch.len(), limit) {
+            if slice.bytes > 0 && slice.bytes >= limit.max_bytes {
                 break;
             }
-            slice.push(Piece::Memory(batch.head.clone()));
-            slice.push(Piece::Memory(batch.rest.clone()));
+            let is_filler = batch.len() == HEADER_LEN && batch.has_gaps();
+            if !is_filler {
+                if !slice.admits(batch.len(), limit) {
+                    break;
+                }
+                slice.push(Piece::Memory(batch.head.clone()));
+                slice.push(Piece::Memory(batch.rest.clone()));
+            }
+            slice.ends_in_gap = is_filler;
             slice.next = batch.last_offset + 1;
             end = Some(Cursor {
                 offset: slice.next,

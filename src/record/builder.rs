@@ -1,7 +1,8 @@
-//! Builds batches for TessariQL and Redis appends, and for tests.
+//! Builds batches for TessariQL and Redis appends, for gaps in fetch responses, and for tests.
 
 use super::header::{BatchHeader, HEADER_LEN};
 use super::varint;
+use crate::Offset;
 use bytes::Bytes;
 
 /// Why a batch could not be built.
@@ -128,6 +129,27 @@ impl BatchBuilder {
         self.batch.shrink_to_fit();
         Ok(self.batch.into())
     }
+}
+
+/// The control batch with which Kafka commits a transaction (KIP-98), but without a producer id, a leader epoch or a
+/// timestamp. Clients move their position past it.
+pub fn commit_marker(offset: Offset) -> Bytes {
+    const TRANSACTIONAL_CONTROL: i16 = 0x30;
+    /// Version 0, and the type COMMIT.
+    const KEY: &[u8] = &[0, 0, 0, 1];
+    /// Version 0, and coordinator epoch 0.
+    const VALUE: &[u8] = &[0; 6];
+    let header = BatchHeader {
+        base_offset: offset,
+        attributes: TRANSACTIONAL_CONTROL,
+        max_timestamp: -1,
+        record_count: 1,
+        ..BatchHeader::EMPTY
+    };
+    let mut batch = vec![0; HEADER_LEN];
+    put_record(&mut batch, 0, 0, Some(KEY), Some(VALUE), std::iter::empty());
+    header.seal(&mut batch);
+    batch.into()
 }
 
 /// Appends an encoded record. The deltas are relative to the batch's base timestamp and base offset.

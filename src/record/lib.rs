@@ -27,7 +27,7 @@ mod walk;
 #[cfg(test)]
 mod tests;
 
-pub use builder::{BatchBuilder, BuildError, NewRecord};
+pub use builder::{BatchBuilder, BuildError, NewRecord, commit_marker};
 pub use copy::{CopiedBatch, CopiedRecord};
 pub use decode::{BatchDecodeError, HeaderView, Headers, RecordHead, RecordReader, RecordView, find_by_timestamp};
 pub use fault::RecordFault;

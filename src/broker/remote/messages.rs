@@ -186,10 +186,9 @@ impl PartitionResult for Fetched {
                 .found
                 .and_then(|found| Some((found.leader_epoch?, Offset(found.offset)))),
             slice: Slice {
-                pieces: Vec::new(),
                 bytes: size(response.bytes),
                 next: Offset(response.offset),
-                is_next_cold: false,
+                ..Slice::default()
             },
         }
     }

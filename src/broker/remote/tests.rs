@@ -465,7 +465,7 @@ proptest! {
         let fetched = responded.map(|(offsets, diverging, bytes)| Fetched {
             offsets,
             diverging: diverging.map(|(epoch, end)| (epoch, Offset(end))),
-            slice: Slice { pieces: Vec::new(), bytes: usize::from(bytes), next: offsets.log_end, is_next_cold: false },
+            slice: Slice { bytes: usize::from(bytes), next: offsets.log_end, ..Slice::default() },
         });
         round_trip(fetched, |a, b| {
             (a.offsets, a.diverging, a.slice.bytes, a.slice.next)

@@ -6,6 +6,7 @@
 //! ```
 
 mod fetcher;
+mod gaps;
 mod leader;
 mod racks;
 mod session;

@@ -303,7 +303,6 @@ fn a_key_whose_tombstone_was_never_saved_stays_deleted() {
     });
     node.script("ALTER TOPIC prices COMPACT NONE; BACKUP STORE; RESTORE TOPIC prices AS copy");
     assert_eq!(offsets(&node, "copy"), offsets(&node, "prices"));
-    // Until they are in a file, reads return empty batches for the gaps.
     until("the same batches", || stored("copy") == stored("prices"));
 }
 

@@ -1,6 +1,7 @@
 //! The store's side of a migration from Kafka. The tests take the migrator's place, so they choose the order of its
 //! requests.
 
+mod gaps;
 mod permissions;
 mod records;
 

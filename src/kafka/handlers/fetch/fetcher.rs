@@ -1,5 +1,6 @@
 //! Decides which replica serves each partition of a fetch, and reads this member's replicas.
 
+use super::gaps::mark_gap;
 use super::racks::ClientRack;
 use super::{FetchLimits, FetchPass, SCARCE_MEMORY_LIMIT};
 use crate::access::Access;
@@ -279,7 +280,8 @@ fn is_remote(route: Option<ReadRoute>) -> bool {
     route.is_some_and(|route| matches!(route.source, ReadSource::Remote(_)))
 }
 
-pub(super) fn partition_response(wanted: &RequestedPartition, fetched: Fetched) -> FetchPartitionResponse {
+pub(super) fn partition_response(wanted: &RequestedPartition, mut fetched: Fetched) -> FetchPartitionResponse {
+    mark_gap(&mut fetched);
     FetchPartitionResponse {
         topic: wanted.topic,
         partition: wanted.partition,

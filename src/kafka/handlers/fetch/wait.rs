@@ -15,6 +15,7 @@
 //! No records are kept during a wait: they are read again when the wait ends.
 
 use super::fetcher::{Fetcher, failed, partition_response, refusal};
+use super::gaps::find_gaps;
 use super::leader::{RemoteLeader, next_of_any};
 use super::{FetchLimits, FetchPass};
 use crate::fetch_sessions::ReadSource;
@@ -298,7 +299,10 @@ impl Round {
             let mut response = match (remote.remove(&at), fetcher.find(wanted)) {
                 (_, Err(error)) => refusal(wanted, error),
                 (None, Ok(_)) => own,
-                (Some(Ok(fetched)), Ok(_)) => partition_response(wanted, fetched),
+                (Some(Ok(mut fetched)), Ok(_)) => {
+                    find_gaps(&mut fetched.slice);
+                    partition_response(wanted, fetched)
+                }
                 (Some(Err(error)), Ok((topic, index))) => refusal(wanted, failed(topic, index, &error)),
             };
             if pass.bytes > 0 && pass.bytes + response.bytes > bounds.max_bytes {

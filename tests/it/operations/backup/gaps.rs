@@ -3,14 +3,14 @@
 use super::{DirectoryBucket, assert_says, offsets, until_says};
 use crate::resp::wire::Wire as RespWire;
 use harness::process::{Process, run};
-use harness::wait::until;
+use harness::wait::{TIMEOUT, until};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 use std::fs;
 use std::time::Duration;
 
-/// The offsets that librdkafka reads until it reports the end, like `kcat -e`.
+/// The offsets that librdkafka reads until it reports the end, like `kcat -e`. Its position must then be the end.
 fn consume_all(node: &Process, topic: &str) -> Vec<i64> {
     let consumer: BaseConsumer = ClientConfig::new()
         .set("bootstrap.servers", node.bootstrap())
@@ -35,6 +35,9 @@ fn consume_all(node: &Process, topic: &str) -> Vec<i64> {
             other => matches!(other, Some(Err(KafkaError::PartitionEOF(_)))),
         }
     });
+    let position = consumer.position().expect("a position").elements()[0].offset();
+    let (_, end) = consumer.fetch_watermarks(topic, 0, TIMEOUT).expect("the end");
+    assert_eq!(position, Offset::Offset(end));
     read
 }
 

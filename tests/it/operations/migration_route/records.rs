@@ -63,7 +63,8 @@ fn records_keep_their_offsets_between_gaps_of_any_size() {
     let mut wire = Wire::connect(node.kafka);
     assert_eq!(list_offset(&mut wire, "paid", -2).1, 10);
     let fetched = fetch_one(&mut wire, "paid", 20);
-    assert_eq!(offsets_in(Bytes::copy_from_slice(records(&fetched))), [20, 22]);
+    let marker = END - 1;
+    assert_eq!(offsets_in(Bytes::copy_from_slice(records(&fetched))), [20, 22, marker]);
     assert_eq!(produce_one(&mut wire, "paid", batch(1)), (0, END));
 }
 
@@ -184,8 +185,9 @@ fn the_backup_restores_a_migrated_topic_while_another_one_migrates() {
     node.script("BACKUP STORE; DROP TOPIC paid; RESTORE TOPIC paid");
     let mut wire = Wire::connect(node.kafka);
     until("the topic is back", || list_offset(&mut wire, "paid", -1).1 == 20);
+    let marker = 19;
     until("its records are back", || {
-        offsets_in(Bytes::copy_from_slice(records(&fetch_one(&mut wire, "paid", 7)))) == [7, 9]
+        offsets_in(Bytes::copy_from_slice(records(&fetch_one(&mut wire, "paid", 7)))) == [7, 9, marker]
     });
     until_says(&node, "INFO FOR GROUP 'billing'", "position: 9");
 }

@@ -302,6 +302,7 @@ fn compare(unread: &mut BTreeMap<i64, usize>, fetched: PartitionData) {
         .expect("only intact batches are served")
         .into_iter()
         .flat_map(|batch| batch.records)
+        .filter(|record| !record.control)
     {
         if let Some(number) = unread.remove(&record.offset) {
             assert!(

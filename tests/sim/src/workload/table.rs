@@ -82,7 +82,9 @@ fn check_records(clients: &Clients, mut next: i64, batches: Bytes, sent: u64) ->
     for batch in split_batches(batches) {
         let (header, batch) = batch?;
         let mut records = RecordReader::new(&batch, 1 << 20)?;
-        while let Some(found) = records.next()? {
+        while !header.is_control()
+            && let Some(found) = records.next()?
+        {
             (next..found.offset.0).for_each(skip);
             history.report(|i| i.tombstones.read(found.offset.0, (found.key, found.value), sent));
             next = next.max(found.offset.0 + 1);

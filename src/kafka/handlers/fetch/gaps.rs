@@ -1,0 +1,178 @@
+//! Presents offsets without records to Kafka clients.
+//!
+//! A client moves its position only past the batches that it receives, so a gap at the end of a partition needs one.
+//! A filler does not work: kafka-go rewinds at an empty batch, and librdkafka keeps its position before it. In Kafka,
+//! such a gap ends with a transaction marker, so the client gets a marker here too. It exists only in the response.
+
+use broker::Fetched;
+use bytes::Bytes;
+use partition_log::{Piece, Slice};
+use record::{BatchHeader, HEADER_LEN, commit_marker};
+
+/// Adds a marker to a read that ends in a gap, if the client needs one to pass the gap. The read must have no filler
+/// beside other batches. The marker may exceed the fetch's byte limits.
+pub(super) fn mark_gap(fetched: &mut Fetched) {
+    let slice = &mut fetched.slice;
+    if !slice.ends_in_gap || slice.bytes == 0 {
+        return;
+    }
+    let is_lone_filler = slice.bytes == HEADER_LEN;
+    if is_lone_filler {
+        slice.pieces.clear();
+        slice.bytes = 0;
+    } else if slice.next < fetched.offsets.high_watermark {
+        // The next fetch passes the gap. kafka-go would deliver a needless marker to its application.
+        return;
+    }
+    let marker = commit_marker(slice.next - 1);
+    slice.bytes += marker.len();
+    slice.pieces.push(Piece::Memory(marker));
+}
+
+/// Prepares the batches from another member for [`mark_gap`]. Sets `ends_in_gap`, which members do not send, and
+/// removes the fillers that release 0.1.0 sends beside other batches. Reads only the headers, and copies no records.
+pub(super) fn find_gaps(slice: &mut Slice) {
+    let mut cursor = PieceCursor::new(&slice.pieces);
+    let mut has_filler = false;
+    let mut records_end = None;
+    while let Some(header) = cursor.next_batch(|_| {}) {
+        if header.record_count == 0 {
+            has_filler = true;
+        } else {
+            records_end = Some(header.base_offset + header.offset_count());
+        }
+    }
+    slice.ends_in_gap = records_end.map_or(has_filler, |end| end < slice.next);
+    if has_filler {
+        slice.pieces = without_fillers(&slice.pieces);
+        slice.bytes = slice.pieces.iter().map(Piece::size).sum();
+    }
+}
+
+/// The batches that have records, or else the last filler.
+fn without_fillers(pieces: &[Piece]) -> Vec<Piece> {
+    let mut cursor = PieceCursor::new(pieces);
+    let mut kept = Vec::new();
+    let mut filler = Vec::new();
+    let mut batch = Vec::new();
+    while let Some(header) = cursor.next_batch(|(bytes, part)| batch.push(Piece::Memory(bytes.slice_ref(part)))) {
+        if header.record_count == 0 {
+            filler = std::mem::take(&mut batch);
+        } else {
+            kept.append(&mut batch);
+        }
+    }
+    if kept.is_empty() { filler } else { kept }
+}
+
+/// A buffer, and a part of it.
+type BufferPart<'a> = (&'a Bytes, &'a [u8]);
+
+/// Walks through batches in memory. A piece may end anywhere in a batch.
+struct PieceCursor<'a> {
+    pieces: &'a [Piece],
+    /// The position in the first of `pieces`.
+    position: usize,
+}
+
+impl<'a> PieceCursor<'a> {
+    fn new(pieces: &'a [Piece]) -> Self {
+        Self { pieces, position: 0 }
+    }
+
+    /// Passes the bytes of the next batch to `visit`, and returns its header. `None` if no whole batch is left.
+    fn next_batch(&mut self, mut visit: impl FnMut(BufferPart<'a>)) -> Option<BatchHeader> {
+        let mut head = [0; HEADER_LEN];
+        let mut filled = 0;
+        self.advance(HEADER_LEN, |(bytes, part)| {
+            head[filled..filled + part.len()].copy_from_slice(part);
+            filled += part.len();
+            visit((bytes, part));
+        })?;
+        let header = BatchHeader::parse(&head).ok()?;
+        let len = usize::try_from(header.batch_len()).ok()?;
+        self.advance(len.checked_sub(HEADER_LEN)?, visit)?;
+        Some(header)
+    }
+
+    fn advance(&mut self, mut len: usize, mut visit: impl FnMut(BufferPart<'a>)) -> Option<()> {
+        while len > 0 {
+            let [Piece::Memory(bytes), later @ ..] = self.pieces else {
+                return None;
+            };
+            let end = bytes.len().min(self.position + len);
+            visit((bytes, &bytes[self.position..end]));
+            len -= end - self.position;
+            self.position = end;
+            if end == bytes.len() {
+                *self = Self::new(later);
+            }
+        }
+        Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use broker::PartitionOffsets;
+    use record::{BatchBuilder, NewRecord, Offset, empty_batch};
+
+    const END: Offset = Offset(9);
+
+    fn record_at(offset: i64) -> Bytes {
+        let mut builder = BatchBuilder::new();
+        builder.push(NewRecord::default()).expect("a record");
+        let mut batch = builder.build().expect("a batch").to_vec();
+        batch[..8].copy_from_slice(&offset.to_be_bytes());
+        batch.into()
+    }
+
+    /// Checks what a client gets for a leader's batches, wherever they are cut into pieces.
+    #[track_caller]
+    fn assert_served(sent: &[Bytes], next: Offset, expected: &[Bytes]) {
+        let sent = sent.concat();
+        for size in 1..=sent.len() + 1 {
+            let pieces = sent.chunks(size).map(Bytes::copy_from_slice).map(Piece::Memory);
+            let mut fetched = Fetched {
+                offsets: PartitionOffsets {
+                    log_start: Offset(0),
+                    high_watermark: END,
+                    log_end: END,
+                    leader_epoch: 1,
+                    size: 0,
+                },
+                diverging: None,
+                slice: Slice {
+                    pieces: pieces.collect(),
+                    bytes: sent.len(),
+                    next,
+                    ..Slice::default()
+                },
+            };
+            find_gaps(&mut fetched.slice);
+            mark_gap(&mut fetched);
+            assert_eq!(fetched.slice.load().expect("memory"), expected.concat());
+            assert_eq!(fetched.slice.bytes, expected.concat().len());
+        }
+    }
+
+    #[test]
+    fn records_get_a_marker_only_for_a_gap_at_the_end() {
+        assert_served(&[], END, &[]);
+        assert_served(&[record_at(8)], END, &[record_at(8)]);
+        assert_served(&[record_at(2)], Offset(5), &[record_at(2)]);
+        assert_served(&[record_at(2)], END, &[record_at(2), commit_marker(END - 1)]);
+    }
+
+    #[test]
+    fn no_filler_of_an_older_leader_reaches_a_client() {
+        let filler = |base| empty_batch(Offset(base), 1);
+        let sent = [record_at(1), filler(2), record_at(4), filler(5), filler(7)];
+        assert_served(&sent, END, &[record_at(1), record_at(4), commit_marker(END - 1)]);
+        assert_served(&sent[3..], END, &[commit_marker(END - 1)]);
+        assert_served(&sent[1..3], Offset(5), &[record_at(4)]);
+        // Without a marker, the client would repeat this fetch for ever.
+        assert_served(&sent[1..2], Offset(4), &[commit_marker(Offset(3))]);
+    }
+}
