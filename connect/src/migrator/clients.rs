@@ -105,6 +105,9 @@ impl Migrator {
             "clients: the store has only SASL PLAIN and TLS 1.3, and refuses a transactional.id. Check each one".into(),
         );
         self.report.differs(
+            "clients: the store refuses clients from before Kafka 0.11, as Kafka 4 does. Upgrade them first".into(),
+        );
+        self.report.differs(
             "clients: permissions without an ACL, as by super.users or allow.everyone.if.no.acl.found, do not move. \
              Grant them in the store"
                 .into(),

@@ -17,6 +17,33 @@ fn an_idle_connection_is_closed() {
 }
 
 #[test]
+fn the_log_names_a_client_from_before_kafka_0_11() {
+    for (key, version) in [(ApiKey::Produce, 2), (ApiKey::Fetch, 3)] {
+        let node = Process::start(&[]);
+        let mut frame = vec![0, key as u8, 0, version, 0, 0, 0, 1, 0, 8];
+        frame.extend_from_slice(b"old\nshop");
+        let mut refusals = 0;
+        let named = format!(r#"client "old\nshop" sent {key:?} version {version}"#);
+        harness::wait::until("the client is named twice", || {
+            for _ in 0..10 {
+                let mut wire = Wire::connect(node.kafka);
+                wire.frame(&frame);
+                assert!(wire.is_closed());
+                refusals += 1;
+            }
+            node.log().matches(&named).count() >= 2
+        });
+        let log = node.log();
+        assert!(log.matches(&named).count() < refusals / 2, "{log}");
+        let line = log.lines().find(|line| line.contains(&named)).expect("a line");
+        assert!(
+            line.contains("127.0.0.1:") && line.contains("before Kafka 0.11"),
+            "{line}"
+        );
+    }
+}
+
+#[test]
 fn connections_from_one_address_are_limited() {
     let node = Process::start(&["--max-connections-per-address", "2"]);
     let ask =
