@@ -18,6 +18,7 @@ mod committed_offsets;
 mod compare;
 mod declare;
 mod read;
+mod records;
 mod review;
 mod write;
 
@@ -30,13 +31,13 @@ use cluster::raft::ProposeError;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use kafka::KafkaConfig;
-use migration_api::{MigrationError, MigrationRequest, decode, encode};
+use migration_api::{MigrationError, MigrationRequest, ReadPart, ReadPosition, decode, encode};
 use std::fmt::Display;
 use std::sync::Arc;
 use tokio::time::timeout;
 
 /// How many partitions, topics or groups one request works on at a time.
-const PARALLEL_STEPS: usize = 64;
+const PARALLEL_STEPS: usize = 256;
 
 type Result<T> = std::result::Result<T, MigrationError>;
 
@@ -81,8 +82,15 @@ impl MigrationService {
             MigrationRequest::Finish(source) => return Ok(encode(&self.finish(caller, state, source).boxed().await?)),
             MigrationRequest::Compare(source) => return Ok(encode(&self.compare(state, source).boxed().await?)),
             MigrationRequest::Read { topic, partition, from } => {
-                return self.read(&state, topic, partition, from).boxed().await;
+                let position = from.map_or(ReadPosition::Last, ReadPosition::From);
+                let part = ReadPart {
+                    topic,
+                    partition,
+                    position,
+                };
+                return self.read_one(&state, part).boxed().await;
             }
+            MigrationRequest::ReadMany(parts) => return self.read_many(&state, &parts).boxed().await,
             MigrationRequest::NoteRound { topics, started_ms } => {
                 self.note_round(caller, &state, &topics, started_ms).boxed().await?;
             }

@@ -60,6 +60,31 @@ pub enum MigrationRequest {
         /// only the partition's last record, if there is one.
         from: Option<i64>,
     },
+    /// Reads many partitions like `Read`. For each part, the response has the partition's [`Bounds`] and the size of
+    /// its batches. It ends early after about 8 MiB of batches, but covers at least the first part.
+    ReadMany(Vec<ReadPart>),
+}
+
+/// One partition of a `ReadMany` request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ReadPart {
+    /// The topic's [`MigratedTopic::id`].
+    pub topic: u64,
+    pub partition: u32,
+    pub position: ReadPosition,
+}
+
+/// Which records of a partition to read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ReadPosition {
+    /// One batch with only the first record, if there is one.
+    First,
+    /// One batch with only the last record, if there is one.
+    Last,
+    /// Whole batches, beginning with the one that has this offset.
+    From(i64),
 }
 
 /// The Kafka cluster that topics are migrated from, and the database that they are migrated to.

@@ -6,8 +6,6 @@ use super::header::{BatchHeader, Compression, HEADER_LEN, TimestampType};
 use super::{HeaderView, Offset, RecordView};
 use bytes::Bytes;
 
-/// The attribute bits of a batch that is compressed with lz4.
-const LZ4: i16 = 0x03;
 /// The attribute bit of a batch whose timestamp type is LogAppendTime.
 const LOG_APPEND_TIME: i16 = 0x08;
 
@@ -26,6 +24,8 @@ pub struct CopiedRecord<'a> {
     pub value: Option<&'a [u8]>,
     /// The headers, in the order in which the producer sent them.
     pub headers: Vec<HeaderView<'a>>,
+    /// The codec of the record's batch. A consumer needs it to read the record.
+    pub compression: Compression,
 }
 
 impl<'a> CopiedRecord<'a> {
@@ -38,6 +38,7 @@ impl<'a> CopiedRecord<'a> {
             key: record.key,
             value: record.value,
             headers: record.headers.collect(),
+            compression: batch.compression().unwrap_or(Compression::None),
         }
     }
 
@@ -54,6 +55,7 @@ impl<'a> CopiedRecord<'a> {
 #[derive(Debug)]
 pub struct CopiedBatch {
     header: BatchHeader,
+    compression: Compression,
     /// The uncompressed batch: zeroed space for the header, followed by the encoded records.
     plain: Vec<u8>,
 }
@@ -72,14 +74,18 @@ impl CopiedBatch {
             ..BatchHeader::EMPTY
         };
         let plain = vec![0; HEADER_LEN];
-        let mut batch = Self { header, plain };
+        let mut batch = Self {
+            header,
+            compression: first.compression,
+            plain,
+        };
         batch.put(first, 0, 0);
         batch
     }
 
     /// Appends a record, whose offset must be higher than the previous record's. Returns false if the record needs a
-    /// new batch: its offset or timestamp delta is too large, or its timestamp type or LogAppendTime differs from the
-    /// batch's.
+    /// new batch: its offset or timestamp delta is too large, or its codec, timestamp type or LogAppendTime differs
+    /// from the batch's.
     #[must_use]
     pub fn try_push(&mut self, record: &CopiedRecord<'_>) -> bool {
         let offset_delta = record.offset - self.header.base_offset;
@@ -87,6 +93,7 @@ impl CopiedBatch {
             return false;
         };
         let fits = offset_delta < i64::from(i32::MAX)
+            && record.compression == self.compression
             && record.timestamp_type == self.header.timestamp_type()
             && (record.timestamp_type == TimestampType::CreateTime || time_delta == 0);
         if fits {
@@ -116,15 +123,17 @@ impl CopiedBatch {
         self.plain.len()
     }
 
-    /// Builds the batch. It is compressed with lz4, if that makes it smaller.
+    /// Builds the batch. It is compressed with its records' codec, if that makes it smaller.
     pub fn build(mut self) -> Bytes {
-        let mut batch = Vec::with_capacity(self.plain.len() + self.plain.len() / 1024 + 64);
-        batch.resize(HEADER_LEN, 0);
-        let compressed = compress(Compression::Lz4, &self.plain[HEADER_LEN..], &mut batch);
-        if compressed.is_ok() && batch.len() < self.plain.len() {
-            self.header.attributes |= LZ4;
-        } else {
-            batch = self.plain;
+        let mut batch = self.plain;
+        if self.compression != Compression::None {
+            let mut compressed = Vec::with_capacity(batch.len() + batch.len() / 1024 + 64);
+            compressed.resize(HEADER_LEN, 0);
+            let result = compress(self.compression, &batch[HEADER_LEN..], &mut compressed);
+            if result.is_ok() && compressed.len() < batch.len() {
+                self.header.attributes |= self.compression as i16;
+                batch = compressed;
+            }
         }
         self.header.seal(&mut batch);
         batch.shrink_to_fit();
@@ -146,6 +155,7 @@ mod tests {
             key: None,
             value: Some(&[7; 500]),
             headers: vec![HeaderView { key: b"h", value: None }],
+            compression: Compression::Gzip,
         }
     }
 
@@ -158,7 +168,7 @@ mod tests {
             let bytes = batch.build();
             let mut reader = RecordReader::new(&bytes, 1 << 20).unwrap();
             let header = *reader.header();
-            assert_eq!(header.compression(), Some(Compression::Lz4));
+            assert_eq!(header.compression(), Some(Compression::Gzip));
             for expected in records {
                 assert_eq!(CopiedRecord::of(reader.next().unwrap().unwrap(), &header), expected);
             }
@@ -167,10 +177,15 @@ mod tests {
 
     #[test]
     fn a_batch_refuses_a_record_that_it_would_change() {
+        let uncompressed = CopiedRecord {
+            compression: Compression::None,
+            ..record(1, 9, CreateTime)
+        };
         for (kind, next) in [
             (CreateTime, record(1 << 31, 9, CreateTime)),
             (CreateTime, record(1, i64::MIN, CreateTime)),
             (CreateTime, record(1, 9, LogAppendTime)),
+            (CreateTime, uncompressed),
             (LogAppendTime, record(1, 10, LogAppendTime)),
         ] {
             assert!(!CopiedBatch::new(&record(0, 9, kind)).try_push(&next), "{next:?}");

@@ -17,11 +17,25 @@ pub const HEADER_LEN: usize = 61;
 /// The compression codec, from attribute bits 0 to 2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
-    None,
-    Gzip,
-    Snappy,
-    Lz4,
-    Zstd,
+    None = 0,
+    Gzip = 1,
+    Snappy = 2,
+    Lz4 = 3,
+    Zstd = 4,
+}
+
+impl Compression {
+    /// The codec that has this number in a batch's attributes; `None` if unknown.
+    pub fn from_id(id: i16) -> Option<Self> {
+        Some(match id {
+            0 => Self::None,
+            1 => Self::Gzip,
+            2 => Self::Snappy,
+            3 => Self::Lz4,
+            4 => Self::Zstd,
+            _ => return None,
+        })
+    }
 }
 
 /// Whether the producer or the broker set a batch's timestamps (attribute bit 3).
@@ -105,14 +119,7 @@ impl BatchHeader {
 
     /// The codec in the attributes; `None` if unknown.
     pub fn compression(&self) -> Option<Compression> {
-        Some(match self.attributes & 0x07 {
-            0 => Compression::None,
-            1 => Compression::Gzip,
-            2 => Compression::Snappy,
-            3 => Compression::Lz4,
-            4 => Compression::Zstd,
-            _ => return None,
-        })
+        Compression::from_id(self.attributes & 0x07)
     }
 
     /// Says who set the timestamps: the producer or the broker.

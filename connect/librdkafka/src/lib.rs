@@ -18,4 +18,4 @@ pub use client::raise_fatal_error;
 pub use client::{BearerToken, commit_in_background, position, set_token, set_token_failure};
 pub use errors::{LoggingContext, error_message, is_authentication_failure, log};
 pub use message::{FetchedMessage, headers, may_be_persisted};
-pub use simple_consumer::{PartitionFetch, SimpleConsumer};
+pub use simple_consumer::{FetchKey, PartitionFetch, SimpleConsumer};

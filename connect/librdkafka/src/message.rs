@@ -6,9 +6,18 @@ use rdkafka::bindings::rd_kafka_timestamp_type_t::*;
 use rdkafka::bindings::*;
 use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::message::BorrowedMessage;
-use record::{CopiedRecord, HeaderView, Offset, TimestampType};
+use record::{Compression, CopiedRecord, HeaderView, Offset, TimestampType};
 use std::marker::PhantomData;
 use std::ptr::{null, null_mut};
+
+/// `.cargo/librdkafka-batches.h` sets the status of a fetched record to this number plus the id of its codec.
+const STATUS_OF_FIRST_CODEC: i16 = 16;
+
+unsafe extern "C" {
+    /// The binding of rdkafka-sys returns an enum, which can't hold the codecs.
+    #[link_name = "rd_kafka_message_status"]
+    fn status_number(message: *const rd_kafka_message_t) -> std::ffi::c_uint;
+}
 
 /// A record or an error of one partition, from a [`SimpleConsumer`](crate::SimpleConsumer) that lives for `'c`.
 pub struct FetchedMessage<'c>(Owned<rd_kafka_message_t>, PhantomData<&'c ()>);
@@ -41,6 +50,7 @@ impl FetchedMessage<'_> {
         // message.
         unsafe {
             let timestamp = rd_kafka_message_timestamp(self.0.as_ptr(), &raw mut clock);
+            let codec = Compression::from_id(status_number(self.0.as_ptr()) as i16 - STATUS_OF_FIRST_CODEC);
             Some(CopiedRecord {
                 offset: Offset(fields.offset),
                 timestamp: match clock {
@@ -54,6 +64,8 @@ impl FetchedMessage<'_> {
                 key: nullable_slice(fields.key.cast::<u8>(), fields.key_len),
                 value: nullable_slice(fields.payload.cast::<u8>(), fields.len),
                 headers: headers_of(self.0.as_ptr())?,
+                // An unpatched librdkafka reports no codec. Every client can read gzip.
+                compression: codec.unwrap_or(Compression::Gzip),
             })
         }
     }

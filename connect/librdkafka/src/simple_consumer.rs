@@ -77,19 +77,23 @@ impl<C: ConsumerContext> SimpleConsumer<C> {
         };
         message.map(FetchedMessage::new)
     }
+}
 
-    /// The number of messages that wait to be received. All records of one fetch response arrive at once.
-    pub fn queued(&self) -> usize {
-        // SAFETY: the queue is alive.
-        unsafe { rd_kafka_queue_length(self.queue.as_ptr()) }
+/// Identifies a partition among those of one [`SimpleConsumer`].
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FetchKey(*mut rd_kafka_topic_t, i32);
+
+impl PartitionFetch<'_> {
+    /// The key that this partition's messages have.
+    pub fn key(&self) -> FetchKey {
+        FetchKey(self.topic.as_ptr(), self.partition)
     }
 }
 
-impl PartitionFetch<'_> {
-    /// Whether the message is from this partition.
-    pub fn is_source_of(&self, message: &FetchedMessage<'_>) -> bool {
-        let fields = message.fields();
-        fields.rkt == self.topic.as_ptr() && fields.partition == self.partition
+impl FetchedMessage<'_> {
+    /// The partition that this message is from.
+    pub fn source(&self) -> FetchKey {
+        FetchKey(self.fields().rkt, self.fields().partition)
     }
 }
 

@@ -2,9 +2,10 @@
 
 use super::{ConfigError, KafkaProperties, Secret, invalid, parse_toml, read_file};
 use bytesize::ByteSize;
+use record::Compression;
 use regex::bytes::{Regex, RegexBuilder};
 use reqwest::Url;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -42,6 +43,9 @@ pub struct MigrationSection {
     pub acls: bool,
     /// The maximum rate at which `move copy` and `move verify` read, in uncompressed record bytes per second.
     pub rate: Option<ByteSize>,
+    /// The codec of the copied batches. By default, each record keeps the codec that it has in Kafka.
+    #[serde(default, deserialize_with = "codec")]
+    pub compression: Option<Compression>,
 }
 
 /// Names and patterns of topics. The default selects all topics but Kafka's own.
@@ -131,6 +135,15 @@ impl MigrationSection {
                 "move.to is not an address: give HOST:PORT of one member's HTTP port",
             )),
         }
+    }
+}
+
+fn codec<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Compression>, D::Error> {
+    const NAMES_BY_ID: &[&str] = &["none", "gzip", "snappy", "lz4", "zstd"];
+    let name = String::deserialize(input)?;
+    match NAMES_BY_ID.iter().position(|known| *known == name) {
+        Some(id) => Ok(Compression::from_id(id as i16)),
+        None => Err(serde::de::Error::unknown_variant(&name, NAMES_BY_ID)),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Inspects the clients of the old Kafka cluster. Finds those that still use the topics, and those that need a change
 //! to work with the store.
 
-use super::reader::{Span, SpanEvent, SpanReader};
+use super::reader::{FetchSize, Span, SpanEvent, SpanReader};
 use super::report::listed;
 use super::survey::Survey;
 use super::{Migrator, StepError};
@@ -202,7 +202,7 @@ impl Migrator {
         let starts = inspector.offsets(&partitions, OffsetKind::Start).ok()?;
         let ends = inspector.offsets(&partitions, OffsetKind::LastStable).ok()?;
         let spans = tails(TRANSACTION_LOG, starts.into_iter().zip(ends), SAMPLED_IDS);
-        let reader = SpanReader::new(&self.config.kafka, [TRANSACTION_LOG].into_iter()).ok()?;
+        let reader = SpanReader::new(&self.config.kafka, &[TRANSACTION_LOG], FetchSize::SAMPLE).ok()?;
         let mut ids = BTreeSet::new();
         let read = reader.read(&spans, |_, event| {
             // A key starts with its version (0) and the length of the id, in two bytes each.

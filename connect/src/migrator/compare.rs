@@ -23,7 +23,7 @@ const MAX_KEYS: usize = 1_500_000;
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 /// A record in which hashes replace the key, the value and the headers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Fingerprint {
     pub offset: i64,
     pub key: Option<u64>,
@@ -46,6 +46,11 @@ impl Fingerprint {
             timestamp: record.timestamp,
             is_append_time: record.timestamp_type == TimestampType::LogAppendTime,
         }
+    }
+
+    /// Adds this record to a hash of the records before it.
+    pub fn add_to(&self, digest: &mut u64) {
+        *digest = HASHER.hash_one((*digest, self));
     }
 
     fn difference(&self, other: &Self) -> Option<&'static str> {
@@ -76,7 +81,7 @@ pub(super) fn fingerprints(batches: Bytes) -> Result<Vec<Fingerprint>, StepError
     Ok(found)
 }
 
-fn undecodable(error: impl std::fmt::Display) -> StepError {
+pub(super) fn undecodable(error: impl std::fmt::Display) -> StepError {
     StepError::Failed(format!(
         "the store has sent a damaged batch: {error}. Check `tessaridb status`"
     ))

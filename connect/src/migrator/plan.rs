@@ -1,18 +1,15 @@
 //! `move plan`: lists what will be migrated, what blocks the migration, and what will differ.
 
 use super::clients::live_groups;
-use super::reader::{Span, SpanEvent, SpanReader};
 use super::report::{counted, listed};
 use super::round::Renewals;
-use super::survey::{Survey, SurveyedTopic};
+use super::survey::SurveyedTopic;
 use super::{Migrator, StepError, repeat};
+use record::Compression;
 
 /// `plan` warns of a `delete.retention.ms` below this value, because tombstones are then likely to expire between
 /// `copy` and `finish`.
 const SHORT_TOMBSTONE_MS: i64 = 3_600_000;
-/// How many offsets from a partition's start are searched for its first record. Transaction markers and aborted records
-/// may come before that record.
-const FIRST_OFFSETS: i64 = 100;
 
 impl Migrator {
     pub(super) fn plan(&mut self) -> Result<(), StepError> {
@@ -42,7 +39,8 @@ impl Migrator {
                 self.report.note(line);
             }
             self.check_replicas(&survey);
-            self.warn_of_expired(&survey, &reader)?;
+            self.warn_of_expired_originals(&survey)?;
+            self.warn_of_codec();
             self.warn_of_groups(&survey, &groups);
             self.warn_of_transactions(&survey, &reader)?;
             self.warn_of_sasl_mechanisms();
@@ -75,6 +73,19 @@ impl Migrator {
         }
     }
 
+    fn warn_of_codec(&self) {
+        if !matches!(
+            self.config.section.compression,
+            None | Some(Compression::None | Compression::Gzip)
+        ) {
+            self.report.differs(
+                "clients: each consumer needs the codec of move.compression. Default installs of KafkaJS and \
+                 kafka-python have only gzip"
+                    .into(),
+            );
+        }
+    }
+
     pub(super) fn warn_of_tombstones(&self, topic: &SurveyedTopic) {
         self.report.note(format!(
             "topic {}: `finish` copies it anew, unless it ends within delete.retention.ms ({}) of the last round. \
@@ -82,46 +93,5 @@ impl Migrator {
             topic.kafka.name,
             topic.number("delete.retention.ms").unwrap_or(0)
         ));
-    }
-
-    /// Warns if the store's retention will delete records sooner than Kafka. Kafka deletes only whole segments, so it
-    /// may still have records that are past their retention.
-    pub(super) fn warn_of_expired(&self, survey: &Survey, reader: &SpanReader) -> Result<(), StepError> {
-        let mut spans = Vec::new();
-        let mut limits_ms = Vec::new();
-        for topic in survey.pending().filter(|topic| topic.has_policy("delete")) {
-            let name = &topic.kafka.name;
-            if topic.number("retention.bytes") >= Some(0) {
-                self.report.differs(format!(
-                    "topic {name}: the copy is compressed with lz4, so retention.bytes may keep fewer records. If its \
-                     producers use gzip or zstd, raise that setting before `finish`"
-                ));
-            }
-            let Some(retention_ms @ 0..) = topic.number("retention.ms") else {
-                continue;
-            };
-            for (partition, bounds) in topic.kafka.partitions.iter().enumerate() {
-                spans.push(Span {
-                    topic: name,
-                    partition,
-                    from: bounds.start,
-                    to: bounds.end.min(bounds.start + FIRST_OFFSETS),
-                });
-                limits_ms.push(Some(survey.started_ms - retention_ms));
-            }
-        }
-        reader.read(&spans, |index, event| {
-            if let SpanEvent::Record(first) = event
-                && let Some(limit_ms) = limits_ms[index].take()
-                && (0..limit_ms).contains(&first.timestamp)
-            {
-                self.report.differs(format!(
-                    "topic {}: the store deletes its records that are older than retention.ms sooner than Kafka. If a \
-                     group still needs them, raise that setting before `finish`",
-                    spans[index].topic
-                ));
-            }
-            Ok(())
-        })
     }
 }

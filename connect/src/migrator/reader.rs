@@ -1,29 +1,38 @@
 //! Reads the committed records at given offsets of Kafka's partitions.
 //!
-//! The fetch size counts compressed bytes, and librdkafka decompresses a whole response at once. To bound memory, the
-//! reader samples each topic, and uses small fetches for topics with a very high compression ratio.
+//! The client is librdkafka's simple consumer, which has no group. It commits nothing, and each of its errors says
+//! which partition has failed. Its memory is bounded by the patch `.cargo/librdkafka-batches.h`.
 
 use super::StepError;
-use super::fetcher::SpanFetcher;
-use crate::config::KafkaProperties;
+use super::kafka::GRANT_ADVICE;
+use crate::config::{KafkaProperties, MigrationConfig, Purpose};
+use crate::engine::EngineError;
+use librdkafka::{FetchedMessage, PartitionFetch, SimpleConsumer, error_message};
+use rdkafka::client::ClientContext;
+use rdkafka::config::RDKafkaLogLevel;
+use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use record::CopiedRecord;
-use std::cell::RefCell;
-use std::cmp::Reverse;
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
-const SMALL_FETCH_BYTES: &str = "4096";
-/// The normal fetch size, in bytes, unless `[kafka]` sets `fetch.max.bytes`. Topics with a very high compression ratio
-/// are read with smaller fetches, to bound memory.
-const LARGE_FETCH_BYTES: &str = "262144";
-/// How many records the Kafka consumer reads ahead when its fetch size is `LARGE_FETCH_BYTES`.
-const QUEUED_RECORDS: usize = 2000;
-/// The reader samples each topic with one small fetch. If the fetched records decompress to at least this many bytes,
-/// the topic is read with small fetches only. They are fast enough for such a topic, and one large fetch could
-/// decompress to 100 MB.
-const EXPANDED_BYTES: usize = 1536 << 10;
-/// A span with at most this many offsets is too short to measure its topic's compression ratio, which decides the fetch
-/// size.
-const SHORT_SPAN: i64 = 4;
+/// Partitions that are read at the same time. Each fetch request lists all of them that its broker leads.
+const PARTITIONS_AT_ONCE: usize = 2000;
+/// The total size of one fetch from each broker.
+const CLUSTER_FETCH_BYTES: usize = 32 << 20;
+/// The limits on the size of one broker's fetch. A fetch takes a round trip, however small it is.
+const MIN_FETCH_BYTES: usize = 256 << 10;
+const MAX_FETCH_BYTES: usize = 8 << 20;
+/// The size of a fetch from one partition, if only a few of its records are wanted.
+const SAMPLE_BYTES: usize = 64 << 10;
+/// A read from Kafka fails as stalled if, for this long, it gets no record and receives fewer than [`STALL_BYTES`]
+/// bytes.
+const STALL_TIME: Duration = Duration::from_secs(30);
+/// Receiving this many bytes from Kafka restarts a read's timeout, even if no record has arrived. That happens with
+/// aborted transactions, whose records the client drops.
+const STALL_BYTES: u64 = 4 << 20;
 
 /// The offsets `from..to` of a partition.
 #[derive(Clone, Copy, Debug, derive_more::Display)]
@@ -44,23 +53,80 @@ pub(super) enum SpanEvent<'a> {
     Gone,
 }
 
-/// Reads records from a fixed set of Kafka topics.
+/// How many compressed bytes a fetch asks for. Kafka returns at least one batch, even if that is larger.
+#[derive(Clone, Copy)]
+pub(super) struct FetchSize {
+    broker_bytes: usize,
+    partition_bytes: usize,
+}
+
+impl FetchSize {
+    /// For reading a few records of each partition.
+    pub const SAMPLE: Self = Self {
+        broker_bytes: 1 << 20,
+        partition_bytes: SAMPLE_BYTES,
+    };
+
+    /// For reading whole partitions from a cluster of this many brokers.
+    pub fn bulk(config: &MigrationConfig, brokers: usize) -> Self {
+        let share = CLUSTER_FETCH_BYTES / brokers.max(1);
+        // With a rate limit, a fetch covers a quarter of a second, so that Kafka sees no long bursts.
+        let paced = config.section.rate.map_or(share, |rate| share.min(rate.0 as usize / 4));
+        let given = config.kafka.get("fetch.max.bytes").and_then(|text| text.parse().ok());
+        let bytes = given.unwrap_or(paced.clamp(MIN_FETCH_BYTES, MAX_FETCH_BYTES));
+        Self {
+            broker_bytes: bytes,
+            partition_bytes: bytes / 2,
+        }
+    }
+}
+
+/// A Kafka consumer that reads spans of offsets from a fixed set of topics.
 pub(super) struct SpanReader {
-    small: SpanFetcher,
-    large: SpanFetcher,
-    /// For each topic whose compression ratio was measured: whether it may be read with large fetches. False if they
-    /// would take too much memory once decompressed.
-    allows_large: RefCell<BTreeMap<String, bool>>,
+    /// When the consumer was last polled for its log messages and statistics.
+    polled: Cell<Instant>,
+    consumer: SimpleConsumer<ReceivedBytes>,
+}
+
+/// A span of one partition's offsets that is being fetched. Dropping this value stops the fetch.
+struct ActiveSpan<'c> {
+    index: usize,
+    fetch: PartitionFetch<'c>,
+    /// The offset after the last record received so far.
+    next: i64,
 }
 
 impl SpanReader {
-    pub fn new<'a>(kafka: &KafkaProperties, names: impl Iterator<Item = &'a str>) -> Result<Self, StepError> {
-        let names = Vec::from_iter(names);
-        let large_bytes = kafka.get("fetch.max.bytes").unwrap_or(LARGE_FETCH_BYTES);
+    pub fn new(kafka: &KafkaProperties, names: &[&str], size: FetchSize) -> Result<Self, StepError> {
+        let consumer: BaseConsumer<_> = kafka
+            .client(Purpose::Inspect)
+            .set("isolation.level", "read_committed")
+            .set("check.crcs", "true")
+            .set("auto.offset.reset", "error")
+            .set("enable.auto.commit", "false")
+            .set("enable.auto.offset.store", "false")
+            .set("enable.partition.eof", "true")
+            .set("fetch.max.bytes", size.broker_bytes.to_string())
+            .set("max.partition.fetch.bytes", size.partition_bytes.to_string())
+            // librdkafka requires `message.max.bytes` to be no larger than the fetch size. The setting does not limit
+            // the size of the records that are read.
+            .set("message.max.bytes", "1000")
+            .set("receive.message.max.bytes", "2147483647")
+            // Only bytes limit the queue. It holds two fetches, so that it lasts until the next response arrives.
+            .set("queued.min.messages", "10000000")
+            .set("queued.max.messages.kbytes", (2 * size.broker_bytes / 1024).to_string())
+            .set("fetch.queue.backoff.ms", "1")
+            // Keep the wait short: a fetch that waits at the end of one partition delays the next partition.
+            .set("fetch.wait.max.ms", "2")
+            .set("statistics.interval.ms", "10000")
+            .create_with_context(ReceivedBytes::default())
+            .map_err(|e| StepError::Failed(format!("cannot create a consumer: {e}. Check [kafka]")))?;
+        let consumer = kafka.share(consumer, |consumer| consumer.client());
+        let consumer = SimpleConsumer::new(consumer, names)
+            .map_err(|code| StepError::Failed(format!("cannot create a consumer: {}", error_message(code))))?;
         Ok(Self {
-            small: SpanFetcher::new(kafka, &names, SMALL_FETCH_BYTES, 1)?,
-            large: SpanFetcher::new(kafka, &names, large_bytes, QUEUED_RECORDS)?,
-            allows_large: RefCell::default(),
+            polled: Cell::new(Instant::now()),
+            consumer,
         })
     }
 
@@ -70,33 +136,127 @@ impl SpanReader {
         spans: &[Span<'_>],
         mut visit: impl FnMut(usize, SpanEvent<'_>) -> Result<(), StepError>,
     ) -> Result<(), StepError> {
-        self.sample(spans)?;
-        let allows_large = |index: &usize| self.allows_large.borrow().get(spans[*index].topic) == Some(&true);
-        let (large, small): (Vec<usize>, Vec<usize>) = (0..spans.len()).partition(allows_large);
-        for (fetcher, indexes) in [(&self.small, small), (&self.large, large)] {
-            let selected: Vec<Span<'_>> = indexes.iter().map(|index| spans[*index]).collect();
-            fetcher.read(&selected, |index, event| visit(indexes[index], event))?;
+        let mut waiting = spans.iter().enumerate();
+        let mut active = BTreeMap::new();
+        loop {
+            while active.len() < PARTITIONS_AT_ONCE
+                && let Some((index, span)) = waiting.next()
+            {
+                if span.from < span.to {
+                    let started = self.start(index, span)?;
+                    active.insert(started.fetch.key(), started);
+                } else {
+                    visit(index, SpanEvent::Complete)?;
+                }
+            }
+            let Some(unfinished) = active.values().next() else {
+                return Ok(());
+            };
+            let message = self.receive(&spans[unfinished.index])?;
+            let Some(source) = active.get_mut(&message.source()) else {
+                continue;
+            };
+            let index = source.index;
+            let span = &spans[index];
+            let offset = message.offset();
+            let last = match message.code() {
+                RDKafkaErrorCode::NoError | RDKafkaErrorCode::PartitionEOF if offset >= span.to => SpanEvent::Complete,
+                RDKafkaErrorCode::NoError if offset < source.next => continue,
+                RDKafkaErrorCode::NoError => {
+                    let damaged = || unreadable(span, offset, RDKafkaErrorCode::BadMessage);
+                    visit(index, SpanEvent::Record(message.record().ok_or_else(damaged)?))?;
+                    source.next = offset + 1;
+                    if source.next < span.to {
+                        continue;
+                    }
+                    SpanEvent::Complete
+                }
+                RDKafkaErrorCode::PartitionEOF
+                | RDKafkaErrorCode::AutoOffsetReset
+                | RDKafkaErrorCode::LogTruncation
+                | RDKafkaErrorCode::UnknownPartition
+                | RDKafkaErrorCode::UnknownTopic
+                | RDKafkaErrorCode::UnknownTopicOrPartition => SpanEvent::Gone,
+                code => return Err(unreadable(span, source.next, code)),
+            };
+            active.remove(&message.source());
+            visit(index, last)?;
         }
-        Ok(())
     }
 
-    /// Chooses between small and large fetches for each topic in `spans`, unless that was already decided. Makes two
-    /// test fetches, at the start and in the middle of the topic's longest span of offsets. Chooses small fetches only
-    /// if both results decompress to `EXPANDED_BYTES` or more, so that one unusually large batch does not slow down the
-    /// whole topic.
-    fn sample(&self, spans: &[Span<'_>]) -> Result<(), StepError> {
-        let mut sampled = self.allows_large.borrow_mut();
-        let mut spans = Vec::from_iter(spans.iter().filter(|span| span.to - span.from > SHORT_SPAN));
-        spans.sort_by_key(|span| Reverse(span.to - span.from));
-        for span in spans {
-            if sampled.contains_key(span.topic) {
-                continue;
+    fn start(&self, index: usize, span: &Span<'_>) -> Result<ActiveSpan<'_>, StepError> {
+        let fetch = self.consumer.start(span.topic, span.partition as i32, span.from);
+        Ok(ActiveSpan {
+            index,
+            fetch: fetch.map_err(|code| unreadable(span, span.from, code))?,
+            next: span.from,
+        })
+    }
+
+    /// Waits for the next message from Kafka, and fails if fetching stalls for `STALL_TIME`. The error names
+    /// `unfinished`, one of the spans that are being read.
+    fn receive(&self, unfinished: &Span<'_>) -> Result<FetchedMessage<'_>, StepError> {
+        let received = || self.consumer.client().context().0.load(Ordering::Relaxed);
+        let mut since = Instant::now();
+        let mut before = received();
+        loop {
+            if self.polled.get().elapsed() >= Duration::from_millis(100) {
+                while self.consumer.client().poll(Duration::ZERO).is_some() {}
+                self.polled.set(Instant::now());
             }
-            let from = span.from.midpoint(span.to);
-            let allows_large = self.small.measure_fetch(span)? < EXPANDED_BYTES
-                || self.small.measure_fetch(&Span { from, ..*span })? < EXPANDED_BYTES;
-            sampled.insert(span.topic.to_owned(), allows_large);
+            if let Some(message) = self.consumer.receive(Duration::from_millis(100)) {
+                return Ok(message);
+            }
+            // Restart the timeout if data keeps arriving. The client drops the records of aborted transactions, so a
+            // healthy fetch may return no message for a long time.
+            if received() > before + STALL_BYTES {
+                since = Instant::now();
+                before = received();
+            }
+            if since.elapsed() >= STALL_TIME {
+                return Err(StepError::Failed(format!(
+                    "{unfinished}: Kafka has sent no record for {STALL_TIME:?}. Check that the partition's leader can \
+                     be reached, and repeat the command. On a very slow link, set move.rate"
+                )));
+            }
         }
-        Ok(())
     }
 }
+
+fn unreadable(span: &Span<'_>, offset: i64, code: RDKafkaErrorCode) -> StepError {
+    let cure = if EngineError::is_denial(code) {
+        GRANT_ADVICE
+    } else {
+        "Repeat the command. If Kafka's log is damaged, elect another leader, or delete the records up to the damage"
+    };
+    StepError::Failed(format!(
+        "{span}: cannot read offset {offset} from Kafka: {}. {cure}",
+        error_message(code)
+    ))
+}
+
+/// The bytes that the client has received, as of its last statistics.
+#[derive(Default)]
+struct ReceivedBytes(AtomicU64);
+
+impl ClientContext for ReceivedBytes {
+    fn log(&self, _: RDKafkaLogLevel, facility: &str, message: &str) {
+        tracing::debug!("kafka client: {facility}: {message}");
+    }
+
+    fn error(&self, _: KafkaError, reason: &str) {
+        tracing::warn!("kafka: {reason}");
+    }
+
+    fn stats_raw(&self, json: &[u8]) {
+        #[derive(serde::Deserialize)]
+        struct Totals {
+            rx_bytes: u64,
+        }
+        if let Ok(Totals { rx_bytes }) = serde_json::from_slice(json) {
+            self.0.store(rx_bytes, Ordering::Relaxed);
+        }
+    }
+}
+
+impl ConsumerContext for ReceivedBytes {}

@@ -1,20 +1,16 @@
 //! One round of copying: declares the topics in the store as Kafka has them now, and copies the records that the store
 //! lacks.
 
-use super::compare::{Fingerprint, fingerprints};
+use super::compare::Fingerprint;
 use super::progress::Progress;
-use super::reader::{Span, SpanEvent, SpanReader};
+use super::reader::{FetchSize, Span, SpanEvent, SpanReader};
 use super::report::listed;
 use super::survey::{Survey, SurveyedTopic};
 use super::transfer::transfer;
 use super::{Migrator, StepError, now_ms};
-use futures::{StreamExt, TryStreamExt};
-use migration_api::{Bounds, MigrationRequest};
+use migration_api::{MigrationRequest, ReadPosition};
 use std::collections::BTreeMap;
-use tokio::runtime::Handle;
 
-/// The migrator reads each partition's last record from the store. This many of those reads run concurrently.
-const READS_AT_ONCE: usize = 16;
 const TRUNCATED: &str = "Kafka has lost or replaced records that were copied, as after an unclean leader election";
 
 /// The topics whose copy must restart from the beginning, by name, each with the reason.
@@ -37,14 +33,10 @@ impl SurveyedTopic {
     /// For each partition, the span of offsets that Kafka has and the store's copy of the topic lacks. A span may be
     /// empty.
     pub fn missing(&self) -> impl Iterator<Item = Span<'_>> {
-        self.kafka.partitions.iter().enumerate().map(|(partition, bounds)| {
-            let stored = self.copy.as_ref().and_then(|copy| copy.stored.get(partition));
-            Span {
-                topic: &self.kafka.name,
-                partition,
-                from: stored.map_or(0, |stored| stored.end).clamp(bounds.start, bounds.end),
-                to: bounds.end,
-            }
+        self.spans().map(|span| {
+            let stored = self.copy.as_ref().and_then(|copy| copy.stored.get(span.partition));
+            let from = stored.map_or(0, |stored| stored.end).clamp(span.from, span.to);
+            Span { from, ..span }
         })
     }
 }
@@ -52,7 +44,8 @@ impl SurveyedTopic {
 impl Migrator {
     /// Creates a reader for the Kafka topics that are listed in `survey`.
     pub(super) fn reader(&self, survey: &Survey) -> Result<SpanReader, StepError> {
-        SpanReader::new(&self.config.kafka, survey.topics.keys().map(String::as_str))
+        let size = FetchSize::bulk(&self.config, survey.broker_count);
+        SpanReader::new(&self.config.kafka, &survey.names(), size)
     }
 
     pub(super) fn progress(&self, title: &'static str, offsets: u64) -> Progress {
@@ -80,7 +73,8 @@ impl Migrator {
             }
         }
         let offsets = work.iter().map(|(_, span)| span.to.abs_diff(span.from)).sum();
-        let incomplete = transfer(&reader, &self.store, &work, self.progress("copying", offsets))?;
+        let progress = self.progress("copying", offsets);
+        let incomplete = transfer(&reader, &self.store, &work, self.config.section.compression, progress)?;
 
         let is_complete =
             |topic: &&SurveyedTopic| !incomplete.contains(&topic.kafka.name) && !topic.may_lack_tombstones();
@@ -191,9 +185,16 @@ impl Migrator {
 
         // Check that Kafka has not truncated its log within the copied offsets. Kafka must still have the last copied
         // record, and must have no other record between that one and the end offset of the copy.
-        let reads = futures::stream::iter(copied).map(|(id, span)| self.last_record(id, span));
-        let (spans, mut expected): (Vec<_>, Vec<_>) =
-            Handle::current().block_on(reads.buffered(READS_AT_ONCE).try_collect())?;
+        let mut spans = Vec::new();
+        let mut expected = Vec::new();
+        for ((_, span), (stored, last)) in copied.iter().zip(self.store.read_records(&copied, ReadPosition::Last)?) {
+            let start = span.from.max(stored.start);
+            let last = last.filter(|last| last.offset >= start);
+            let from = last.map_or(start, |last| last.offset);
+            spans.push(Span { from, ..*span });
+            // A record beyond `span` needs no check: another migrator has just copied it, after making the same check.
+            expected.push(last.filter(|last| last.offset < span.to));
+        }
         reader.read(&spans, |index, event| {
             let span = spans[index];
             let last = expected[index].take();
@@ -208,26 +209,5 @@ impl Migrator {
             Ok(())
         })?;
         Ok(renewals)
-    }
-
-    /// Reads the last record that was copied into the store's partition, and returns it if it lies in `span`. Also
-    /// returns `span`, shortened to begin at that record.
-    async fn last_record<'a>(
-        &self,
-        topic: u64,
-        mut span: Span<'a>,
-    ) -> Result<(Span<'a>, Option<Fingerprint>), StepError> {
-        let request = MigrationRequest::Read {
-            topic,
-            partition: span.partition as u32,
-            from: None,
-        };
-        let (stored, batches): (Bounds, _) = self.store.send(&request, Vec::new()).await?;
-        span.from = span.from.max(stored.start);
-        let last = fingerprints(batches)?.pop().filter(|last| last.offset >= span.from);
-        span.from = last.map_or(span.from, |last| last.offset);
-        // The caller uses this record to check that Kafka has not truncated its log. A record beyond `span` needs no
-        // such check: another migrator process has just copied it, after making the same check.
-        Ok((span, last.filter(|last| last.offset < span.to)))
     }
 }

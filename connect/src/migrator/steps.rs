@@ -28,7 +28,9 @@ impl Migrator {
             let start = Instant::now();
             let (offsets, survey) = repeat(|| {
                 let mut survey = self.survey()?;
-                Ok((self.round(&mut survey)?, survey))
+                let offsets = self.round(&mut survey)?;
+                self.warn_of_expired_copies(&survey)?;
+                Ok((offsets, survey))
             })?;
             total += offsets;
             let round = format!("copied {offsets} offsets in {:.1} s", start.elapsed().as_secs_f64());
@@ -51,7 +53,6 @@ impl Migrator {
                         .note(format!("topic {name}: it is copied up to an open transaction"));
                 }
             }
-            repeat(|| self.warn_of_expired(&survey, &self.reader(&survey)?))?;
             let topics = counted(survey.pending().count(), "hidden topic");
             return self.done(format!(
                 "copied {total} offsets, and the store has {topics}. The last round {round}. Next: stop the clients, \
@@ -69,7 +70,6 @@ impl Migrator {
         let groups = self.kafka.groups()?;
         let looked = Instant::now();
         self.warn_of_groups(&first, &groups);
-        repeat(|| self.warn_of_expired(&first, &self.reader(&first)?))?;
         // To detect active clients, Kafka's offsets are read twice, at least `QUIET_TIME` apart. Wait for the second
         // read now, before the remaining records are copied, so that the operator learns of active clients early.
         std::thread::sleep(QUIET_TIME.saturating_sub(looked.elapsed()));
@@ -79,6 +79,7 @@ impl Migrator {
             self.dry_run(source)?;
             self.round(&mut survey)?;
             self.check_keys(&mut survey)?;
+            self.warn_of_expired_copies(&survey)?;
             let (_, mut source) = self.resurvey(&first, &groups)?;
             self.report.check()?;
             // Request the cut-over with the store's topic ids from `survey`, because those are the copies that were
@@ -148,7 +149,10 @@ impl Migrator {
         }
         let reader = self.reader(survey)?;
         let mut renewals = Renewals::new();
-        for topic in survey.pending().filter(|topic| topic.may_lack_tombstones()) {
+        let at_risk = survey.pending().filter(|topic| topic.may_lack_tombstones());
+        // Comparing keys takes round trips for each partition. Most copies still equal Kafka's topic, and need none.
+        for name in self.unequal_topics(&reader, at_risk.flat_map(SurveyedTopic::copied_spans).collect())? {
+            let topic = &survey.topics[name];
             if !self.compare(&reader, topic)?.differences.is_empty() {
                 renewals.insert(topic.kafka.name.clone(), "its keys differ from Kafka's");
             }

@@ -14,7 +14,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tessaridb_registry::http_client;
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
 
 /// The timeout of one request, not counting its upload time. The store responds within 30 seconds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
@@ -30,7 +29,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(300);
 /// Behind a load balancer, other members keep refusing it, and without this limit each refusal would trigger a new
 /// request.
 const SESSION_INTERVAL: Duration = Duration::from_secs(30);
-const LARGE_RESPONSE_BYTES: u64 = 2 << 20;
 /// The number of idle connections to keep open.
 const CONNECTIONS: usize = 16;
 
@@ -41,8 +39,6 @@ pub(super) struct StoreClient {
     url: Url,
     credentials: Option<(String, String)>,
     session: Arc<Mutex<Session>>,
-    /// A semaphore with one permit, which bounds memory by receiving only one large response at a time.
-    large_response: Arc<Semaphore>,
     has_responded: Arc<AtomicBool>,
 }
 
@@ -63,7 +59,6 @@ impl StoreClient {
             url,
             credentials: section.user.clone().zip(password),
             session: Arc::default(),
-            large_response: Arc::new(Semaphore::new(1)),
             has_responded: Arc::default(),
         })
     }
@@ -153,10 +148,6 @@ impl StoreClient {
             .send()
             .await?;
         self.has_responded.store(true, Ordering::Relaxed);
-        let _permit = match response.content_length() {
-            Some(..LARGE_RESPONSE_BYTES) => None,
-            _ => self.large_response.acquire().await.ok(),
-        };
         Ok((response.status(), response.bytes().await?))
     }
 

@@ -21,6 +21,8 @@ pub(super) struct Survey {
     pub started_ms: i64,
     /// The Kafka topics that the migration's configuration file selects, by name.
     pub topics: BTreeMap<String, SurveyedTopic>,
+    /// The number of Kafka's brokers.
+    pub broker_count: usize,
     /// All topics that Kafka lists.
     pub listed: BTreeSet<String>,
     /// The store's hidden copies of topics that Kafka no longer has.
@@ -45,6 +47,11 @@ impl Survey {
     /// The topics that have not been cut over yet.
     pub fn pending(&self) -> impl Iterator<Item = &SurveyedTopic> {
         self.topics.values().filter(|topic| !topic.is_finished())
+    }
+
+    /// The names of the selected topics.
+    pub fn names(&self) -> Vec<&str> {
+        self.topics.keys().map(String::as_str).collect()
     }
 
     pub fn is_pending(&self, name: &str) -> bool {
@@ -147,7 +154,9 @@ impl Migrator {
             started_ms: now_ms(),
             ..Survey::default()
         };
-        for topic in inspector.metadata()?.topics() {
+        let metadata = inspector.metadata()?;
+        survey.broker_count = metadata.brokers().len();
+        for topic in metadata.topics() {
             let name = topic.name();
             let is_needed = selection.contains(name) || name == GROUP_LOG;
             if is_needed && topic.partitions().iter().any(|partition| partition.leader() < 0) {
@@ -285,7 +294,7 @@ impl Migrator {
 
 /// Fills in the settings and offsets of the topics.
 fn read_details(inspector: &ClusterInspector, survey: &mut Survey) -> Result<(), EngineError> {
-    let names: Vec<&str> = survey.topics.keys().map(String::as_str).collect();
+    let names = survey.names();
     let mut settings = inspector.settings(ResourceKind::Topic, &names)?;
     let mut partitions = Vec::new();
     for (name, topic) in &survey.topics {

@@ -3,19 +3,22 @@
 use super::progress::Progress;
 use super::reader::{Span, SpanEvent, SpanReader};
 use super::store::StoreClient;
+use super::stored::CopiedSpan;
 use super::{StepError, joined};
 use bytes::Bytes;
 use migration_api::{MigrationRequest, WritePart};
-use record::{CopiedBatch, CopiedRecord};
-use std::collections::{BTreeMap, BTreeSet};
+use record::{Compression, CopiedBatch, CopiedRecord};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 /// The maximum uncompressed bytes in a batch, unless the batch has only one record.
 const BATCH_BYTES: usize = 128 << 10;
+/// At most this many partitions have an unfinished batch. Each broker's records arrive one partition after another.
+const OPEN_BATCHES: usize = 64;
 /// A write request to the store is sent once it has this many uncompressed bytes.
-const REQUEST_BYTES: usize = 2 << 20;
+const REQUEST_BYTES: usize = 4 << 20;
 /// A write request to the store is sent once it has this many batches.
 const REQUEST_BATCHES: usize = 1000;
 /// A write request to the store is sent once this much time has passed since the previous one, even if it is not full.
@@ -24,23 +27,34 @@ const REQUEST_AGE: Duration = Duration::from_secs(1);
 /// the same uploader, so its batches stay in order.
 const UPLOADERS: usize = 4;
 
-/// Copies spans of offsets from Kafka into the store. `work` pairs each span with the id of its target topic in the
-/// store. Returns the topics whose records Kafka deleted during the copy.
+/// Copies spans of offsets from Kafka into the store. `compression` replaces the codec of each record. Returns the
+/// topics whose records Kafka deleted during the copy.
 pub(super) fn transfer(
     reader: &SpanReader,
     store: &StoreClient,
-    work: &[(u64, Span<'_>)],
+    work: &[CopiedSpan<'_>],
+    compression: Option<Compression>,
     mut progress: Progress,
 ) -> Result<BTreeSet<String>, StepError> {
     let spans: Vec<Span<'_>> = work.iter().map(|(_, span)| *span).collect();
     let mut batchers: Vec<Batcher> = work.iter().map(|(id, span)| Batcher::new(*id, span)).collect();
     let mut uploaders: Vec<Uploader<'_>> = (0..UPLOADERS).map(|_| Uploader::new(store)).collect();
     let mut incomplete = BTreeSet::new();
+    let mut open = VecDeque::new();
     reader.read(&spans, |index, event| {
+        if batchers[index].batch.is_none() {
+            open.push_back(index);
+        }
+        if open.len() > OPEN_BATCHES
+            && let Some(oldest) = open.pop_front()
+        {
+            batchers[oldest].flush(&mut uploaders[oldest % UPLOADERS])?;
+        }
         let batcher = &mut batchers[index];
         let uploader = &mut uploaders[index % UPLOADERS];
         match event {
-            SpanEvent::Record(record) => {
+            SpanEvent::Record(mut record) => {
+                record.compression = compression.unwrap_or(record.compression);
                 progress.advance(record.offset.0 + 1 - batcher.part.to, record.size());
                 batcher.push(&record, uploader)
             }
@@ -110,7 +124,7 @@ impl Batcher {
 struct Uploader<'a> {
     store: &'a StoreClient,
     /// The content of the next request, by topic and partition.
-    parts: BTreeMap<(u64, u32), (WritePart, Vec<Bytes>)>,
+    parts: BTreeMap<(u64, u32), (WritePart, Vec<CopiedBatch>)>,
     uncompressed_bytes: usize,
     batches: usize,
     last_sent: Instant,
@@ -133,7 +147,7 @@ impl<'a> Uploader<'a> {
         let size = batch.as_ref().map_or(0, CopiedBatch::uncompressed_len);
         // Send a large record in its own request, and wait for the response. This keeps several large records from
         // piling up in memory.
-        let is_large = size > 2 * REQUEST_BYTES;
+        let is_large = size > REQUEST_BYTES;
         if is_large {
             self.send()?;
         }
@@ -142,10 +156,7 @@ impl<'a> Uploader<'a> {
             .entry((next.topic, next.partition))
             .or_insert_with(|| (next, Vec::new()));
         part.to = next.to;
-        if let Some(batch) = batch.map(CopiedBatch::build) {
-            part.bytes += batch.len();
-            batches.push(batch);
-        }
+        batches.extend(batch);
         self.uncompressed_bytes += size;
         self.batches += 1;
         let is_full = self.uncompressed_bytes >= REQUEST_BYTES || self.batches >= REQUEST_BATCHES;
@@ -162,12 +173,18 @@ impl<'a> Uploader<'a> {
         if self.parts.is_empty() {
             return Ok(());
         }
+        let parts = std::mem::take(&mut self.parts).into_values();
+        // The batches are compressed on another thread, while the previous request is still in flight.
+        let built = tokio::task::spawn_blocking(|| Ok(build(parts)));
         self.wait()?;
-        let (parts, batches): (Vec<_>, Vec<_>) = std::mem::take(&mut self.parts).into_values().unzip();
         self.uncompressed_bytes = 0;
         self.batches = 0;
         self.last_sent = Instant::now();
-        self.in_flight = Some(tokio::spawn(write(self.store.clone(), parts, batches.concat())));
+        let store = self.store.clone();
+        self.in_flight = Some(tokio::spawn(async move {
+            let (parts, batches) = joined(built.await)?;
+            write(store, parts, batches).await
+        }));
         Ok(())
     }
 
@@ -185,6 +202,20 @@ impl Drop for Uploader<'_> {
             request.abort();
         }
     }
+}
+
+/// Builds the batches of a request, and sets the size of each part.
+fn build(pending: impl Iterator<Item = (WritePart, Vec<CopiedBatch>)>) -> (Vec<WritePart>, Vec<Bytes>) {
+    let mut parts = Vec::new();
+    let mut built = Vec::new();
+    for (mut part, batches) in pending {
+        for batch in batches.into_iter().map(CopiedBatch::build) {
+            part.bytes += batch.len();
+            built.push(batch);
+        }
+        parts.push(part);
+    }
+    (parts, built)
 }
 
 async fn write(store: StoreClient, parts: Vec<WritePart>, batches: Vec<Bytes>) -> Result<(), StepError> {
