@@ -12,6 +12,7 @@ use crate::pointer::{Owned, text};
 use rdkafka::bindings::*;
 use rdkafka::client::{Client, ClientContext};
 use rdkafka::error::RDKafkaErrorCode;
+use std::collections::VecDeque;
 use std::marker::PhantomData;
 use std::time::Duration;
 
@@ -112,6 +113,19 @@ impl<T> Pending<'_, T> {
             }
         }
     }
+}
+
+/// Returns the responses to `requests` in order, while it keeps up to `window` requests in flight.
+pub fn pipelined<'c, T>(
+    window: usize,
+    requests: impl Iterator<Item = Pending<'c, T>>,
+) -> impl Iterator<Item = Result<T, AdminError>> {
+    let mut requests = requests.fuse();
+    let mut in_flight = VecDeque::new();
+    std::iter::from_fn(move || {
+        in_flight.extend(requests.by_ref().take(window - in_flight.len()));
+        in_flight.pop_front().map(Pending::wait)
+    })
 }
 
 /// Panics if setting an option of an admin request has returned an error. That happens only if this kind of request has

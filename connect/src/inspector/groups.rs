@@ -3,7 +3,7 @@
 use super::{Callbacks, ClusterInspector, QUERY_TIMEOUT, ReportedAccess, check_code};
 use crate::config::{KafkaProperties, Purpose};
 use crate::engine::EngineError;
-use librdkafka::admin::{Admin, AdminError, GroupDescription, GroupOffsets};
+use librdkafka::admin::{Admin, AdminError, GroupDescription, GroupOffsets, pipelined};
 use migration_api::SourceOffset;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::RDKafkaErrorCode;
@@ -11,8 +11,8 @@ use rdkafka::producer::Producer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// How many groups are queried concurrently.
-const GROUPS_AT_ONCE: usize = 64;
+/// How many groups are queried concurrently. A broker needs longer for this many requests than a round trip takes.
+const GROUPS_AT_ONCE: usize = 1000;
 
 /// A group, as the cluster describes it.
 #[derive(Debug, Default)]
@@ -21,6 +21,8 @@ pub(crate) struct KafkaGroup {
     /// The group's protocol type, or `None` for a consumer group. For share groups and streams groups it is an empty
     /// string. librdkafka can report neither the members nor the state of a group that is not a consumer group.
     pub other_protocol: Option<String>,
+    /// Whether this is a consumer group that was not listed as empty.
+    may_have_members: bool,
     /// The client id and host of each member.
     pub members: BTreeSet<String>,
     /// The topics that are assigned to members. Kafka may report none during a rebalance.
@@ -50,6 +52,7 @@ impl ClusterInspector {
         }
         protocols.extend(listed.ids.into_iter().map(|id| (id, None)));
         let groups = protocols.into_iter().map(|(id, other_protocol)| KafkaGroup {
+            may_have_members: other_protocol.is_none() && !listed.empty.contains(&id),
             id,
             other_protocol,
             ..KafkaGroup::default()
@@ -80,18 +83,14 @@ impl GroupInspector {
     /// include the last commit of any member that has left.
     pub fn describe(&self, groups: &mut [KafkaGroup]) -> Result<(), EngineError> {
         let admin = Admin::new(self.0.client(), QUERY_TIMEOUT);
-        for chunk in groups.chunks_mut(GROUPS_AT_ONCE) {
-            let consumers = chunk.iter_mut().filter(|group| group.other_protocol.is_none());
-            let requests: Vec<_> = consumers
-                .map(|group| (admin.describe_group(&group.id), group))
-                .collect();
-            for (request, group) in requests {
-                group.add_members(request.wait()?)?;
-            }
-            let requests: Vec<_> = chunk.iter().map(|group| admin.group_offsets(&group.id)).collect();
-            for (request, group) in requests.into_iter().zip(chunk) {
-                group.add_offsets(request.wait())?;
-            }
+        let live: Vec<_> = groups.iter_mut().filter(|group| group.may_have_members).collect();
+        let ids: Vec<_> = live.iter().map(|group| group.id.clone()).collect();
+        for (response, group) in pipelined(GROUPS_AT_ONCE, ids.iter().map(|id| admin.describe_group(id))).zip(live) {
+            group.add_members(response?)?;
+        }
+        let ids: Vec<_> = groups.iter().map(|group| group.id.clone()).collect();
+        for (response, group) in pipelined(GROUPS_AT_ONCE, ids.iter().map(|id| admin.group_offsets(id))).zip(groups) {
+            group.add_offsets(response)?;
         }
         Ok(())
     }

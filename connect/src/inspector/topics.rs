@@ -2,7 +2,7 @@
 
 use super::{ClusterInspector, QUERY_TIMEOUT, check_code};
 use crate::engine::EngineError;
-use librdkafka::admin::{Isolation, ResourceKind};
+use librdkafka::admin::{Isolation, ResourceKind, pipelined};
 use rdkafka::metadata::Metadata;
 use rdkafka::producer::Producer;
 use rdkafka::{Offset, TopicPartitionList};
@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 /// The maximum number of partitions or topics in one request. The time that librdkafka needs for a request grows with
 /// the square of this number.
 const ITEMS_PER_REQUEST: usize = 500;
+/// How many such requests are in flight at a time.
+const REQUESTS_AT_ONCE: usize = 8;
 
 /// A map from setting names to values.
 type Settings = BTreeMap<String, String>;
@@ -36,13 +38,18 @@ impl ClusterInspector {
             OffsetKind::LastStable => (Offset::End, Isolation::ReadCommitted),
             OffsetKind::HighWatermark => (Offset::End, Isolation::ReadUncommitted),
         };
-        let mut found = BTreeMap::new();
+        let mut lists = Vec::new();
         for chunk in partitions.chunks(ITEMS_PER_REQUEST) {
             let mut requested = TopicPartitionList::new();
             for (topic, partition) in chunk {
                 requested.add_partition(topic, *partition as i32).set_offset(wanted)?;
             }
-            for listed in self.admin().list_offsets(&requested, isolation).wait()? {
+            lists.push(requested);
+        }
+        let mut found = BTreeMap::new();
+        let requests = lists.iter().map(|list| self.admin().list_offsets(list, isolation));
+        for response in pipelined(REQUESTS_AT_ONCE, requests) {
+            for listed in response? {
                 check_code(listed.code, &format!("topic {}", listed.topic), "DESCRIBE")?;
                 found.insert((listed.topic, listed.partition as usize), listed.offset);
             }
@@ -61,8 +68,11 @@ impl ClusterInspector {
     /// The effective settings of topics or brokers, by their names.
     pub fn settings(&self, kind: ResourceKind, names: &[&str]) -> Result<BTreeMap<String, Settings>, EngineError> {
         let mut found = BTreeMap::new();
-        for chunk in names.chunks(ITEMS_PER_REQUEST) {
-            for resource in self.admin().describe_configs(kind, chunk).wait()? {
+        let requests = names
+            .chunks(ITEMS_PER_REQUEST)
+            .map(|chunk| self.admin().describe_configs(kind, chunk));
+        for response in pipelined(REQUESTS_AT_ONCE, requests) {
+            for resource in response? {
                 check_code(resource.code, &resource.name, "DESCRIBE_CONFIGS")?;
                 found.insert(resource.name, resource.values);
             }

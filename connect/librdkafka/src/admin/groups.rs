@@ -3,13 +3,16 @@
 use super::{Admin, PartitionOffset, Pending, ReportedAccess, check_option};
 use crate::pointer::{Owned, c_string, list, partitions, text};
 use rdkafka::bindings::rd_kafka_admin_op_t::*;
-use rdkafka::bindings::rd_kafka_consumer_group_state_t::RD_KAFKA_CONSUMER_GROUP_STATE_STABLE;
+use rdkafka::bindings::rd_kafka_consumer_group_state_t::*;
 use rdkafka::bindings::*;
 use rdkafka::error::RDKafkaErrorCode;
+use std::collections::BTreeSet;
 
 /// The consumer groups of all brokers that have responded.
 pub struct GroupList {
     pub ids: Vec<String>,
+    /// The groups that are known to have no members. Brokers before Kafka 2.6 don't say (KIP-518).
+    pub empty: BTreeSet<String>,
     /// One error code for each broker whose groups are missing.
     pub errors: Vec<RDKafkaErrorCode>,
 }
@@ -88,10 +91,15 @@ unsafe fn decode_list(event: *const rd_kafka_event_t) -> GroupList {
     unsafe {
         let groups = list(rd_kafka_ListConsumerGroups_result_valid, event).iter();
         let errors = list(rd_kafka_ListConsumerGroups_result_errors, event).iter();
+        let id = |&group| text(rd_kafka_ConsumerGroupListing_group_id(group));
+        let (empty, others): (Vec<_>, Vec<_>) = groups
+            .clone()
+            .partition(|group| rd_kafka_ConsumerGroupListing_state(**group) == RD_KAFKA_CONSUMER_GROUP_STATE_EMPTY);
+        // While its coordinator changes, two brokers may list a group, with different states.
+        let others: BTreeSet<_> = others.into_iter().map(id).collect();
         GroupList {
-            ids: groups
-                .map(|&group| text(rd_kafka_ConsumerGroupListing_group_id(group)))
-                .collect(),
+            ids: groups.map(id).collect(),
+            empty: empty.into_iter().map(id).filter(|id| !others.contains(id)).collect(),
             errors: errors.map(|&error| rd_kafka_error_code(error).into()).collect(),
         }
     }
