@@ -3,15 +3,22 @@
 use crate::clients::ecosystem::worker::java;
 use harness::cluster::alone;
 use harness::{install, paths};
+use std::path::Path;
 use std::process::Command;
 
 /// Runs a module or a class of tests/move. `MOVE_CASE` selects the cases that have this text in their names.
 fn run(cases: &str) {
+    run_with(cases, &[]);
+}
+
+/// Like [`run`], with more environment variables.
+fn run_with(cases: &str, variables: &[(&str, &Path)]) {
     let kafka = differential::kafka::jars().expect("Kafka's jars");
     let mut command = Command::new(install::python());
     command
         .args(["-B", "-m", "unittest", "--verbose", cases])
         .current_dir(paths::root().join("tests/move"))
+        .envs(variables.iter().copied())
         .env("TESSARIDB", paths::broker())
         .env("KAFKA_JARS", kafka.join("*"))
         .env("TOOL_JARS", java().get_args().last().expect("a class path"));
@@ -68,6 +75,26 @@ fn operator_errors_and_a_full_disk_do_no_harm() {
 #[ignore = "needs Python, Java"]
 fn a_dead_broker_of_kafka_costs_no_record_and_no_group() {
     run("test_brokers");
+}
+
+#[test]
+#[ignore = "needs Python, Java, Go, Node.js, kcat"]
+fn every_client_reads_the_copy_as_it_read_kafka() {
+    let readers = paths::root().join("tests/move/readers");
+    let python = install::environment("readers", &readers.join("requirements.txt"));
+    let modules = install::npm_package("kafkajs@2.2.4").join("node_modules");
+    let go_readers = paths::cache().join("go-readers");
+    let build = ["build", "-buildvcs=false", "-gcflags=all=-N -l", "-o"];
+    install::run(Command::new("go").args(build).arg(&go_readers).current_dir(&readers));
+    let variables = [
+        ("READER_PYTHON", &*python),
+        ("NODE_PATH", &*modules),
+        ("GO_READERS", &*go_readers),
+    ];
+    // One process for each class, so that only one Kafka runs at a time.
+    for major in [2, 3, 4] {
+        run_with(&format!("test_clients.FromKafka{major}"), &variables);
+    }
 }
 
 #[test]
