@@ -98,7 +98,7 @@ fn cleanup_policy(cluster: &ClusterInspector, topic: &str) -> Option<String> {
         return None;
     }
     let settings = cluster.settings(ResourceKind::Topic, &[topic]).ok()?;
-    settings.get(topic)?.get("cleanup.policy").cloned()
+    settings.get(topic)?.values.get("cleanup.policy").cloned()
 }
 
 /// The stage at which a record failed. Headers and metrics show the variant's name in lower case.

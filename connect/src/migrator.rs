@@ -15,6 +15,7 @@ mod reader;
 mod report;
 mod retention;
 mod round;
+mod staying;
 mod steps;
 mod store;
 mod stored;

@@ -57,4 +57,4 @@ pub use probe::{DecodedFrame, Filling, decode_frame, largest_frames};
 pub use redirect::redirect_time;
 pub use server::KafkaServer;
 pub use table::{Api, TABLE};
-pub use topic_configs::{adopt_settings, topic_setting};
+pub use topic_configs::{DifferentDefault, adopt_settings, different_defaults, topic_setting, translate_settings};

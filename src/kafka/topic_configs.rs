@@ -4,12 +4,14 @@
 //! topic ([`fields`]). The other keys have no effect. A valid value is refused only if the client would rely on a
 //! guarantee that the store does not give, as with a `min.insync.replicas` above the majority.
 
+mod adoption;
 mod fields;
 mod keys;
 #[cfg(test)]
 pub(crate) mod tests;
 mod values;
 
+pub use adoption::{DifferentDefault, adopt_settings, different_defaults, translate_settings};
 pub(crate) use keys::{ADVERTISED_LISTENERS, BROKER_KEYS, ConfigKey, GROUP_KEYS, TOPIC_KEYS};
 
 use super::config::KafkaConfig;
@@ -18,7 +20,6 @@ use cluster::catalog::{CatalogState, Topic, TopicChange, TopicSpec};
 use consumer_groups::GroupConfig;
 use kafka_protocol::ResponseError;
 use keys::{MAX_BYTES, MIN_IN_SYNC, REMOTE_STORAGE, SEGMENT_BYTES};
-use std::collections::BTreeMap;
 
 /// Kafka's codes for the source of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -144,29 +145,6 @@ pub(crate) fn set(settings: &mut TopicSpec, name: &str, value: Option<&str>) -> 
     fields::set(settings, name, Some(&value));
     settings.kafka_configs.insert(name.to_owned(), value);
     Ok(())
-}
-
-/// Converts the `effective` configuration of a topic in another cluster to settings for this store. Also returns the
-/// reason for each value that is refused. `replication` is the REPLICATION clause of the topic's namespace.
-pub fn adopt_settings(
-    effective: &BTreeMap<String, String>,
-    config: &KafkaConfig,
-    state: &CatalogState,
-    replication: Option<u8>,
-) -> (TopicSpec, Vec<String>) {
-    let mut settings = TopicSpec::default();
-    let mut refusals = Vec::new();
-    for (name, value) in effective {
-        if find(name).is_ok_and(|key| node_value(config, key).0 == *value) {
-            continue;
-        }
-        let mut changed = settings.clone();
-        match set(&mut changed, name, Some(value)).and_then(|()| check(&changed, state, replication)) {
-            Ok(()) => settings = changed,
-            Err(error) => refusals.push(error.message),
-        }
-    }
-    (settings, refusals)
 }
 
 /// The value of a topic's setting; `None` for an unknown key.

@@ -28,7 +28,7 @@ impl MigrationService {
             let mut differs = acls::missing_grants(&state, &to, &source.acls);
             for found in &source.topics {
                 let Some(topic) = topics.get(&found.name) else { continue };
-                for (key, value) in &found.settings {
+                for (key, value) in &kafka::translate_settings(&found.settings) {
                     if let Some(own) = kafka::topic_setting(topic, &config, key).filter(|own| own != value) {
                         differs.push(format!(
                             "topic {}: {key} is {value} in Kafka, and {own} in the store",

@@ -17,6 +17,7 @@ mod acls;
 mod committed_offsets;
 mod compare;
 mod declare;
+mod defaults;
 mod read;
 mod records;
 mod review;

@@ -1,7 +1,7 @@
 //! Tries a migration on a copy of the catalog. The migration requests `Plan`, `Declare` and `Finish` all run this
 //! trial, so they report the same problems.
 
-use crate::{MigrationService, Result, acls, blocking, ended};
+use crate::{MigrationService, Result, acls, blocking, defaults, ended};
 use auth::group_names::{full_name, is_full_name};
 use auth::topic_names::{INTERNAL_TOPICS, TopicNames, is_part};
 use cluster::catalog::{
@@ -9,6 +9,7 @@ use cluster::catalog::{
 };
 use kafka::KafkaConfig;
 use migration_api::{Bounds, Findings, MigrationError, MigrationScope, Source, SourceTopic};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage::ids::{DatabaseId, TopicId};
 use uuid::Uuid;
@@ -68,12 +69,17 @@ pub(crate) struct Review {
     /// The grants that replace Kafka's ACLs, each with a line for the audit log.
     pub grants: Vec<(String, CatalogCommand)>,
     pub findings: Findings,
+    /// Each warning about a setting, with the names of its topics.
+    setting_warnings: BTreeMap<String, Vec<String>>,
 }
 
 impl MigrationService {
     pub(crate) async fn plan(&self, state: Arc<CatalogState>, source: Source) -> Result<Findings> {
         let mut review = self.review(state.clone(), source).await?;
+        let config = self.kafka.clone();
         blocking(move || {
+            let lines = defaults::differences(&review, &config, &state);
+            review.findings.differs.extend(lines);
             let lines = acls::earlier_grants(&review, &state);
             review.findings.differs.extend(lines);
             Ok(review.findings)
@@ -121,9 +127,15 @@ impl Review {
             topics: Vec::new(),
             grants: Vec::new(),
             findings: Findings::default(),
+            setting_warnings: BTreeMap::new(),
         };
         for topic in &source.topics {
             review.try_topic(&mut state, config, topic, now_ms)?;
+        }
+        for (warning, topics) in &review.setting_warnings {
+            let noun = if topics.len() == 1 { "topic" } else { "topics" };
+            let line = format!("{noun} {}: {warning}", topics.join(", "));
+            review.findings.differs.push(line);
         }
         // Convert the ACLs only while some topic is not fully migrated. Otherwise a late retry of the request could
         // restore a grant that an operator has revoked since.
@@ -160,11 +172,9 @@ impl Review {
             return Err(ended());
         }
         let replication = state.namespace(namespace).and_then(|row| row.replication);
-        let (settings, refusals) = kafka::adopt_settings(&topic.settings, config, state, replication);
-        for why in refusals {
-            self.findings
-                .differs
-                .push(format!("topic {name}: a setting is left out: {why}"));
+        let (settings, warnings) = kafka::adopt_settings(&topic.settings, config, state, replication);
+        for warning in warnings {
+            self.setting_warnings.entry(warning).or_default().push(name.clone());
         }
         let migrating = MigratingTopic {
             path: [namespace.clone(), database.clone(), name.clone()],

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 pub use uuid::Uuid;
 
 /// The URL path of migration requests on the HTTP port.
@@ -122,6 +122,10 @@ pub struct SourceTopic {
     pub uuid: Uuid,
     /// All effective settings of the topic in Kafka.
     pub settings: BTreeMap<String, String>,
+    /// The names of the settings that the topic does not inherit from Kafka's broker. If they are given, `Plan`
+    /// compares the other settings with the store's defaults.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub own_settings: Option<BTreeSet<String>>,
     /// The log start and the last stable offset of each partition.
     pub partitions: Vec<Bounds>,
     /// The store's id of the partly copied topic, if the migrator knows of such a copy. If the store no longer has a

@@ -35,6 +35,13 @@ def snapshot(endpoint, topics):
         return output.read_text().splitlines()
 
 
+def with_common_settings(lines, other):
+    """A snapshot without the settings that the other snapshot's version of Kafka does not know."""
+    setting = re.compile(r"\S+: [a-z0-9.]+=")
+    known = {found[0] for found in map(setting.match, other) if found}
+    return [line for line in lines if not (found := setting.match(line)) or found[0] in known]
+
+
 def move_command(stack, step, source, store, **keys):
     """The command for a step from an `Endpoint` to a store. `keys` change [move], and None removes a key."""
     move = {"to": store.http[0], "authority": store.authority, "user": "root", "password": PASSWORD} | keys
@@ -98,6 +105,8 @@ class MoveCase(unittest.TestCase):
 
     def assert_same(self, topics):
         original, copy = snapshot(self.kafka, topics), snapshot(self.store, topics)
+        if self.kafka.version != "4":
+            original, copy = with_common_settings(original, copy), with_common_settings(copy, original)
         missing, added = sorted(set(original) - set(copy)), sorted(set(copy) - set(original))
         self.assertFalse(missing[:1] + added[:1], f"only in Kafka: {missing[:20]}\nonly in the store: {added[:20]}")
         self.assertEqual(len(original), len(copy))

@@ -76,18 +76,21 @@ class Endpoint:
     def admin(self):
         return admin.AdminClient(self.settings | {"log_level": 0, "allow.auto.create.topics": False})
 
+    def all_topics(self):
+        return set(self.admin.list_topics(timeout=TIMEOUT).topics)
+
     def topics(self):
-        return {name for name in self.admin.list_topics(timeout=TIMEOUT).topics if not name.startswith("__")}
+        return {name for name in self.all_topics() if not name.startswith("__")}
 
     def create(self, topic, settings=None, partitions=1):
         config = {name: str(value) for name, value in (settings or {}).items()}
         results(self.admin.create_topics([admin.NewTopic(topic, partitions, config=config)]))
-        until("the topic is led", lambda: topic in self.topics() and self.ends(topic, partitions))
+        until("the topic is led", lambda: topic in self.all_topics() and self.ends(topic, partitions))
 
     def delete(self, *topics):
         if topics:
             results(self.admin.delete_topics(list(topics)))
-            until("the topics are gone", lambda: self.topics().isdisjoint(topics))
+            until("the topics are gone", lambda: self.all_topics().isdisjoint(topics))
 
     def grow(self, topic, partitions):
         results(self.admin.create_partitions([admin.NewPartitions(topic, partitions)]))
@@ -101,6 +104,11 @@ class Endpoint:
         resource = admin.ConfigResource("TOPIC", topic, incremental_configs=[entry])
         results(self.admin.incremental_alter_configs([resource]))
         until("the setting applies", lambda: self.setting(topic, name) == value)
+
+    def reset(self, topic, name):
+        entry = admin.ConfigEntry(name, None, incremental_operation=admin.AlterConfigOpType.DELETE)
+        resource = admin.ConfigResource("TOPIC", topic, incremental_configs=[entry])
+        results(self.admin.incremental_alter_configs([resource]))
 
     def ends(self, topic, partitions=1):
         # librdkafka would not look for new partitions by itself.

@@ -61,6 +61,11 @@ impl TopicSelection {
         self.names.is_empty() && self.patterns.is_empty()
     }
 
+    /// Whether at least the topics of the default are selected, as in `["^.*", "__connect-offsets"]`.
+    pub(crate) fn is_whole_cluster(&self) -> bool {
+        self.is_all() || self.patterns.iter().any(|pattern| pattern.as_str() == "^.*")
+    }
+
     /// Whether `topic` is selected. A topic that begins with `__` is selected only by its name, or by a pattern that
     /// begins with `^__`.
     pub(crate) fn contains(&self, topic: &str) -> bool {

@@ -2,7 +2,7 @@
 
 use super::{ClusterInspector, QUERY_TIMEOUT, check_code};
 use crate::engine::EngineError;
-use librdkafka::admin::{Isolation, ResourceKind, pipelined};
+use librdkafka::admin::{Isolation, ResourceKind, ResourceSettings, pipelined};
 use rdkafka::metadata::Metadata;
 use rdkafka::producer::Producer;
 use rdkafka::{Offset, TopicPartitionList};
@@ -13,9 +13,6 @@ use std::collections::BTreeMap;
 const ITEMS_PER_REQUEST: usize = 500;
 /// How many such requests are in flight at a time.
 const REQUESTS_AT_ONCE: usize = 8;
-
-/// A map from setting names to values.
-type Settings = BTreeMap<String, String>;
 
 /// Which offset of a partition to query.
 #[derive(Clone, Copy)]
@@ -66,7 +63,11 @@ impl ClusterInspector {
     }
 
     /// The effective settings of topics or brokers, by their names.
-    pub fn settings(&self, kind: ResourceKind, names: &[&str]) -> Result<BTreeMap<String, Settings>, EngineError> {
+    pub fn settings(
+        &self,
+        kind: ResourceKind,
+        names: &[&str],
+    ) -> Result<BTreeMap<String, ResourceSettings>, EngineError> {
         let mut found = BTreeMap::new();
         let requests = names
             .chunks(ITEMS_PER_REQUEST)
@@ -74,7 +75,7 @@ impl ClusterInspector {
         for response in pipelined(REQUESTS_AT_ONCE, requests) {
             for resource in response? {
                 check_code(resource.code, &resource.name, "DESCRIBE_CONFIGS")?;
-                found.insert(resource.name, resource.values);
+                found.insert(resource.name.clone(), resource);
             }
         }
         Ok(found)

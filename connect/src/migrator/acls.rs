@@ -25,7 +25,7 @@ impl Migrator {
             return Ok(Vec::new());
         }
         let selection = &self.config.section.topics;
-        let is_whole_cluster = selection.is_all() && survey.pending().count() == survey.topics.len();
+        let is_whole_cluster = selection.is_whole_cluster() && survey.pending().count() == survey.topics.len();
         let (migrating, staying) = select(self.kafka.query(ClusterInspector::acls)?, |acl| {
             match acl.resource_type {
                 TOPIC if survey.listed.iter().any(|name| covers(acl, name)) => {

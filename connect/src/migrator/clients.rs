@@ -133,11 +133,8 @@ impl Migrator {
         let inspector = &self.kafka.inspector;
         let broker = inspector.metadata().ok()?.brokers().first()?.id().to_string();
         let mut found = BTreeSet::new();
-        for (name, value) in inspector
-            .settings(ResourceKind::Broker, &[&broker])
-            .ok()?
-            .remove(&broker)?
-        {
+        let mut settings = inspector.settings(ResourceKind::Broker, &[&broker]).ok()?;
+        for (name, value) in settings.remove(&broker)?.values {
             // Ignore a value of only `GSSAPI`: it is Kafka's default, which even a broker without SASL reports.
             if name.ends_with("sasl.enabled.mechanisms") && value != "GSSAPI" {
                 found.extend(value.split_terminator(',').map(|mechanism| mechanism.trim().to_owned()));

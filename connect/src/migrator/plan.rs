@@ -1,4 +1,4 @@
-//! `move plan`: lists what will be migrated, what blocks the migration, and what will differ.
+//! `move plan`: lists what will be migrated, what stays, what blocks the migration, and what will differ.
 
 use super::clients::live_groups;
 use super::report::{counted, listed};
@@ -23,7 +23,10 @@ impl Migrator {
                 self.plan_topic(topic, &renewals);
             }
             let groups = self.kafka.groups()?;
-            let source = self.whole_source(&survey, &groups)?;
+            let mut source = self.whole_source(&survey, &groups)?;
+            for topic in &mut source.topics {
+                topic.own_settings = survey.topics.get(&topic.name).map(|found| found.own_settings.clone());
+            }
             for (id, committed_offsets) in &source.groups {
                 let topics = listed(committed_offsets.iter().map(|committed| &committed.topic));
                 let committed_offsets = counted(committed_offsets.len(), "committed offset");
@@ -35,6 +38,7 @@ impl Migrator {
                 self.report
                     .line("moves", format!("{} of {users}", counted(source.acls.len(), "ACL")));
             }
+            self.list_staying(&survey, &groups)?;
             for line in live_groups(&groups, |topic| survey.is_pending(topic)) {
                 self.report.note(line);
             }

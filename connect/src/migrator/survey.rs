@@ -34,6 +34,8 @@ pub(super) struct Survey {
 /// One topic's state in Kafka and in the store.
 pub(super) struct SurveyedTopic {
     pub kafka: SourceTopic,
+    /// The names of the settings that the topic does not inherit from Kafka's broker.
+    pub own_settings: BTreeSet<String>,
     /// The end offset of each partition in Kafka, including the records of open transactions.
     pub high_watermarks: Vec<i64>,
     /// The state of the topic's copy in the store. It includes the Kafka end offsets that a migrator last recorded.
@@ -218,6 +220,7 @@ impl Migrator {
                             known: hidden.map(|copy| copy.id),
                             ..SourceTopic::default()
                         },
+                        own_settings: BTreeSet::new(),
                         high_watermarks: Vec::new(),
                         copy: copy.cloned(),
                     };
@@ -309,7 +312,9 @@ fn read_details(inspector: &ClusterInspector, survey: &mut Survey) -> Result<(),
     let mut index = 0;
     for (name, topic) in &mut survey.topics {
         let missing = || EngineError::Client(format!("topic {name}: Kafka reports no settings"));
-        topic.kafka.settings = settings.remove(name).ok_or_else(missing)?;
+        let found = settings.remove(name).ok_or_else(missing)?;
+        topic.kafka.settings = found.values;
+        topic.own_settings = found.own;
         for bounds in &mut topic.kafka.partitions {
             bounds.start = starts[index];
             bounds.end = ends[index].max(bounds.start);

@@ -31,7 +31,7 @@ const fn key(
 }
 
 const INT_MAX: i32 = i32::MAX;
-const LONG_MAX: &str = "9223372036854775807";
+pub(super) const LONG_MAX: &str = "9223372036854775807";
 
 pub(crate) const ADVERTISED_LISTENERS: &str = "advertised.listeners";
 pub(super) const DIRTY_RATIO: &str = "min.cleanable.dirty.ratio";

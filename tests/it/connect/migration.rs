@@ -108,3 +108,21 @@ fn live_applications_migrate_in_two_waves() {
 fn a_migration_survives_kills_of_the_migrator_and_of_members() {
     run("test_waves.WavesWithKills");
 }
+
+#[test]
+#[ignore = "needs Python, Java"]
+fn a_whole_cluster_migrates_from_kafka_2_8() {
+    run("test_versions.Kafka28.test_a_whole_cluster_migrates");
+}
+
+#[test]
+#[ignore = "needs Python, Java"]
+fn settings_of_each_version_of_kafka_are_translated() {
+    run("test_versions");
+}
+
+#[test]
+#[ignore = "needs Python, Java"]
+fn the_connector_works_on_older_versions_of_kafka() {
+    run("test_connector");
+}

@@ -3,12 +3,13 @@
 use super::{Admin, Pending, ReportedAccess, check_option};
 use crate::pointer::{Owned, c_string, list, nullable_slice, text};
 use rdkafka::TopicPartitionList;
+use rdkafka::bindings::rd_kafka_ConfigSource_t::RD_KAFKA_CONFIG_SOURCE_DYNAMIC_TOPIC_CONFIG;
 use rdkafka::bindings::rd_kafka_IsolationLevel_t::*;
 use rdkafka::bindings::rd_kafka_ResourceType_t::*;
 use rdkafka::bindings::rd_kafka_admin_op_t::*;
 use rdkafka::bindings::*;
 use rdkafka::error::RDKafkaErrorCode;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{CString, c_char};
 
 /// A topic as the cluster describes it.
@@ -53,6 +54,8 @@ pub struct ResourceSettings {
     pub code: RDKafkaErrorCode,
     /// Values by the names of their settings. Settings without a value are left out.
     pub values: BTreeMap<String, String>,
+    /// The names of the settings that a topic does not inherit from the broker.
+    pub own: BTreeSet<String>,
 }
 
 impl PartitionOffset {
@@ -179,16 +182,21 @@ unsafe fn decode_settings(event: *const rd_kafka_event_t) -> Vec<ResourceSetting
     unsafe {
         for &resource in list(rd_kafka_DescribeConfigs_result_resources, event) {
             let mut values = BTreeMap::new();
+            let mut own = BTreeSet::new();
             for &entry in list(rd_kafka_ConfigResource_configs, resource) {
                 let value = rd_kafka_ConfigEntry_value(entry);
                 if !value.is_null() {
                     values.insert(text(rd_kafka_ConfigEntry_name(entry)), text(value));
+                }
+                if rd_kafka_ConfigEntry_source(entry) == RD_KAFKA_CONFIG_SOURCE_DYNAMIC_TOPIC_CONFIG {
+                    own.insert(text(rd_kafka_ConfigEntry_name(entry)));
                 }
             }
             resources.push(ResourceSettings {
                 name: text(rd_kafka_ConfigResource_name(resource)),
                 code: rd_kafka_ConfigResource_error(resource).into(),
                 values,
+                own,
             });
         }
     }
