@@ -1,4 +1,4 @@
-"""Copies one topic from Kafka to a new node with the mover, then with MirrorMaker. tests/bench/move runs it."""
+"""Measures migrations from Kafka to a new node. tests/bench/move runs it."""
 
 import os
 import re
@@ -8,11 +8,14 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from case import move_command
+from clients import numbered
+from link import Link
 from servers import TOOL_JARS, Kafka, Process, Store, properties_file
 
 TOPIC = "bench"
 PARTITIONS = 12
 RECORD_BYTES = 1000
+ROUND_TRIP_SECONDS = 0.02
 JAVA = ["java", "-Xms256M", "-Xmx1G"]
 
 
@@ -34,10 +37,10 @@ def peak_memory(process):
     return int(found[1]) * 1024 / 1e6 if found else 0
 
 
-def run_mover(stack, step, kafka, store):
+def run_mover(stack, step, kafka, store, **keys):
     """Returns the seconds that a step takes, and its peak memory in MB."""
     start = time.monotonic()
-    mover = Process(stack, move_command(stack, step, kafka, store))
+    mover = Process(stack, move_command(stack, step, kafka, store, **keys))
     memory = 0
     # The peak that wait4 reports would include this script's own memory.
     while mover.child.poll() is None:
@@ -80,7 +83,49 @@ def report(name, seconds, memory):
     print(f"{name}: {seconds:.1f} s, at most {memory:.0f} MB of memory", flush=True)
 
 
-def main(gigabytes="5"):
+def distant_copy(stack, kafka, codec, partitions, megabytes):
+    """Compares `copy` with kcat, which has librdkafka's defaults and only discards the records."""
+    topic = f"{codec}-{partitions}"
+    kafka.create(topic, partitions=partitions)
+    # These records compress to about a quarter.
+    values = [os.urandom(RECORD_BYTES // 8).hex() * 4 for _ in range(10_000)]
+    producer = kafka.producer({"compression.type": codec})
+    for _ in range(megabytes // 10):
+        records = ({"value": value, "partition": number % partitions} for number, value in enumerate(values))
+        kafka.produce(topic, records, producer)
+    os.sync()
+    start = time.monotonic()
+    consume = ["kcat", "-C", "-b", kafka.distant.settings["bootstrap.servers"], "-t", topic, "-f", "", "-q"]
+    Process(stack, [*consume, "-c", str(megabytes * 1000)]).ended()
+    name = f"{megabytes} MB, codec {codec}, partitions {partitions}: kcat {time.monotonic() - start:.1f} s, copy"
+    report(name, *run_mover(stack, "copy", kafka.distant, Store(stack, tls=False), topics=[topic]))
+    kafka.delete(topic)
+
+
+def distant_finish(stack, kafka, link, count):
+    """Both Kafka and the store are distant. Each topic has a group, and ten new records."""
+    topics = [f"topic-{number}" for number in range(count)]
+    store = Store(stack, tls=False)
+    keys = {"to": link.to(store.http[0])}
+    kafka.create_many(topics)
+    kafka.commit_many({f"reader-of-{topic}": topic for topic in topics}, 5)
+    for step in ["plan", "copy", "finish"]:
+        kafka.produce_to_each(topics, numbered(10, RECORD_BYTES))
+        os.sync()
+        report(f"{count} topics and groups: {step}", *run_mover(stack, step, kafka.distant, store, **keys))
+
+
+def distant():
+    with ExitStack() as outer:
+        link = Link(outer, ROUND_TRIP_SECONDS)
+        kafka = Kafka(outer, JAVA, link=link)
+        for codec, partitions in [("none", 1), ("none", PARTITIONS), ("lz4", 1), ("gzip", 1)]:
+            with ExitStack() as stack:
+                distant_copy(stack, kafka, codec, partitions, megabytes=500)
+        distant_finish(outer, kafka, link, 1000)
+
+
+def local(gigabytes="5"):
     with ExitStack() as outer:
         kafka = Kafka(outer, JAVA)
         kafka.create(TOPIC, partitions=PARTITIONS)
@@ -97,4 +142,7 @@ def main(gigabytes="5"):
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    if sys.argv[1:] == ["distant"]:
+        distant()
+    else:
+        local(*sys.argv[1:])

@@ -4,7 +4,8 @@ import time
 from contextlib import closing
 from functools import cached_property
 
-from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition, admin
+from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka import admin
 
 PASSWORD = "correct-horse"
 # Seconds for a step that must happen, far above any normal duration.
@@ -86,6 +87,11 @@ class Endpoint:
         config = {name: str(value) for name, value in (settings or {}).items()}
         results(self.admin.create_topics([admin.NewTopic(topic, partitions, config=config)]))
         until("the topic is led", lambda: topic in self.all_topics() and self.ends(topic, partitions))
+
+    def create_many(self, topics, settings=None):
+        """Creates topics with one partition. They may not have leaders yet."""
+        results(self.admin.create_topics([admin.NewTopic(topic, 1, config=settings or {}) for topic in topics]))
+        until("the topics are listed", lambda: self.topics().issuperset(topics))
 
     def delete(self, *topics):
         if topics:
@@ -179,6 +185,16 @@ class Endpoint:
     def commit(self, group, topic, offset, **details):
         with self.consumer(group) as consumer:
             consumer.commit(offsets=[TopicPartition(topic, 0, offset, **details)], asynchronous=False)
+
+    def commit_many(self, topics_by_group, offset):
+        for group, topic in topics_by_group.items():
+            request = ConsumerGroupTopicPartitions(group, [TopicPartition(topic, 0, offset)])
+            results(self.admin.alter_consumer_group_offsets([request]))
+
+    def produce_to_each(self, topics, records):
+        producer = self.producer({"linger.ms": 100})
+        for topic in topics:
+            self.produce(topic, records, producer)
 
     def position(self, group, topic):
         with self.consumer(group) as consumer:

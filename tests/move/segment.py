@@ -4,6 +4,7 @@ from kafka.record.util import calc_crc32c
 
 # Fields in the header of a record batch.
 LENGTH = slice(8, 12)
+MAGIC = 16
 CHECKSUM = slice(17, 21)
 ATTRIBUTES = slice(21, 23)
 TIMESTAMPS = slice(27, 43)

@@ -112,9 +112,10 @@ class Kafka(Endpoint):
     """A cluster with ACLs. As an `Endpoint`, it is a super user on a port without authentication.
 
     The version is "2.8", which runs with ZooKeeper, "3.9" or "4". `properties` are further settings of the brokers.
+    A single broker can also be reached over a `Link`, as the `Endpoint` named `distant`.
     """
 
-    def __init__(self, stack, java=QUICK_JAVA, brokers=1, version="4", properties=None):
+    def __init__(self, stack, java=QUICK_JAVA, brokers=1, version="4", properties=None, link=None):
         self.version = version
         self.jars = KAFKA_JARS if version == "4" else os.environ[f"KAFKA_{version.replace('.', '_')}_JARS"]
         directory = new_directory(stack)
@@ -146,6 +147,13 @@ class Kafka(Endpoint):
             "transaction.state.log.min.isr": 1,
             "group.initial.rebalance.delay.ms": 0,
         }
+        if link:
+            near = free_address()
+            far = link.to(near)
+            self.distant = Endpoint({"bootstrap.servers": far})
+            settings["advertised.listeners"] = f"{settings['listeners']},DISTANT://{far}"
+            settings["listeners"] += f",DISTANT://{near}"
+            settings["listener.security.protocol.map"] += ",DISTANT:PLAINTEXT"
         java = [*java, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", self.jars]
         if version == "2.8":
             start_zookeeper(stack, java, controller)

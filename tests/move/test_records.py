@@ -3,15 +3,36 @@
 import os
 import re
 import time
+from contextlib import closing
+from itertools import islice
 from pathlib import Path
 
 from case import MoveCase
-from clients import COMPACTED, numbered, until
-from segment import PRODUCER_ID, Segment, split_batches, with_time
+from clients import COMPACTED, TIMEOUT, numbered, until
+from kafka import KafkaConsumer
+from segment import ATTRIBUTES, MAGIC, PRODUCER_ID, Segment, split_batches, with_time
 from servers import Store
+
+CODECS_BY_ID = ["none", "gzip", "snappy", "lz4", "zstd"]
 
 
 class Records(MoveCase):
+    def copied_codecs(self, **keys):
+        """Copies a batch of each codec, and an uncompressed one after them."""
+        self.kafka.create("mixed")
+        for codec in [*CODECS_BY_ID, "none"]:
+            self.kafka.produce("mixed", numbered(20, size=1000), self.kafka.producer({"compression.type": codec}))
+        self.move("copy", **keys)
+        _, batches = self.route({"read": {"topic": self.copies()[0]["id"], "partition": 0, "from": 0}})
+        return [CODECS_BY_ID[batch[ATTRIBUTES][1] & 7] for batch in split_batches(batches)]
+
+    def test_each_record_keeps_its_codec(self):
+        self.assertEqual(self.copied_codecs(), [*CODECS_BY_ID, "none"])
+
+    def test_the_user_can_choose_a_codec(self):
+        self.assertEqual(set(self.copied_codecs(compression="zstd")), {"zstd"})
+        self.assert_lines(self.move("plan", compression="zstd"), "differs .*needs the codec")
+
     def test_unusual_records_arrive_unchanged(self):
         self.kafka.create("odd", {"retention.ms": -1, "message.timestamp.after.max.ms": 2**63 - 1})
         for _ in range(3):
@@ -23,7 +44,7 @@ class Records(MoveCase):
         records = [{"key": key, "value": value} for key in [None, b"", b"\xff"] for value in [None, b"", b"\0"]]
         records += [{"headers": [("a", None), ("a", b""), ("", b"\xff"), ("ä", b"1")]}]
         records += [{"timestamp": timestamp} for timestamp in [2**62, 1, 5000, 4000]]
-        for codec in ["none", "gzip", "snappy", "lz4", "zstd"]:
+        for codec in CODECS_BY_ID:
             producer = self.kafka.producer({"compression.type": codec})
             self.kafka.produce("odd", records + numbered(20, size=100), producer)
         for kind in ["LogAppendTime", "LogAppendTime", "CreateTime"]:
@@ -136,3 +157,36 @@ class Records(MoveCase):
         for step in ["plan", "finish"]:
             self.assert_lines(self.move(step), "differs .*orders.*min.insync.replicas")
         self.store.produce("orders", numbered(1))
+
+
+class OldFormats(MoveCase):
+    version = "2.8"
+
+    def test_message_formats_0_and_1_are_copied(self):
+        for topic, release in {"format-0": "0.9.0", "format-1": "0.10.2"}.items():
+            self.kafka.create(topic, {"message.format.version": release})
+            for codec in ["none", "gzip", "gzip", "none", "gzip"]:
+                self.kafka.produce(topic, numbered(20, size=100), self.kafka.producer({"compression.type": codec}))
+            self.assertEqual({batch[MAGIC] for batch in Segment(self.kafka, topic).batches}, {int(topic[-1])})
+            # The start lies inside a compressed message.
+            self.kafka.trim(topic, 25)
+        self.move("plan")
+        self.move("copy")
+        self.kafka.alter("format-0", "message.format.version", "2.8")
+        self.kafka.produce_to_each(["format-0", "format-1"], numbered(3))
+        self.move("finish")
+        self.move("verify")
+        for topic in ["format-0", "format-1"]:
+            original, copy = (old_fields(endpoint, topic) for endpoint in [self.kafka, self.store])
+            self.assertEqual(copy, original)
+
+
+def old_fields(endpoint, topic):
+    """Reads the offsets 25 to 102 with kafka-python, which parses the old formats independently of the migrator."""
+    settings = {name.replace(".", "_"): value for name, value in endpoint.settings.items()}
+    for name in ["username", "password"]:
+        settings[f"sasl_plain_{name}"] = settings.pop(f"sasl_{name}", None)
+    settings["ssl_cafile"] = settings.pop("ssl_ca_location", None)
+    consumer = KafkaConsumer(topic, auto_offset_reset="earliest", consumer_timeout_ms=1000 * TIMEOUT, **settings)
+    with closing(consumer):
+        return [(record.offset, record.key, record.value, record.timestamp or -1) for record in islice(consumer, 78)]

@@ -73,7 +73,7 @@ impl FetchSize {
         // With a rate limit, a fetch covers a quarter of a second, so that Kafka sees no long bursts.
         let paced = config.section.rate.map_or(share, |rate| share.min(rate.0 as usize / 4));
         let given = config.kafka.get("fetch.max.bytes").and_then(|text| text.parse().ok());
-        let bytes = given.unwrap_or(paced.clamp(MIN_FETCH_BYTES, MAX_FETCH_BYTES));
+        let bytes = given.unwrap_or_else(|| paced.clamp(MIN_FETCH_BYTES, MAX_FETCH_BYTES));
         Self {
             broker_bytes: bytes,
             partition_bytes: bytes / 2,

@@ -49,6 +49,12 @@ fn records_offsets_and_settings_arrive_unchanged() {
 
 #[test]
 #[ignore = "needs Python, Java"]
+fn round_trips_do_not_grow_with_topics_or_groups() {
+    run("test_distance");
+}
+
+#[test]
+#[ignore = "needs Python, Java"]
 fn the_copy_follows_what_changes_in_kafka() {
     run("test_rounds");
 }
