@@ -140,7 +140,16 @@ where
         ended = reading => ended,
     };
     // No more requests are read. Those that were already read still get their responses, for at most `drain`.
-    match tokio::time::timeout(drain, responding).await {
+    let is_stopping = matches!(ended, KafkaEnd::Stopping);
+    let draining = async {
+        if is_stopping {
+            // A load balancer cuts the connections of a member that has closed its ports.
+            activity.watching_disconnect(responding).await
+        } else {
+            responding.await
+        }
+    };
+    match tokio::time::timeout(drain, draining).await {
         Ok(Err(error)) => error,
         _ => ended,
     }

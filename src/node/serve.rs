@@ -330,6 +330,7 @@ impl LocalStore {
             }
         }
         end_waits();
+        self.tenures.note_closed_ports();
         join_all(ports.into_iter().map(Port::stop)).await;
     }
 

@@ -6,6 +6,7 @@
 use arc_swap::ArcSwap;
 use parking_lot::RwLock;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use storage::ids::NodeId;
 use storage::planted::{self, Bug};
@@ -28,6 +29,8 @@ struct TenureState {
     ended: CancellationToken,
     /// When the node last responded to a health check with "not ready".
     not_ready_at: RwLock<Option<Instant>>,
+    /// Whether the node has stopped listening, so that all health checks fail.
+    has_closed_ports: AtomicBool,
 }
 
 #[derive(Clone, Copy)]
@@ -46,6 +49,11 @@ impl Tenures {
     /// once, and the clients then continue at other members.
     pub fn note_not_ready(&self) {
         *self.0.load().not_ready_at.write() = Some(Instant::now());
+    }
+
+    /// Reports that the node stops listening. From now on, health checks fail without its knowledge.
+    pub fn note_closed_ports(&self) {
+        self.0.load().has_closed_ports.store(true, Relaxed);
     }
 }
 
@@ -66,7 +74,9 @@ impl Tenure {
     pub(super) fn is_failover(&self, waited: Duration) -> bool {
         let not_ready_at = *self.0.not_ready_at.read();
         self.0.limit.read().is_some_and(|TenureLimit { lease, .. }| {
-            waited >= lease || not_ready_at.is_some_and(|at| at.elapsed() < lease)
+            waited >= lease
+                || self.0.has_closed_ports.load(Relaxed)
+                || not_ready_at.is_some_and(|at| at.elapsed() < lease)
         })
     }
 }

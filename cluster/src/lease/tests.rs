@@ -160,6 +160,16 @@ async fn a_disconnect_after_a_failed_health_check_makes_requests_late() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_disconnect_from_a_member_with_closed_ports_makes_requests_late() {
+    let pair = Pair::new();
+    let client = pair.connect();
+    pair.tenures.note_closed_ports();
+    assert!(!client.is_late());
+    client.note_disconnect(Duration::ZERO);
+    assert!(client.is_late());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_call_from_before_the_first_renewal_ends_with_the_lease() {
     let leases = Leases::new(SENDER, TIMING, Tenures::default(), Liveness::default());
     let expiry = leases.expiry(RECEIVER);
