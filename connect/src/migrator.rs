@@ -66,6 +66,8 @@ struct Migrator {
     store: StoreClient,
     scope: MigrationScope,
     report: Report,
+    /// Whether reads keep to `move.rate`. `finish` does not, because the applications are stopped and waiting.
+    is_throttled: bool,
     terminal: Option<Terminal>,
     /// The topics for which this command has seen a copy in the store. If such a copy later disappears, the operator
     /// has cancelled that topic's migration.
@@ -99,10 +101,12 @@ pub async fn run(step: MigrationStep, config: MigrationConfig, terminal: Option<
             store,
             scope,
             report: Report::default(),
+            is_throttled: step != MigrationStep::Finish,
             terminal,
             seen: BTreeSet::new(),
             renewed: BTreeSet::new(),
         };
+        migrator.store.check_version()?;
         match step {
             MigrationStep::Plan => migrator.plan(),
             MigrationStep::Copy => migrator.copy(),

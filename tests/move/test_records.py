@@ -33,6 +33,11 @@ class Records(MoveCase):
         self.assertEqual(set(self.copied_codecs(compression="zstd")), {"zstd"})
         self.assert_lines(self.move("plan", compression="zstd"), "differs .*needs the codec")
 
+    def test_a_copy_with_a_codec_that_is_no_longer_wanted_is_replaced(self):
+        self.copied_codecs(compression="lz4")
+        self.assert_lines(self.move("copy"), "copied anew, because .* codec")
+        self.assertNotIn("anew", self.move("finish"))
+
     def test_unusual_records_arrive_unchanged(self):
         self.kafka.create("odd", {"retention.ms": -1, "message.timestamp.after.max.ms": 2**63 - 1})
         for _ in range(3):

@@ -2,10 +2,9 @@
 
 use super::clients::live_groups;
 use super::report::{counted, listed};
-use super::round::Renewals;
+use super::round::{Renewals, is_optional};
 use super::survey::SurveyedTopic;
 use super::{Migrator, StepError, repeat};
-use record::Compression;
 
 /// `plan` warns of a `delete.retention.ms` below this value, because tombstones are then likely to expire between
 /// `copy` and `finish`.
@@ -78,10 +77,7 @@ impl Migrator {
     }
 
     fn warn_of_codec(&self) {
-        if !matches!(
-            self.config.section.compression,
-            None | Some(Compression::None | Compression::Gzip)
-        ) {
+        if self.config.section.compression.is_some_and(is_optional) {
             self.report.differs(
                 "clients: each consumer needs the codec of move.compression. Default installs of KafkaJS and \
                  kafka-python have only gzip"

@@ -5,6 +5,7 @@
 
 use super::StepError;
 use super::kafka::GRANT_ADVICE;
+use super::survey::Survey;
 use crate::config::{KafkaProperties, MigrationConfig, Purpose};
 use crate::engine::EngineError;
 use librdkafka::{FetchedMessage, PartitionFetch, SimpleConsumer, error_message};
@@ -25,6 +26,8 @@ const CLUSTER_FETCH_BYTES: usize = 32 << 20;
 /// The limits on the size of one broker's fetch. A fetch takes a round trip, however small it is.
 const MIN_FETCH_BYTES: usize = 256 << 10;
 const MAX_FETCH_BYTES: usize = 8 << 20;
+/// A batch that exceeds a partition's fetch size needs a fetch of its own, so this covers Kafka's default limit.
+const MIN_PARTITION_BYTES: usize = 1025 << 10;
 /// The size of a fetch from one partition, if only a few of its records are wanted.
 const SAMPLE_BYTES: usize = 64 << 10;
 /// A read from Kafka fails as stalled if, for this long, it gets no record and receives fewer than [`STALL_BYTES`]
@@ -67,16 +70,22 @@ impl FetchSize {
         partition_bytes: SAMPLE_BYTES,
     };
 
-    /// For reading whole partitions from a cluster of this many brokers.
-    pub fn bulk(config: &MigrationConfig, brokers: usize) -> Self {
-        let share = CLUSTER_FETCH_BYTES / brokers.max(1);
-        // With a rate limit, a fetch covers a quarter of a second, so that Kafka sees no long bursts.
-        let paced = config.section.rate.map_or(share, |rate| share.min(rate.0 as usize / 4));
+    /// For reading whole partitions. `is_throttled` says whether the reader keeps to `move.rate`.
+    pub fn bulk(config: &MigrationConfig, survey: &Survey, is_throttled: bool) -> Self {
+        let total = match config.section.rate {
+            None => CLUSTER_FETCH_BYTES,
+            // A quarter of a second, so that Kafka sees no long bursts.
+            Some(rate) if is_throttled => rate.0 as usize / 4,
+            // The link may be no faster than the rate, and a response must arrive within `STALL_TIME`.
+            Some(rate) => rate.0.saturating_mul(STALL_TIME.as_secs() / 4) as usize,
+        };
+        let share = total.min(CLUSTER_FETCH_BYTES) / survey.broker_count.max(1);
         let given = config.kafka.get("fetch.max.bytes").and_then(|text| text.parse().ok());
-        let bytes = given.unwrap_or_else(|| paced.clamp(MIN_FETCH_BYTES, MAX_FETCH_BYTES));
+        let broker_bytes = given.unwrap_or_else(|| share.clamp(MIN_FETCH_BYTES, MAX_FETCH_BYTES));
+        let partitions: usize = survey.topics.values().map(|topic| topic.kafka.partitions.len()).sum();
         Self {
-            broker_bytes: bytes,
-            partition_bytes: bytes / 2,
+            broker_bytes,
+            partition_bytes: (broker_bytes / partitions.max(1)).max(MIN_PARTITION_BYTES),
         }
     }
 }
@@ -215,8 +224,8 @@ impl SpanReader {
             }
             if since.elapsed() >= STALL_TIME {
                 return Err(StepError::Failed(format!(
-                    "{unfinished}: Kafka has sent no record for {STALL_TIME:?}. Check that the partition's leader can \
-                     be reached, and repeat the command. On a very slow link, set move.rate"
+                    "Kafka has sent no record for {STALL_TIME:?}, for example of {unfinished}. Check that all brokers \
+                     can be reached, and repeat the command. On a very slow link, set move.rate to its speed"
                 )));
             }
         }

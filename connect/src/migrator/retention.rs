@@ -43,8 +43,8 @@ impl Migrator {
         let spans: Vec<_> = limited(survey, "retention.ms")
             .flat_map(SurveyedTopic::copied_spans)
             .collect();
-        for ((_, span), (_, first)) in spans.iter().zip(self.store.read_records(&spans, ReadPosition::First)?) {
-            if let Some(first) = first {
+        for ((_, span), read) in spans.iter().zip(self.store.read_records(&spans, ReadPosition::First)?) {
+            if let Some(first) = read.record {
                 self.warn_if_expired(survey, span, first.timestamp);
             }
         }

@@ -9,12 +9,18 @@ use super::survey::{Survey, SurveyedTopic};
 use super::transfer::transfer;
 use super::{Migrator, StepError, now_ms};
 use migration_api::{MigrationRequest, ReadPosition};
+use record::Compression;
 use std::collections::BTreeMap;
 
 const TRUNCATED: &str = "Kafka has lost or replaced records that were copied, as after an unclean leader election";
 
 /// The topics whose copy must restart from the beginning, by name, each with the reason.
 pub(super) type Renewals = BTreeMap<String, &'static str>;
+
+/// Whether some clients need an extra package to read this codec.
+pub(super) fn is_optional(codec: Compression) -> bool {
+    !matches!(codec, Compression::None | Compression::Gzip)
+}
 
 impl SurveyedTopic {
     /// Whether the store's copy may have missed a tombstone. That is possible if its last complete round of copying
@@ -44,12 +50,13 @@ impl SurveyedTopic {
 impl Migrator {
     /// Creates a reader for the Kafka topics that are listed in `survey`.
     pub(super) fn reader(&self, survey: &Survey) -> Result<SpanReader, StepError> {
-        let size = FetchSize::bulk(&self.config, survey.broker_count);
+        let size = FetchSize::bulk(&self.config, survey, self.is_throttled);
         SpanReader::new(&self.config.kafka, &survey.names(), size)
     }
 
     pub(super) fn progress(&self, title: &'static str, offsets: u64) -> Progress {
-        Progress::new(title, offsets, self.config.section.rate, self.terminal.as_ref())
+        let rate = self.config.section.rate.filter(|_| self.is_throttled);
+        Progress::new(title, offsets, rate, self.terminal.as_ref())
     }
 
     /// Runs one round of copying, and returns the number of offsets copied. `survey` lists Kafka's topics and the end
@@ -187,9 +194,10 @@ impl Migrator {
         // record, and must have no other record between that one and the end offset of the copy.
         let mut spans = Vec::new();
         let mut expected = Vec::new();
-        for ((_, span), (stored, last)) in copied.iter().zip(self.store.read_records(&copied, ReadPosition::Last)?) {
-            let start = span.from.max(stored.start);
-            let last = last.filter(|last| last.offset >= start);
+        let reads = self.store.read_records(&copied, ReadPosition::Last)?;
+        for ((_, span), read) in copied.iter().zip(&reads) {
+            let start = span.from.max(read.bounds.start);
+            let last = read.record.filter(|last| last.offset >= start);
             let from = last.map_or(start, |last| last.offset);
             spans.push(Span { from, ..*span });
             // A record beyond `span` needs no check: another migrator has just copied it, after making the same check.
@@ -198,6 +206,14 @@ impl Migrator {
         reader.read(&spans, |index, event| {
             let span = spans[index];
             let last = expected[index].take();
+            // Release 0.1.0 always used lz4, and `move.compression` may have changed since the last command.
+            if let (SpanEvent::Record(record), Some(codec)) = (&event, reads[index].codec)
+                && is_optional(codec)
+                && codec != self.config.section.compression.unwrap_or(record.compression)
+                && !self.renewed.contains(span.topic)
+            {
+                renewals.insert(span.topic.to_owned(), "its copy has a codec that consumers may lack");
+            }
             let is_intact = match event {
                 SpanEvent::Record(record) => last == Some(Fingerprint::of(&record)),
                 SpanEvent::Complete => last.is_none() || survey.topics[span.topic].is_compacted(),

@@ -62,8 +62,6 @@ impl Migrator {
     }
 
     pub(super) fn finish(&mut self) -> Result<(), StepError> {
-        // Lift the rate limit, because the applications are stopped and waiting.
-        self.config.section.rate = None;
         let Some(first) = repeat(|| self.begin())? else {
             return Ok(());
         };

@@ -7,7 +7,7 @@ use migration_api::MigrationRequest;
 use parking_lot::Mutex;
 use reqwest::header::CONTENT_LENGTH;
 use reqwest::{Body, Client, RequestBuilder, StatusCode, Url};
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -66,6 +66,12 @@ impl StoreClient {
     /// Sends a request that has no batches, and blocks until its response.
     pub fn call<T: DeserializeOwned>(&self, request: &MigrationRequest) -> Result<T, StepError> {
         Ok(Handle::current().block_on(self.send(request, Vec::new()))?.0)
+    }
+
+    /// Fails if the member is older than this program, which would otherwise show only after a round of copying.
+    pub fn check_version(&self) -> Result<(), StepError> {
+        self.call::<IgnoredAny>(&MigrationRequest::ReadMany(Vec::new()))
+            .map(drop)
     }
 
     /// Sends a request with `batches`, and retries transient failures. Returns the response and its batches.
@@ -189,6 +195,9 @@ fn interpret<T: DeserializeOwned>(store: &str, status: StatusCode, body: Bytes) 
         300..=399 | 404 | 405 => Err(no_route()),
         400 if error_text(status, &body).starts_with("this port needs TLS") => Err(StepError::Failed(format!(
             "{store} needs TLS: set move.authority to its CA certificate"
+        ))),
+        400 if error_text(status, &body).starts_with("malformed request: unknown") => Err(StepError::Failed(format!(
+            "{store} is older than this program: upgrade all its members first"
         ))),
         409 => Err(StepError::Changed(error_text(status, &body))),
         401 | 403 => Err(StepError::Failed(format!(

@@ -7,7 +7,7 @@ use super::survey::SurveyedTopic;
 use super::{Migrator, StepError};
 use bytes::Bytes;
 use migration_api::{Bounds, MigrationRequest, ReadPart, ReadPosition};
-use record::split_batches;
+use record::{BatchHeader, Compression, split_batches};
 use std::collections::BTreeSet;
 use tokio::runtime::Handle;
 
@@ -16,6 +16,14 @@ const PARTS_PER_REQUEST: usize = 5000;
 
 /// Offsets of a partition, with the store's id of its topic.
 pub(super) type CopiedSpan<'a> = (u64, Span<'a>);
+
+/// The first or the last record of a partition in the store.
+pub(super) struct SingleRead {
+    /// The partition's offsets.
+    pub bounds: Bounds,
+    pub record: Option<Fingerprint>,
+    pub codec: Option<Compression>,
+}
 
 fn part((topic, span): &CopiedSpan<'_>, position: ReadPosition) -> ReadPart {
     ReadPart {
@@ -47,16 +55,14 @@ impl SurveyedTopic {
 }
 
 impl StoreClient {
-    /// Reads the first or the last record of each span's partition, and the partition's offsets in the store.
-    pub fn read_records(
-        &self,
-        spans: &[CopiedSpan<'_>],
-        position: ReadPosition,
-    ) -> Result<Vec<(Bounds, Option<Fingerprint>)>, StepError> {
+    /// Reads the first or the last record of each span's partition.
+    pub fn read_records(&self, spans: &[CopiedSpan<'_>], position: ReadPosition) -> Result<Vec<SingleRead>, StepError> {
         let parts: Vec<_> = spans.iter().map(|span| part(span, position)).collect();
         let mut found = Vec::new();
         self.read_parts(&parts, |_, bounds, batch| {
-            found.push((bounds, fingerprints(batch)?.pop()));
+            let codec = BatchHeader::parse(&batch).ok().and_then(|header| header.compression());
+            let record = fingerprints(batch)?.pop();
+            found.push(SingleRead { bounds, record, codec });
             Ok(())
         })?;
         Ok(found)
