@@ -29,6 +29,7 @@ mod queues;
 mod quotas;
 mod read;
 mod readers;
+mod reports;
 mod reset;
 mod scan;
 mod start;
@@ -43,6 +44,7 @@ pub use leader_retry::{retry_without_leader, with_commit_timeout};
 pub use message::{memory as record_memory, record_value};
 pub use outcome::{Note, Outcome, ResultRecord};
 pub use queues::check_group_name;
+pub use reports::{MemberReport, Reports};
 
 use super::ast::{LocatedStatement, Statement};
 use super::error::{Code, Error, ErrorKind};
@@ -189,6 +191,8 @@ pub struct Engine {
     settings: Settings,
     /// Appends messages. The other client ports also use it to encode their messages.
     pub writer: Arc<MessageWriter>,
+    /// Collects reports from all members. The node registers the kinds that it serves.
+    pub reports: Arc<Reports>,
     reader: MessageReader,
     groups: GroupDirectory,
     members: MemberDirectory,
@@ -234,6 +238,7 @@ impl Engine {
         let groups = GroupDirectory::new(broker.clone(), groups);
         Self {
             writer: Arc::new(MessageWriter::new(broker.clone(), settings.max_message_bytes)),
+            reports: Reports::open(broker.clone()),
             reader: MessageReader::new(broker.clone(), groups.clone(), settings.max_message_bytes),
             members: MemberDirectory {
                 node: settings.node,

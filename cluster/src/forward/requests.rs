@@ -45,6 +45,8 @@ pub enum ForwardEndpoint {
     Backup,
     /// The queues of the partitions that the member leads.
     Queues,
+    /// Reports on the member itself, such as the list of its clients.
+    Reports,
 }
 
 impl ForwardEndpoint {
@@ -54,6 +56,7 @@ impl ForwardEndpoint {
             Request::Group(_) | Request::Groups(_) | Request::Silence(_) => Self::Groups,
             Request::Backup(_) => Self::Backup,
             Request::QueueQuery(_) | Request::QueueChange(_) => Self::Queues,
+            Request::Report(_) => Self::Reports,
             _ => Self::Broker,
         }
     }

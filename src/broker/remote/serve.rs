@@ -143,6 +143,7 @@ impl MemberServer {
             | Request::Group(_)
             | Request::Groups(_)
             | Request::Silence(_)
+            | Request::Report(_)
             | Request::Backup(_)
             | Request::QueueQuery(_)
             | Request::QueueChange(_) => return Err(unknown()),
