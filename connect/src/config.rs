@@ -3,6 +3,7 @@
 //! [`ConnectorConfig::load`] reads and validates the file. It makes every check that needs no network, so that an
 //! invalid file stops the process before it joins a group.
 
+mod java;
 mod kafka;
 mod migration_file;
 
@@ -246,6 +247,11 @@ fn read_file(path: &Path) -> Result<String, ConfigError> {
 /// a secret.
 fn parse_toml<T: serde::de::DeserializeOwned>(text: &str, path: &Path) -> Result<T, ConfigError> {
     toml::from_str(text).map_err(|e| {
+        if path.extension().is_some_and(|extension| extension == "properties") {
+            return invalid(format!(
+                "give a connector file (TOML) that has properties = {path:?} under [kafka]"
+            ));
+        }
         let line = e.span().map_or(1, |at| text[..at.start].matches('\n').count() + 1);
         invalid(format!("{}: line {line}: {}", path.display(), with_hint(e.message())))
     })
@@ -264,15 +270,16 @@ impl ConnectorConfig {
         let mut config: Self = parse_toml(text, path)?;
         let name = path.file_stem().map(|stem| stem.to_string_lossy());
         config.name = name.as_deref().unwrap_or("connector").to_owned();
+        let java_registry = config.kafka.complete()?;
+        if let Some(auth) = config.registry.as_ref().and_then(|r| r.auth.as_ref()) {
+            not_literal("registry.auth", auth)?;
+        }
+        config.registry = config.registry.or(java_registry);
         config.check()?;
         Ok(config)
     }
 
     fn check(&self) -> Result<(), ConfigError> {
-        self.kafka.check()?;
-        if let Some(auth) = self.registry.as_ref().and_then(|r| r.auth.as_ref()) {
-            not_literal("registry.auth", auth)?;
-        }
         if let Some(token) = self.produce.as_ref().and_then(|p| p.token.as_ref()) {
             not_literal("produce.token", token)?;
         }

@@ -74,7 +74,8 @@ enum Command {
 
 #[derive(Debug, Args)]
 struct File {
-    /// The connector file.
+    /// The connector file (TOML). In its section `kafka`, properties = "client.properties" reads the settings of a
+    /// Java client.
     #[arg(value_name = "FILE")]
     path: PathBuf,
 }

@@ -1,6 +1,7 @@
 //! `[kafka]`: librdkafka's client properties, passed through by their own names.
 
-use super::{ConfigError, Secret, invalid, nearest, not_literal};
+use super::java::JavaProperties;
+use super::{ConfigError, RegistryConfig, Secret, invalid, nearest, not_literal};
 use crate::oauth::Tokens;
 use rdkafka::ClientConfig;
 use rdkafka::client::{Client, ClientContext};
@@ -137,7 +138,34 @@ impl KafkaProperties {
         client
     }
 
-    pub(super) fn check(&self) -> Result<(), ConfigError> {
+    /// Adds the properties of the Java file that the key `properties` names, and checks all properties. Those of
+    /// `[kafka]` take precedence. Returns the Schema Registry that the Java file describes.
+    pub(super) fn complete(&mut self) -> Result<Option<RegistryConfig>, ConfigError> {
+        // Only the Java file may hold secrets, so that the connector file can be shared.
+        for (name, value) in SECRET_PROPERTIES
+            .iter()
+            .filter_map(|name| Some((name, self.given.get(*name)?)))
+        {
+            not_literal(&format!("kafka.{name}"), value)?;
+        }
+        let mut registry = None;
+        if let Some(path) = self.given.remove("properties") {
+            let path = match path {
+                Secret::File { file } => file,
+                other => other.read()?.into(),
+            };
+            let mut file =
+                JavaProperties::read(&path, |prefix| self.given.keys().any(|name| name.starts_with(prefix)))?;
+            registry = file.take_registry();
+            for (name, value) in file.values {
+                self.given.entry(name).or_insert(Secret::Literal(value));
+            }
+        }
+        self.check()?;
+        Ok(registry)
+    }
+
+    fn check(&self) -> Result<(), ConfigError> {
         if !self.given.contains_key("bootstrap.servers") {
             return Err(invalid(
                 "kafka.bootstrap.servers is missing: give HOST:PORT of one or more brokers",
@@ -152,12 +180,6 @@ impl KafkaProperties {
                     "kafka.{name} is always {fixed}: remove it from the file"
                 )));
             }
-        }
-        for (name, value) in SECRET_PROPERTIES
-            .iter()
-            .filter_map(|name| Some((name, self.given.get(*name)?)))
-        {
-            not_literal(&format!("kafka.{name}"), value)?;
         }
         if self.given.contains_key("transactional.id") {
             return Err(invalid(

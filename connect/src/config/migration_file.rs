@@ -107,7 +107,7 @@ impl MigrationConfig {
     /// Reads and validates the file at `path`, and reads the secrets of `[kafka]`.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         let mut config: Self = parse_toml(&read_file(path)?, path)?;
-        config.kafka.check()?;
+        config.kafka.complete()?;
         config.kafka.resolve()?;
         config.kafka.verify()?;
         if config.section.user.is_some() != config.section.password.is_some() {

@@ -32,6 +32,7 @@ fn each_documented_mechanism_authenticates_and_an_oidc_token_is_refreshed() {
 fn scenario(_members: usize) {
     let cluster = HostedCluster::start();
     cluster.refreshes_tokens();
+    cluster.accepts_java_properties();
     for title in ["Confluent Cloud", "Amazon MSK with SCRAM", "Aiven", "Redpanda"] {
         let output = cluster.connector(title, PASSWORD, "").run("check", &[], "");
         assert_eq!(output.status, Some(0), "{title}: {}{}", output.out, output.errors);
@@ -131,6 +132,33 @@ impl HostedCluster {
         let variables = format!("KAFKA_PASSWORD={password} AWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY=secret");
         connector.by = format!("export {variables}\n{}", connector.by);
         connector
+    }
+
+    fn accepts_java_properties(&self) {
+        let title = "Use a Java properties file";
+        let page = page("connect/hosted.md");
+        let (_, section) = sections(&page).find(|(found, _)| *found == title).expect(title);
+        let plain = code(section, "properties").replace("API_SECRET", PASSWORD);
+        let scram = plain
+            .replace("PLAIN", "SCRAM-SHA-512")
+            .replace("plain.Plain", "scram.Scram")
+            .replace("API_KEY", "fraud");
+        let certificate = format!(
+            "security.protocol=SSL\nssl.truststore.type=PEM\nssl.truststore.location=ca.pem
+             ssl.keystore.type=PEM\nssl.keystore.location={}",
+            self.certificates.path("keystore.pem")
+        );
+        for (text, port) in [
+            (plain, self.sasl_port),
+            (scram, self.sasl_port),
+            (certificate, self.tls_port),
+        ] {
+            let connector = self.connector(title, "", "");
+            let text = format!("{text}\nbootstrap.servers=localhost:{port}");
+            std::fs::write(connector.dir.path().join("client.properties"), &text).expect("a file");
+            let output = connector.run("check", &[], "");
+            assert_eq!(output.status, Some(0), "{text}: {}{}", output.out, output.errors);
+        }
     }
 
     fn refreshes_tokens(&self) {
