@@ -51,7 +51,13 @@ fn main() -> ExitCode {
             let _ = e.print();
             return ExitCode::SUCCESS;
         }
-        Err(e) => return fail(REFUSED, &one_line(&e)),
+        Err(e) => {
+            // A misspelled variable may be the reason why a setting is missing.
+            for warning in config::misspelled_variables() {
+                eprintln!("tessaridb: {warning}");
+            }
+            return fail(REFUSED, &one_line(&e));
+        }
     };
     if config.task.is_some() || !config.is_node() {
         set_hangup_action(inherited);
@@ -65,6 +71,9 @@ fn main() -> ExitCode {
 
 /// Runs the subcommand, the node or the shell that `config` selects. Returns the process's exit status.
 fn run(config: &Config) -> anyhow::Result<u8> {
+    for warning in config::misspelled_variables() {
+        tracing::warn!("{warning}");
+    }
     match &config.task {
         Some(Task::Certs(certs)) => {
             let written =
@@ -93,6 +102,11 @@ fn run(config: &Config) -> anyhow::Result<u8> {
         Some(Task::GiveUp(what)) => node::give_up(config, what)?.iter().for_each(|line| println!("{line}")),
         Some(Task::UnsafeRecover(what)) => print!("{}", node::recover(what)?),
         Some(Task::Connect(connect)) => return Err(become_connector(connect)),
+        Some(Task::Completions(completions)) => match std::io::stdout().write_all(&completions.script()) {
+            Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {}
+            written => written?,
+        },
+        Some(Task::Manual(manual)) => manual.write()?,
         None if config.is_node() => node::run(config)?,
         None => return Ok(node::shell(config)? as u8),
     }

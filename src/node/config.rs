@@ -4,9 +4,11 @@
 //! limits.
 
 mod environment;
+mod generated;
 mod help;
 mod limits;
 mod listeners;
+mod misspelled;
 mod tasks;
 #[cfg(test)]
 mod tests;
@@ -14,8 +16,10 @@ mod tls;
 mod values;
 
 pub use environment::FORMER_VARIABLES;
+pub use generated::{Completions, Manual};
 pub use limits::Limits;
 pub use listeners::PerListener;
+pub use misspelled::misspelled_variables;
 pub use tasks::{Check, Connect, Form, GiveUp, NodeAccess, Ready, Status, Task, UnsafeRecover};
 pub use tls::{Certs, Tls};
 

@@ -1,7 +1,7 @@
 //! The subcommands, and their flags.
 
-use super::Certs;
 use super::values::{bare_address, member, user};
+use super::{Certs, Completions, Manual};
 use clap::{Args, Subcommand};
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -17,6 +17,8 @@ pub enum Task {
     GiveUp(GiveUp),
     UnsafeRecover(UnsafeRecover),
     Connect(Connect),
+    Completions(Completions),
+    Manual(Manual),
 }
 
 /// Deliver each record of Kafka topics to your code.

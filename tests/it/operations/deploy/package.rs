@@ -32,6 +32,7 @@ fn the_quickstart_runs_from_the_archive() {
         "docs/use/jobs.md",
         "examples/fraud-check/fraud.toml",
         "bin/tessaridb-connect",
+        "share/man/man1/tessaridb-status.1.gz",
         "deploy/systemd/tessaridb.service",
     ] {
         assert!(root.join(file).exists(), "{file} in {listed}");
@@ -76,6 +77,11 @@ fn the_debian_package_runs_a_confined_node_and_keeps_messages_when_it_is_purged(
         [ "$(stat -c %U:%a /var/lib/tessaridb)" = tessaridb:700 ]
         [ "$(stat -c %U:%a /etc/tessaridb/tessaridb.env)" = root:600 ]
         [ "$(stat -c %U "/proc/$(</run/tessaridb.pid)")" = tessaridb ]
+        dpkg-deb --fsys-tarfile "$PACKAGE" | tar -xO ./usr/share/man/man1/tessaridb.1.gz | zgrep -c TESSARIDB_LEASE_MS
+        source /usr/share/bash-completion/completions/tessaridb
+        COMP_WORDS=(tessaridb status --tls) COMP_CWORD=2
+        _tessaridb tessaridb --tls status
+        [ "${COMPREPLY[*]}" = --tls-authority ]
         declare_payments 127.0.0.1:9080
         dpkg --purge tessaridb
         [ ! -e /run/tessaridb.pid ]
