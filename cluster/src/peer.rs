@@ -27,6 +27,7 @@ mod padding;
 mod probe;
 mod relay;
 mod resolver;
+mod round_trips;
 mod server;
 #[cfg(feature = "testing")]
 mod simulated_network;
@@ -39,6 +40,7 @@ pub use leadership::{LeaderReport, LeadershipFeed};
 pub use links::BrokenLinks;
 pub use membership::Greeting;
 pub use node_status::{DataDirState, FormerIds, NodeStatus, ObservedPeer};
+pub use round_trips::RoundTrip;
 pub use server::{PeerServer, Serving};
 #[cfg(feature = "testing")]
 pub use simulated_network::{SimulatedNetwork, SimulatedServer};

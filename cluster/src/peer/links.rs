@@ -8,6 +8,7 @@
 
 use super::Class;
 use super::padding::Padding;
+use super::round_trips::{ProbeTimes, RoundTrip};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use storage::ids::NodeId;
@@ -67,6 +68,7 @@ struct Link {
     calls: CancellationToken,
     detour: Option<Detour>,
     padding: Padding,
+    probe_times: ProbeTimes,
 }
 
 struct Detour {
@@ -128,6 +130,17 @@ impl LinkTable {
     /// The `Padding` of the link to `node`. It decides the size of the probes that test this link.
     pub fn padding(&mut self, node: NodeId) -> Padding {
         self.links.entry(node).or_default().padding.clone()
+    }
+
+    /// Records how long a successful probe took.
+    pub fn record_probe(&mut self, node: NodeId, class: Class, duration: Duration) {
+        if let Some(link) = self.links.get_mut(&node) {
+            link.probe_times.record(class, duration);
+        }
+    }
+
+    pub fn round_trip(&self, node: NodeId) -> Option<RoundTrip> {
+        self.links.get(&node)?.probe_times.round_trip()
     }
 
     /// The paths by which this node can reach other members. It offers to relay calls along these paths.

@@ -7,7 +7,7 @@
 use super::links::{CallRoute, LinkState, Path};
 use super::padding::FULL;
 use super::relay::Relay;
-use super::{CallingNode, Class, PeerChannel, PeerError, PeerServer, Peers};
+use super::{CallingNode, Class, PeerChannel, PeerError, PeerServer, Peers, RoundTrip};
 use crate::liveness::LivenessState;
 use crate::timing::Timing;
 use bytes::Bytes;
@@ -42,6 +42,11 @@ impl Peers {
     /// Registers the services that respond to probes and relay calls.
     pub fn serve(&self, server: PeerServer) -> PeerServer {
         server.with(LinksServer::new(self.clone())).with(Relay(self.clone()))
+    }
+
+    /// The recent round-trip time of the direct link to a member. `None` if too few probes have completed.
+    pub fn round_trip(&self, node: NodeId) -> Option<RoundTrip> {
+        self.links().round_trip(node)
     }
 
     /// Probes the links to all members, until the future is dropped. Unless this runs, all calls go directly to their
@@ -215,10 +220,13 @@ impl Peers {
     }
 
     async fn probe(&self, node: NodeId, class: Class, padding: &'static [u8]) -> Result<LinkState, PeerError> {
+        let began = Instant::now();
         let mut probe = pin!(send_probe(self.direct_channel(node, class)?, padding));
         loop {
             let response = timeout(SLOW_AFTER, &mut probe).await;
-            if !matches!(response, Ok(Ok(_))) {
+            if matches!(response, Ok(Ok(_))) {
+                self.links().record_probe(node, class, began.elapsed());
+            } else {
                 self.links().padding(node).enlarge();
             }
             if let Ok(response) = response {
