@@ -43,6 +43,7 @@ pub use member::{AssignmentProtocol, Client, JoinRequest, LeavingMember, MemberC
 pub use offsets::PartitionCommit;
 pub use pages::{GroupPages, GroupSummary, group_scope_of};
 pub use placement::{GroupAddress, GroupPlacement, MAX_READER_NAME, group_of_reader, reader_name};
+pub use remote::RemoteDeletionUnsupported;
 pub use results::{
     DescribedMember, GroupDescription, GroupError, GroupState, GroupType, JoinResult, JoinedMember, SyncResult,
 };

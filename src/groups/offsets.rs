@@ -12,9 +12,11 @@ use super::placement::{GroupAddress, reader_name};
 use super::results::{GroupDescription, GroupError, GroupState, GroupType};
 use broker::ConsumerOffsets;
 use broker::{CommittedOffset, MemberRows, ReaderChange};
+use cluster::catalog::Topic;
 use cluster::lease::Origin;
 use partition_log::Offset;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use storage::ids::{PartitionId, TopicId};
 
 /// A partition in an OffsetCommit request.
@@ -187,6 +189,20 @@ impl Coordinator {
                 stored.map(|stored| self.restore(stored, MemberRows::new()).snapshot(&topics))
             }
         })
+    }
+
+    /// The topics in which [`Self::delete`] would delete offsets or queues. Works on any member.
+    pub async fn topics_with_progress(&self, address: &GroupAddress) -> Result<Vec<Arc<Topic>>, GroupError> {
+        let committed_offsets = self.offsets(address).await?;
+        let state = self.broker.catalog().view();
+        let mut ids: BTreeSet<TopicId> = committed_offsets.keys().map(|partition| partition.topic).collect();
+        let queues = state.share_queues(address.group_scope, &address.group);
+        ids.extend(queues.map(|queue| queue.topic));
+        Ok(ids
+            .into_iter()
+            .filter_map(|id| state.topic_by_id(id))
+            .cloned()
+            .collect())
     }
 
     /// Deletes a group with its offsets or queues. The group must have no members.

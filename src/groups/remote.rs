@@ -1,4 +1,4 @@
-//! Administrative requests (DescribeGroups) for groups on any coordinator.
+//! Describes and deletes groups on any coordinator.
 //!
 //! ```text
 //!   describe_anywhere --coordinated here--> describe
@@ -9,10 +9,21 @@ use super::coordinator::Coordinator;
 use super::placement::GroupAddress;
 use super::results::{GroupDescription, GroupError, GroupState};
 use cluster::catalog::Scope;
-use cluster::forward::{ForwardEndpoint, HandlerError};
-use proto::{GroupQuery, GroupResponse, peer_request::Request, peer_response::Part};
+use cluster::forward::{ForwardEndpoint, ForwardError, HandlerError};
+use proto::{GroupDeletion, GroupQuery, GroupResponse, peer_request::Request, peer_response::Part};
 use storage::ids::DatabaseId;
 use storage::ids::NamespaceId;
+
+/// The store version from which members may ask each other to delete a group.
+const REMOTE_DELETION_VERSION: u32 = 2;
+
+/// Another member coordinates the group, and may be too old to delete it for this member.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "deleting a group that another member coordinates needs store version {REMOTE_DELETION_VERSION}; complete the \
+     upgrade, or use kafka-consumer-groups.sh --delete"
+)]
+pub struct RemoteDeletionUnsupported;
 
 impl Coordinator {
     /// [`Coordinator::describe`] for a group on any coordinator.
@@ -33,6 +44,38 @@ impl Coordinator {
         Err(GroupError::CoordinatorNotAvailable)
     }
 
+    /// [`Coordinator::delete`] for a group on any coordinator. The caller must check the permissions.
+    pub async fn delete_anywhere(&self, address: &GroupAddress) -> Result<GroupDeletion, RemoteDeletionUnsupported> {
+        let node = match self.placement.remote_coordinator(address.group_scope) {
+            Ok(Some(node)) => node,
+            Ok(None) => return Ok(self.delete_here(address).await),
+            Err(_) => return Ok(GroupDeletion::Rejected),
+        };
+        if self.broker.catalog().view().store_version() < REMOTE_DELETION_VERSION {
+            return Err(RemoteDeletionUnsupported);
+        }
+        let request = Request::DeleteGroup(GroupQuery {
+            group: address.group.to_string(),
+            group_scope: Some(encode_scope(address.group_scope)),
+        });
+        let limit = self.broker.timing().request();
+        Ok(match self.broker.forward().request(node, request, limit).await {
+            Ok(Part::GroupDeletion(outcome)) => GroupDeletion::try_from(outcome).unwrap_or(GroupDeletion::Unknown),
+            Err(ForwardError::NotSent(_)) => GroupDeletion::Rejected,
+            Ok(_) | Err(ForwardError::Unknown(_)) => GroupDeletion::Unknown,
+        })
+    }
+
+    async fn delete_here(&self, address: &GroupAddress) -> GroupDeletion {
+        match Box::pin(self.delete(address)).await {
+            Ok(()) => GroupDeletion::Deleted,
+            Err(GroupError::UnknownGroup | GroupError::InvalidGroupId) => GroupDeletion::NotFound,
+            Err(GroupError::NonEmptyGroup) => GroupDeletion::HasMembers,
+            Err(GroupError::NotCoordinator | GroupError::CoordinatorLoading) => GroupDeletion::Rejected,
+            Err(_) => GroupDeletion::Unknown,
+        }
+    }
+
     /// Starts serving the requests about groups that other nodes send to this coordinator.
     pub(super) fn serve_members(&self) {
         let groups = self.me.clone();
@@ -49,6 +92,10 @@ impl Coordinator {
                             let described = groups.describe(&address).await.map_err(refused)?;
                             let description = described.map(encode);
                             Part::Group(GroupResponse { description })
+                        }
+                        Request::DeleteGroup(GroupQuery { group, group_scope }) => {
+                            let address = GroupAddress::new(&group, decode_scope(group_scope));
+                            Part::GroupDeletion(groups.delete_here(&address).await.into())
                         }
                         Request::Groups(query) => Part::Groups(groups.page(&query).await.map_err(refused)?),
                         Request::Silence(query) => Part::Silences(groups.silences(query).map_err(refused)?),

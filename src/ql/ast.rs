@@ -63,6 +63,12 @@ pub enum Statement {
     Reset(ResetGroup),
     /// `COPY GROUP`.
     Copy(CopyGroups),
+    /// `TRIM TOPIC`.
+    Trim(TrimTopic),
+    /// `DROP GROUP` without a topic: deletes the Kafka group of this name. The prefix `kafka:` is optional.
+    DropGroup(String),
+    /// `DROP OFFSETS`: deletes the committed offsets of a Kafka group in one topic.
+    DropOffsets { group: String, topic: TopicName },
     /// Defines, alters or drops a queue (a "message group" in TessariQL), or acknowledges its messages.
     Queue(QueueStatement),
     /// `INFO FOR`.
@@ -252,7 +258,19 @@ pub struct ResetGroup {
     pub preview: bool,
 }
 
-/// Where `RESET GROUP` sets a consumer group's committed offset.
+/// `TRIM TOPIC`: deletes the oldest messages of a topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TrimTopic {
+    pub topic: TopicName,
+    /// The only partition to trim. `None` trims all partitions.
+    pub partition: Option<u32>,
+    /// The messages before this target are deleted.
+    pub to: ResetTarget,
+    /// Show the result, but change nothing.
+    pub preview: bool,
+}
+
+/// Where `RESET GROUP` sets a consumer group's committed offset, or `TRIM TOPIC` the start of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResetTarget {
     /// Before the oldest message.

@@ -74,6 +74,12 @@ pub enum ErrorKind {
     NoNamespaceSelected,
     #[error("no database is selected; USE DATABASE selects one")]
     NoDatabaseSelected,
+    #[error(
+        "no namespace is selected for the topic {0}; write its full name, such as shop.orders.{0}, or select its \
+         database with USE. DEFINE NAMESPACE and DEFINE DATABASE create those. A node with --kafka-plain-names \
+         needs neither"
+    )]
+    TopicWithoutDatabase(String),
     /// UPDATE, UPSERT or DELETE on a topic, or CREATE with an id.
     #[error("the topic {0} is append-only: messages can't be changed, and the store assigns their positions")]
     TopicIsAppendOnly(String),
@@ -118,6 +124,8 @@ pub enum ErrorKind {
     MovesGroup(String),
     #[error("{0} has members, which would not notice new offsets; stop its consumers first")]
     GroupHasMembers(String),
+    #[error("the group {0} has members that use these offsets; stop its consumers first")]
+    GroupInUse(String),
     #[error("the group {0} already has other offsets; add REPLACE to overwrite them")]
     GroupHasOffsets(String),
     #[error("the role {role} does not allow this")]
@@ -177,6 +185,7 @@ impl ErrorKind {
             | Self::GroupExists(_)
             | Self::NotEmpty(_)
             | Self::GroupHasMembers(_)
+            | Self::GroupInUse(_)
             | Self::GroupHasOffsets(_)
             | Self::NodeTombstoned(_)
             | Self::NoCapacity(_)

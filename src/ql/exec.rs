@@ -10,6 +10,7 @@ mod compaction;
 mod copy_group;
 mod declare;
 mod detached_groups;
+mod drop_group;
 mod explain;
 mod failure;
 mod grant_notes;
@@ -34,6 +35,7 @@ mod reset;
 mod scan;
 mod start;
 mod topics;
+mod trim;
 mod wait;
 
 #[cfg(test)]
@@ -379,6 +381,21 @@ impl ScriptRun<'_> {
                 let entry = self.begin_audit(Statement::Copy(copy.clone()).to_string());
                 let copied = copy_group::copy_groups(engine, &copy, &permissions);
                 return Ok(Outcome::Value(audited([entry], copied.boxed()).await?));
+            }
+            Statement::Trim(trim) => {
+                let line = permissions.audit_line(Statement::Trim(trim.clone()));
+                let entry = (!trim.preview).then(|| self.begin_audit(line));
+                let trimmed = trim::trim(&engine.broker, &trim, &permissions);
+                return Ok(Outcome::Value(audited(entry, trimmed.boxed()).await?));
+            }
+            Statement::DropGroup(ref group) => {
+                let entry = self.begin_audit(statement.to_string());
+                audited([entry], drop_group::drop_group(engine, group, &permissions).boxed()).await?;
+            }
+            Statement::DropOffsets { ref group, ref topic } => {
+                let entry = self.begin_audit(permissions.audit_line(statement.clone()));
+                let dropped = drop_group::drop_offsets(engine, group, topic, &permissions);
+                audited([entry], dropped.boxed()).await?;
             }
             Statement::Queue(statement) => {
                 let line = permissions.audit_line(Statement::Queue(statement.clone()));

@@ -1,6 +1,7 @@
 //! The lexer: splits source text into tokens, one at a time.
 
 use super::error::{Error, ErrorKind, Span};
+use super::size::parse_size;
 use super::value::parse_duration;
 use bytes::Bytes;
 use cluster::catalog::ObjectKind;
@@ -19,6 +20,8 @@ pub(super) enum Token<'s> {
     /// A number with a fraction or an exponent.
     Float(&'s str),
     Duration(Duration),
+    /// A number with a unit of size, in bytes.
+    Size(u64),
     String(String),
     Bytes(Bytes),
     /// `$name`, without the dollar.
@@ -28,6 +31,7 @@ pub(super) enum Token<'s> {
     End,
 }
 
+#[derive(Clone)]
 pub(super) struct Lexer<'s> {
     source: &'s str,
     at: usize,
@@ -165,11 +169,15 @@ impl<'s> Lexer<'s> {
         if unit.is_empty() {
             return Ok(if float { Token::Float(text) } else { Token::Int(text) });
         }
+        if let Some(bytes) = parse_size(text) {
+            return Ok(Token::Size(bytes));
+        }
         match parse_duration(text) {
             Some(duration) if !float => Ok(Token::Duration(duration)),
             _ => {
                 let message = format!(
-                    "{} is neither a number nor a duration (ns us ms s m h d w, 584 years at most)",
+                    "{} is not a number, a duration (ns us ms s m h d w, 584 years at most) or a size (B kB MB GB TB \
+                     KiB MiB GiB TiB)",
                     shorten(text, digits - start + 16)
                 );
                 Err(self.invalid(start, &message))

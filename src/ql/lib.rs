@@ -16,14 +16,17 @@ mod position;
 mod print;
 mod print_statement;
 mod scan;
+mod size;
 pub mod value;
 
 pub use error::{Code, Error, ErrorKind, Span};
+pub use nearest::nearest;
 pub use parser::{
     MAX_DEPTH, MAX_SCRIPT, MAX_STATEMENTS, MAX_VALUES, Parameters, is_complete, parse, parse_bytes, parse_literal,
     parse_parameters,
 };
 pub use scan::{SourceWord, SourceWordKind, source_words};
+pub use size::parse_size;
 pub use value::{Object, Value};
 
 #[cfg(test)]

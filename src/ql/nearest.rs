@@ -9,7 +9,7 @@ pub(super) const MAX_CANDIDATES: usize = 10_000;
 
 /// The candidate with the smallest edit distance to `name`, ignoring case. `None` if that distance exceeds a third of
 /// the length of `name`, or exceeds `MAX_TYPOS`.
-pub(super) fn nearest<C: AsRef<str>>(name: &str, candidates: impl IntoIterator<Item = C>) -> Option<C> {
+pub fn nearest<C: AsRef<str>>(name: &str, candidates: impl IntoIterator<Item = C>) -> Option<C> {
     if name.len() > MAX_LENGTH {
         return None;
     }

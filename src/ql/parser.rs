@@ -1,9 +1,11 @@
 //! The parser. The entry point is [`parse`]. A script with any error is refused as a whole.
 
+mod advice;
 mod backup;
 mod budget;
 mod data;
 mod declare;
+mod delete;
 mod literal;
 mod member;
 mod queue;
@@ -38,9 +40,10 @@ pub const MAX_STATEMENTS: usize = 100_000;
 pub const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// The first words of all statements.
-const VERBS: [&str; 24] = [
+const VERBS: [&str; 25] = [
     "USE", "DEFINE", "ALTER", "DROP", "CREATE", "INSERT", "UPDATE", "UPSERT", "DELETE", "PRODUCE", "READ", "RESET",
     "GRANT", "REVOKE", "INFO", "BEGIN", "COMMIT", "CANCEL", "BACKUP", "CHECK", "RESTORE", "ACK", "NACK", "COPY",
+    "TRIM",
 ];
 
 /// Values of `$name`, by name.
@@ -234,11 +237,13 @@ impl<'s> Parser<'s> {
             "DROP" => self.drop_(),
             "CREATE" => self.create(),
             "INSERT" => self.insert(),
-            "UPDATE" | "UPSERT" | "DELETE" => self.change(),
+            "UPDATE" | "UPSERT" => self.change(),
+            "DELETE" => self.delete(),
             "PRODUCE" => self.produce(),
             "READ" => self.read(),
             "RESET" => self.reset(),
             "COPY" => self.copy_groups(),
+            "TRIM" => self.trim(),
             "ACK" => self.ack().map(Statement::Queue),
             "NACK" => self.nack().map(Statement::Queue),
             "GRANT" => Ok(Statement::Administer(Administration::Grant(self.grant("TO")?))),
@@ -256,7 +261,7 @@ impl<'s> Parser<'s> {
             _ => {
                 self.tried = VERBS.to_vec();
                 let expected = "a statement (USE, DEFINE, ALTER, DROP, CREATE, INSERT, READ, INFO, ..)";
-                Err(self.unexpected_at(expected, span))
+                Err(advice::with_equivalent(self.unexpected_at(expected, span), word))
             }
         }
     }
@@ -286,9 +291,10 @@ impl<'s> Parser<'s> {
     }
 
     fn drop_(&mut self) -> Result<Statement, Error> {
-        let what = self.one_of(&["NAMESPACE", "DATABASE", "TOPIC", "REPLICA", "USER", "GROUP"])?;
+        let what = self.one_of(&["NAMESPACE", "DATABASE", "TOPIC", "REPLICA", "USER", "GROUP", "OFFSETS"])?;
         Ok(match what {
-            "GROUP" => Statement::Queue(self.drop_group()?),
+            "GROUP" => self.drop_group()?,
+            "OFFSETS" => self.drop_offsets()?,
             "NAMESPACE" => Statement::Declare(Declaration::DropNamespace(self.name(ObjectKind::Namespace)?)),
             "DATABASE" => Statement::Declare(Declaration::DropDatabase(self.name(ObjectKind::Database)?)),
             "TOPIC" => Statement::Declare(Declaration::DropTopic(self.topic()?)),

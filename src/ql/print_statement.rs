@@ -69,12 +69,7 @@ impl Display for Statement {
             Self::Reset(reset) => {
                 write!(f, "RESET GROUP {} ON {}", Quoted(&reset.group), reset.topic)?;
                 clause(f, "PARTITION", reset.partition)?;
-                match reset.to {
-                    ResetTarget::Earliest => f.write_str(" TO EARLIEST")?,
-                    ResetTarget::Latest => f.write_str(" TO LATEST")?,
-                    ResetTarget::Time(time) => write!(f, " TO TIME {time}")?,
-                    ResetTarget::Position(position) => write!(f, " TO POSITION {position}")?,
-                }
+                write!(f, " TO {}", reset.to)?;
                 f.write_str(if reset.preview { " PREVIEW" } else { "" })
             }
             Self::Copy(copy) => {
@@ -83,6 +78,14 @@ impl Display for Statement {
                 list(f, pairs.map(|(from, to)| format!("{} TO {}", Quoted(from), Quoted(to))))?;
                 f.write_str(if copy.replace { " REPLACE" } else { "" })
             }
+            Self::Trim(trim) => {
+                write!(f, "TRIM TOPIC {}", trim.topic)?;
+                clause(f, "PARTITION", trim.partition)?;
+                write!(f, " TO {}", trim.to)?;
+                f.write_str(if trim.preview { " PREVIEW" } else { "" })
+            }
+            Self::DropGroup(group) => write!(f, "DROP GROUP {}", Quoted(group)),
+            Self::DropOffsets { group, topic } => write!(f, "DROP OFFSETS FOR GROUP {} ON {topic}", Quoted(group)),
             Self::Info(info) => match info {
                 Info::Store => f.write_str("INFO FOR STORE"),
                 Info::Namespace => f.write_str("INFO FOR NAMESPACE"),
@@ -169,6 +172,17 @@ impl Display for BackupStatement {
                 clause(f, "RETAIN", restore.lifts_retention.then_some("NONE"))?;
                 clause(f, "SKIP", restore.skips_damaged.then_some("DAMAGED"))
             }
+        }
+    }
+}
+
+impl Display for ResetTarget {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Earliest => f.write_str("EARLIEST"),
+            Self::Latest => f.write_str("LATEST"),
+            Self::Time(time) => write!(f, "TIME {time}"),
+            Self::Position(position) => write!(f, "POSITION {position}"),
         }
     }
 }

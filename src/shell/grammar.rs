@@ -96,6 +96,11 @@ DROP DATABASE <database>
 DROP NAMESPACE <namespace>
 DROP USER <user>
 DROP REPLICA <member>
+DROP GROUP <group>
+DROP OFFSETS FOR GROUP <group> ON <topic>
+TRIM TOPIC <topic> TO LATEST [PREVIEW]
+TRIM TOPIC <topic> TO TIME 7d [PREVIEW]
+TRIM TOPIC <topic> PARTITION 0 TO POSITION 120 [PREVIEW]
 BACKUP STORE [FORCE]
 CHECK BACKUP
 RESTORE TOPIC <topic> [AT 1h | AS name | RETAIN NONE | SKIP DAMAGED]
@@ -300,7 +305,7 @@ mod tests {
     #[test]
     fn each_word_is_followed_by_what_the_statement_allows() {
         for (script, words) in [
-            ("DROP", "GROUP TOPIC DATABASE NAMESPACE USER REPLICA"),
+            ("DROP", "GROUP TOPIC DATABASE NAMESPACE USER REPLICA OFFSETS"),
             ("use", "NAMESPACE DATABASE"),
             ("USE NAMESPACE", "<namespace>"),
             ("USE NAMESPACE a", "DATABASE"),

@@ -53,7 +53,7 @@ impl ForwardEndpoint {
     fn of(request: &Request) -> Self {
         match request {
             Request::Kafka(_) => Self::Kafka,
-            Request::Group(_) | Request::Groups(_) | Request::Silence(_) => Self::Groups,
+            Request::Group(_) | Request::Groups(_) | Request::DeleteGroup(_) | Request::Silence(_) => Self::Groups,
             Request::Backup(_) => Self::Backup,
             Request::QueueQuery(_) | Request::QueueChange(_) => Self::Queues,
             Request::Report(_) => Self::Reports,
@@ -77,9 +77,11 @@ impl ForwardedKind {
     fn of(request: &Request) -> Option<Self> {
         match request {
             Request::Fetch(_) | Request::Offsets(_) | Request::Batches(_) => Some(Self::Read),
-            Request::Kafka(_) | Request::Group(_) | Request::Groups(_) | Request::CommittedOffsets(_) => {
-                Some(Self::Group)
-            }
+            Request::Kafka(_)
+            | Request::Group(_)
+            | Request::Groups(_)
+            | Request::DeleteGroup(_)
+            | Request::CommittedOffsets(_) => Some(Self::Group),
             Request::QueueQuery(_) | Request::QueueChange(_) => Some(Self::Queue),
             _ => None,
         }
@@ -223,7 +225,9 @@ impl Forward {
             .max_decoding_message_size(MAX_MESSAGE);
         let deadline = Instant::now() + within;
         let ticket = match request {
-            Request::Kafka(_) | Request::QueueChange(_) => Some(self.wait_for_ticket(to).await?),
+            Request::Kafka(_) | Request::DeleteGroup(_) | Request::QueueChange(_) => {
+                Some(self.wait_for_ticket(to).await?)
+            }
             _ => None,
         };
         let lease_expiry = match request {

@@ -141,6 +141,7 @@ impl MemberServer {
             }
             Request::Kafka(_)
             | Request::Group(_)
+            | Request::DeleteGroup(_)
             | Request::Groups(_)
             | Request::Silence(_)
             | Request::Report(_)

@@ -42,6 +42,9 @@ fn consistency(statement: &Statement, permissions: &StatementPermissions<'_>) ->
         Statement::Reset(_)
         | Statement::Copy(_)
         | Statement::Declare(_)
+        | Statement::Trim(_)
+        | Statement::DropGroup(_)
+        | Statement::DropOffsets { .. }
         | Statement::Administer(_)
         | Statement::Backup(_)
         | Statement::Begin => false,

@@ -9,7 +9,7 @@ use super::grants;
 use super::permissions::StatementPermissions;
 use super::permissions::path;
 use crate::ast::Statement;
-use crate::ast::{QueueStatement, Read, ResetGroup};
+use crate::ast::{QueueStatement, Read, ResetGroup, TrimTopic};
 use auth::Auth;
 use auth::topic_names::is_part;
 use auth::{AccessTarget, Action, parse_hash};
@@ -286,6 +286,8 @@ impl StatementPermissions<'_> {
             Statement::Declare(DefineTopic { name, .. } | AlterTopic { name, .. } | DropTopic(name))
             | Statement::Reset(ResetGroup { topic: name, .. })
             | Statement::Queue(QueueStatement { topic: name, .. })
+            | Statement::Trim(TrimTopic { topic: name, .. })
+            | Statement::DropOffsets { topic: name, .. }
             | Statement::Read(Read { topic: name, .. }) => {
                 if let Ok((namespace, database)) = self.database_of(name) {
                     name.database = Some((namespace.name.clone(), database.name.clone()));

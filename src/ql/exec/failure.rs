@@ -4,7 +4,7 @@ use super::super::error::ErrorKind;
 use auth::{HashError, NotAuthenticated};
 use backup::BackupError;
 use broker::queues::QueueError;
-use broker::{AccessError, AppendError, OffsetStoreError};
+use broker::{AccessError, AppendError, DeleteError, OffsetStoreError};
 use cluster::catalog::{CatalogError, CatalogFailure, ObjectKind, Unconfirmed};
 use cluster::raft::ProposeError;
 use connections::NoMemory;
@@ -117,6 +117,15 @@ impl From<AccessError> for ErrorKind {
             | AccessError::UnknownEpoch
             | AccessError::Read(ReadError::Shortage { .. })) => Self::Unavailable(error.to_string()),
             AccessError::Read(error) => Self::Internal(error.to_string()),
+        }
+    }
+}
+
+impl From<DeleteError> for ErrorKind {
+    fn from(error: DeleteError) -> Self {
+        match error {
+            DeleteError::Access(error) => error.into(),
+            DeleteError::Propose(error) => error.into(),
         }
     }
 }

@@ -48,7 +48,7 @@ impl<'v> StatementPermissions<'v> {
     }
 
     /// The error for a denied action on an object in the user's scope.
-    fn refusal_in_scope(&self, action: Action, what: &str) -> ErrorKind {
+    pub(super) fn refusal_in_scope(&self, action: Action, what: &str) -> ErrorKind {
         match self.access.user() {
             Some(user) if self.access.role() > Role::None => ErrorKind::RoleForbids { role: user.role.into() },
             _ => self.refusal(action, what),
@@ -151,6 +151,9 @@ impl<'v> StatementPermissions<'v> {
             if !has_plain_names && self.session.database.is_none() && topic.name.contains('.') {
                 let why = format!("{} is not a full name: write namespace.database.topic", topic.name);
                 return Err(ErrorKind::InvalidValue(why));
+            }
+            if !has_plain_names && self.session.namespace.is_none() {
+                return Err(ErrorKind::TopicWithoutDatabase(topic.name.clone()));
             }
             return self.selected_database();
         };

@@ -12,7 +12,7 @@ use super::readers::committed_offset_at;
 use super::start::{offsets_since, partitions};
 use crate::MessagePosition;
 use auth::Action;
-use broker::{Broker, OffsetQuery, PartitionQuery, ReaderChange};
+use broker::{Broker, OffsetQuery, PartitionOffsets, PartitionQuery, ReaderChange};
 use cluster::catalog::Topic;
 use consumer_groups::group_scope_of;
 use consumer_groups::reader_name;
@@ -49,40 +49,12 @@ async fn reset_once(
     if !reset.preview && group.members > 0 {
         return Err(ErrorKind::GroupHasMembers(reset.group.clone()));
     }
-    let partitions = partitions(topic, reset.partition)?;
-    permissions.memory.try_reserve(partitions.len() * OBJECT_BYTES)?;
-    wait_for_leaders(broker, topic, partitions.clone()).await?;
-    let targets = match reset.to {
-        ResetTarget::Earliest => vec![Offset(0); partitions.len()],
-        ResetTarget::Latest => vec![Offset::MAX; partitions.len()],
-        ResetTarget::Time(time) => offsets_since(broker, topic, partitions.clone(), time).await?,
-        ResetTarget::Position(position) if partitions.len() == 1 => vec![position.next_offset()],
-        ResetTarget::Position(_) => {
-            let name = &topic.name;
-            let count = partitions.len();
-            let message =
-                format!("{name} has {count} partitions, each with positions of its own; name one with PARTITION");
-            return Err(ErrorKind::InvalidPosition(message));
-        }
-    };
-    let queries = partitions
-        .clone()
-        .map(|index| PartitionQuery::new(topic, index, OffsetQuery::Offsets));
-    let results = broker.queries.query_offsets(queries.collect()).await;
+    let targets = resolve_target(broker, topic, reset.partition, reset.to, permissions).await?;
 
     let commit_ms = broker.now_ms();
     let mut rows = Vec::new();
     let mut changes = Vec::new();
-    for ((index, target), result) in partitions.zip(targets).zip(results) {
-        let offsets = result?.offsets;
-        let end = offsets.high_watermark;
-        if matches!(reset.to, ResetTarget::Position(_)) && target > end {
-            let message = format!("the position {target} does not exist yet; the last is {end}");
-            return Err(ErrorKind::InvalidPosition(message));
-        }
-        // Clamp the target to the offsets that the partition has. Consumers treat a committed offset before the oldest
-        // message as an error.
-        let to = target.max(offsets.log_start).min(end);
+    for PartitionTarget { index, offsets, to } in targets {
         let from = group
             .committed_offsets
             .binary_search_by_key(&(topic.id.0, index), |at| (at.topic, at.index));
@@ -105,4 +77,57 @@ async fn reset_once(
         .await??;
     }
     Ok(Value::Array(rows))
+}
+
+/// The offset that a `TO` clause means in one partition.
+#[derive(Clone, Copy)]
+pub(super) struct PartitionTarget {
+    pub(super) index: u32,
+    pub(super) offsets: PartitionOffsets,
+    /// At least the log start, and at most the high watermark.
+    pub(super) to: Offset,
+}
+
+/// Resolves a `TO` clause in `partition`, or else in all partitions. Reserves memory for one result row for each.
+pub(super) async fn resolve_target(
+    broker: &Broker,
+    topic: &Arc<Topic>,
+    partition: Option<u32>,
+    clause: ResetTarget,
+    permissions: &StatementPermissions<'_>,
+) -> Result<Vec<PartitionTarget>, ErrorKind> {
+    let partitions = partitions(topic, partition)?;
+    wait_for_leaders(broker, topic, partitions.clone()).await?;
+    let targets = match clause {
+        ResetTarget::Earliest => vec![Offset(0); partitions.len()],
+        ResetTarget::Latest => vec![Offset::MAX; partitions.len()],
+        ResetTarget::Time(time) => offsets_since(broker, topic, partitions.clone(), time).await?,
+        ResetTarget::Position(position) if partitions.len() == 1 => vec![position.next_offset()],
+        ResetTarget::Position(_) => {
+            let name = &topic.name;
+            let count = partitions.len();
+            let message =
+                format!("{name} has {count} partitions, each with positions of its own; name one with PARTITION");
+            return Err(ErrorKind::InvalidPosition(message));
+        }
+    };
+    let queries = partitions
+        .clone()
+        .map(|index| PartitionQuery::new(topic, index, OffsetQuery::Offsets));
+    let results = broker.queries.query_offsets(queries.collect()).await;
+    let mut resolved = Vec::new();
+    for ((index, target), result) in partitions.zip(targets).zip(results) {
+        let offsets = result?.offsets;
+        let end = offsets.high_watermark;
+        if matches!(clause, ResetTarget::Position(_)) && target > end {
+            let message = format!("the position {target} does not exist yet; the last is {end}");
+            return Err(ErrorKind::InvalidPosition(message));
+        }
+        // Clamp the target to the offsets that the partition has. Consumers treat a committed offset before the oldest
+        // message as an error.
+        let to = target.max(offsets.log_start).min(end);
+        resolved.push(PartitionTarget { index, offsets, to });
+    }
+    permissions.memory.try_reserve(resolved.len() * OBJECT_BYTES)?;
+    Ok(resolved)
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 impl Parser<'_> {
     pub(super) fn create(&mut self) -> Result<Statement, Error> {
+        self.refuse_object("CREATE appends a message", "DEFINE")?;
         let topic = self.topic()?;
         if self.eat_mark(':')? {
             return Err(ErrorKind::TopicIsAppendOnly(topic.plain()).at(self.last));
@@ -182,6 +183,19 @@ impl Parser<'_> {
         }
     }
 
+    /// Parses the `TO` clause of RESET GROUP and TRIM TOPIC.
+    pub(super) fn target(&mut self) -> Result<ResetTarget, Error> {
+        if !self.eat("TO")? {
+            return Err(self.unexpected("TO and a target, such as TO LATEST"));
+        }
+        Ok(match self.one_of(&["EARLIEST", "LATEST", "TIME", "POSITION"])? {
+            "EARLIEST" => ResetTarget::Earliest,
+            "LATEST" => ResetTarget::Latest,
+            "TIME" => ResetTarget::Time(self.point_in_time()?),
+            _ => ResetTarget::Position(MessagePosition(self.count(0, MAX_INT)?)),
+        })
+    }
+
     pub(super) fn reset(&mut self) -> Result<Statement, Error> {
         self.expect("GROUP")?;
         let group = self.string()?;
@@ -189,13 +203,7 @@ impl Parser<'_> {
         let topic = self.topic()?;
         let mut partition = None;
         self.clause(&mut partition, "PARTITION", Self::partition)?;
-        self.expect("TO")?;
-        let to = match self.one_of(&["EARLIEST", "LATEST", "TIME", "POSITION"])? {
-            "EARLIEST" => ResetTarget::Earliest,
-            "LATEST" => ResetTarget::Latest,
-            "TIME" => ResetTarget::Time(self.point_in_time()?),
-            _ => ResetTarget::Position(MessagePosition(self.count(0, MAX_INT)?)),
-        };
+        let to = self.target()?;
         Ok(Statement::Reset(ResetGroup {
             group,
             topic,

@@ -33,6 +33,7 @@ impl<'s> Parser<'s> {
             Token::Int(_) | Token::Float(_) => self.number("", span.start),
             Token::String(text) => self.take(Value::String(text)),
             Token::Bytes(bytes) => self.take(Value::Bytes(bytes)),
+            Token::Size(bytes) => self.take(bytes.into()),
             Token::Duration(duration) => self.take(Value::Duration(duration)),
             Token::Parameter(name) => match self.parameters.get(name) {
                 // The parameter alone is within the depth limit. Together with the enclosing arrays and objects, it may

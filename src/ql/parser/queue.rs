@@ -8,9 +8,14 @@ use crate::error::Error;
 use broker::queues::MAX_RECORDS;
 
 impl Parser<'_> {
-    pub(super) fn drop_group(&mut self) -> Result<QueueStatement, Error> {
+    fn named_queue(&mut self) -> Result<QueueStatement, Error> {
         let group = self.reader()?;
         self.expect("ON")?;
+        self.queue_on_topic(group)
+    }
+
+    /// Parses what follows `GROUP 'name' ON`. The result has the action `Drop`.
+    pub(super) fn queue_on_topic(&mut self, group: String) -> Result<QueueStatement, Error> {
         self.expect("TOPIC")?;
         Ok(QueueStatement {
             group,
@@ -34,7 +39,7 @@ impl Parser<'_> {
     }
 
     pub(super) fn define_group(&mut self) -> Result<QueueStatement, Error> {
-        let named = self.drop_group()?;
+        let named = self.named_queue()?;
         let clauses = self.queue_clauses()?;
         if clauses.deadline_ms.is_none() {
             return Err(self.unexpected("ACK DEADLINE"));
@@ -44,7 +49,7 @@ impl Parser<'_> {
     }
 
     pub(super) fn alter_group(&mut self) -> Result<QueueStatement, Error> {
-        let mut statement = self.drop_group()?;
+        let mut statement = self.named_queue()?;
         let clauses = self.queue_clauses()?;
         if clauses != QueueClauses::default() {
             statement.action = QueueAction::Alter(clauses);

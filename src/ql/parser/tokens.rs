@@ -4,6 +4,7 @@ use super::super::ast::TopicName;
 use super::super::error::{Error, ErrorKind, Span};
 use super::super::lexer::{Token, shorten};
 use super::super::nearest::nearest;
+use super::super::size::parse_size;
 use super::Parser;
 use cluster::catalog::identifier::{is_reserved, is_word};
 use cluster::catalog::{ObjectKind, check_name};
@@ -35,6 +36,9 @@ impl<'s> Parser<'s> {
 
     pub(super) fn unexpected_at(&self, expected: &str, span: Span) -> Error {
         let text = self.lexer.text(span);
+        // `10 GB` is a size with a space too many.
+        let joined = format!("{}{}", shorten(self.lexer.text(self.last), 40), shorten(text, 40));
+        let size = (is_word(text) && parse_size(&joined).is_some()).then_some(joined);
         let meant = nearest(text, self.tried.iter().copied()).filter(|keyword| is_word(text) && *keyword != expected);
         let found = match text {
             "" => "the end".to_owned(),
@@ -48,7 +52,7 @@ impl<'s> Parser<'s> {
             found,
         };
         Error {
-            suggestion: meant.map(str::to_owned),
+            suggestion: size.or_else(|| meant.map(str::to_owned)),
             ..kind.at(span)
         }
     }

@@ -2,6 +2,7 @@
 
 use super::super::ast::Declaration;
 use super::super::error::{Error, ErrorKind};
+use super::super::lexer::Token;
 use super::super::value::Value;
 use super::Parser;
 use super::literal::{MAX_INT, wrong};
@@ -58,7 +59,7 @@ impl Parser<'_> {
                 }),
             }
         } else if self.eat("RETAIN")? {
-            if self.eat("BYTES")? {
+            if self.retains_bytes()? {
                 self.once(&mut spec.retain_bytes, "RETAIN BYTES", |parser| {
                     parser.count(1, MAX_INT)
                 })
@@ -94,7 +95,7 @@ impl Parser<'_> {
         ];
         let change = match self.one_of(&clauses)? {
             "PARTITIONS" => TopicChange::Partitions(self.count(1, MAX_PARTITIONS.into())?),
-            "RETAIN" if self.eat("BYTES")? => {
+            "RETAIN" if self.retains_bytes()? => {
                 TopicChange::RetainBytes(self.or_none(|parser| parser.count(1, MAX_INT))?)
             }
             "RETAIN" => TopicChange::RetainMs(self.or_none(|parser| parser.positive_ms("RETAIN"))?),
@@ -140,6 +141,11 @@ impl Parser<'_> {
             0 => Err(self.invalid(format!("{clause} must be at least 1ms"))),
             ms => Ok(ms),
         }
+    }
+
+    /// Whether a RETAIN clause gives a size. Consumes `BYTES`, which is optional before a number with a unit.
+    fn retains_bytes(&mut self) -> Result<bool, Error> {
+        Ok(self.eat("BYTES")? || matches!(self.peek()?.0, Token::Size(_)))
     }
 
     fn segment_bytes(&mut self) -> Result<u64, Error> {

@@ -106,6 +106,15 @@ fn statements_print_in_their_full_form() {
             "ALTER GROUP 'g' ON TOPIC t ACK DEADLINE 1s DELIVERIES 3 IN FLIGHT 2 DEAD LETTER TO u",
         ),
         ("drop group 'g' on topic t", "DROP GROUP 'g' ON TOPIC t"),
+        ("drop group 'g'", "DROP GROUP 'g'"),
+        ("drop offsets for group 'g' on t", "DROP OFFSETS FOR GROUP 'g' ON t"),
+        ("trim topic t to latest preview", "TRIM TOPIC t TO LATEST PREVIEW"),
+        (
+            "trim topic t partition 1 to position 3",
+            "TRIM TOPIC t PARTITION 1 TO POSITION 3",
+        ),
+        ("alter topic t retain 1.5kB", "ALTER TOPIC t RETAIN BYTES 1500"),
+        ("create topic = { a: 1KiB }", "CREATE topic = { a: 1024 }"),
         (
             "ack t for consumer 'g' partition 2 at 1,2",
             "ACK t PARTITION 2 FOR CONSUMER 'g' AT 1, 2",
@@ -311,8 +320,8 @@ fn refusals_say_what_and_where() {
         ),
         (
             "DELETE FROM orders:'a'",
-            "the topic orders is append-only: messages can't be changed, and the store assigns their positions (at \
-             12..18)",
+            "the topic orders is append-only: messages can't be changed, and the store assigns their positions; did you \
+             mean TRIM TOPIC? (at 12..18)",
         ),
         (
             "BEGIN; READ FROM t; COMMIT",

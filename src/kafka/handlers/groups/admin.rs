@@ -205,16 +205,8 @@ async fn may_delete(call: &KafkaCall, access: &Access<'_>, address: &GroupAddres
     let state = access.state();
     let is_named = |topic: &Topic| is_full_name(&address.name) || access.names.reaches(topic);
     let is_own = |topic: &Topic| is_named(topic) && state.is_within(Scope::Database(topic.database), access.scope());
-    let committed_offsets = call.shared.groups.offsets(address).await.map_err(error)?;
-    let queues = state.share_queues(address.group_scope, &address.group);
-    let topics = committed_offsets
-        .keys()
-        .map(|partition| partition.topic)
-        .chain(queues.map(|queue| queue.topic));
-    if !topics
-        .filter_map(|topic| state.topic_by_id(topic))
-        .all(|topic| is_own(topic))
-    {
+    let topics = call.shared.groups.topics_with_progress(address).await.map_err(error)?;
+    if !topics.iter().all(|topic| is_own(topic)) {
         return Err(access.refused(Action::Delete, &address.name, ResponseError::GroupAuthorizationFailed));
     }
     Ok(())
