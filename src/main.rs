@@ -100,6 +100,13 @@ fn run(config: &Config) -> anyhow::Result<u8> {
             println!("all files are intact");
         }
         Some(Task::GiveUp(what)) => node::give_up(config, what)?.iter().for_each(|line| println!("{line}")),
+        Some(Task::HealthCheck) => {
+            if let Err(why) = node::health_check() {
+                eprintln!("tessaridb: {why:#}");
+                return Ok(1);
+            }
+            println!("healthy");
+        }
         Some(Task::UnsafeRecover(what)) => print!("{}", node::recover(what)?),
         Some(Task::Connect(connect)) => return Err(become_connector(connect)),
         Some(Task::Completions(completions)) => match std::io::stdout().write_all(&completions.script()) {

@@ -3,6 +3,7 @@
 //! The doc comments of the fields are the `--help` text. Each says what the flag means, with its unit, default and
 //! limits.
 
+mod defaults;
 mod environment;
 mod generated;
 mod help;

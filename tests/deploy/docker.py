@@ -1,13 +1,12 @@
-"""The services of deploy/compose.yaml and the documented `docker run`, as processes. See containers.py."""
+"""The services of deploy/compose.yaml and the image's command, as processes. See containers.py."""
 
 import re
-import shlex
 import socket
 import struct
 from pathlib import Path
 
 import yaml
-from containers import Container, documented, image, main, until
+from containers import Container, image, main, run, until
 
 MEMBERS = ["one", "two", "three"]
 
@@ -57,19 +56,25 @@ def advertised(host, port):
         return response.read(length).decode(), struct.unpack(">i", response.read(4))[0]
 
 
-def single_node():
-    (line,) = [line for line in documented("A single container") if line.startswith("docker run")]
-    words = shlex.split(line)[2:-1]
-    flags = {"-p": [], "-e": [], "-v": []}
-    for flag, value in zip(words[::2], words[1::2]):
-        flags[flag].append(value.split("=" if flag == "-e" else ":"))
-    volumes = {mount_point: name for name, mount_point in flags["-v"]}
-    node = Container("node", image("ENTRYPOINT") + image("CMD"), dict(flags["-e"]), volumes)
-    until("the node is healthy", lambda: node.execute(image("HEALTHCHECK")))
-    # Docker forwards a published port to the container's address.
-    host, port = advertised(node.host, 9092)
-    assert [socket.gethostbyname(host), str(port), "9092"] in flags["-p"], f"{host}:{port} is not published"
-    assert all(published[0] == "127.0.0.1" for published in flags["-p"]), "the store has no users"
+def added_flags():
+    variables = {"TESSARIDB_DEFAULT_ARGUMENTS": " ".join(image("CMD"))}
+
+    def container(host, arguments):
+        return Container(host, image("ENTRYPOINT") + arguments.split(), variables, {"/var/lib/tessaridb": host})
+
+    plain = container("plain", "--kafka-advertise published:1 --kafka-auto-create")
+    run("tessaridb certs pki --node elsewhere")
+    secure = container("secure", "--serve 0.0.0.0:8443 --tls-cert pki/elsewhere.pem --tls-key pki/elsewhere.key")
+    for node in [plain, secure]:
+        until("a verdict", lambda: node.process.poll() is not None or node.execute(image("HEALTHCHECK")))
+        assert node.process.poll() is None
+    assert advertised("plain", 9092) == ("published", 1)
+    assert secure.passes("/ready", 8443, "https")
+    assert container("empty", "health-check").status() == 1, "the nodes of other containers do not count"
+
+    own = container("own", "./own-data --kafka 0.0.0.0:9093")
+    until("the node serves", lambda: advertised("own", 9093))
+    assert not own.passes("/ready"), "a PATH gets no defaults"
 
 
 main(globals())

@@ -4,7 +4,7 @@
 //! in that container, with a data directory, `--at` or a script. Those arguments must override the variables that were
 //! meant for the node.
 
-use super::{Config, help};
+use super::{Config, defaults, help};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, CommandFactory, FromArgMatches};
@@ -44,15 +44,23 @@ impl Config {
     /// # Errors
     /// See [`Self::read`].
     pub fn read_from(arguments: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Result<Self, clap::Error> {
-        let arguments: Vec<OsString> = arguments.into_iter().map(Into::into).collect();
+        let mut arguments: Vec<OsString> = arguments.into_iter().map(Into::into).collect();
         let mut command = Self::command().mut_args(with_former_variable);
         if arguments.iter().any(|argument| argument == "-h") {
             command = help::shorten(command);
         }
-        let matches = command.try_get_matches_from_mut(arguments)?;
-        let config = Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
+        let mut matches = command.try_get_matches_from_mut(&arguments)?;
+        let mut config = Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
         if config.task.is_some() {
             return Ok(config);
+        }
+        let missing = std::env::var(defaults::VARIABLE).map(|words| defaults::missing(&words, &matches, &config));
+        if let Ok(missing) = missing
+            && !missing.is_empty()
+        {
+            arguments.splice(1..1, missing);
+            matches = command.try_get_matches_from_mut(&arguments)?;
+            config = Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
         }
         let typed = |flag: &str| matches.value_source(flag) == Some(ValueSource::CommandLine);
         config

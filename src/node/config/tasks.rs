@@ -16,6 +16,9 @@ pub enum Task {
     Check(Check),
     GiveUp(GiveUp),
     UnsafeRecover(UnsafeRecover),
+    /// Check the node or the connector of this container. This is the health check of the image.
+    #[command(hide = true)]
+    HealthCheck,
     Connect(Connect),
     Completions(Completions),
     Manual(Manual),

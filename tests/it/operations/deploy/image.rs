@@ -1,6 +1,6 @@
-//! Validates the Dockerfile with a linter, checks what the image runs, and builds it if Docker is available.
+//! Validates the Dockerfile with a linter, and checks what the image runs. [`super::engine`] builds and runs it.
 
-use super::{file, image_tag, output, parse_config, python, text};
+use super::{file, output, parse_config, python, text};
 use harness::paths;
 use node::config::{Config, Task};
 use std::process::Command;
@@ -39,7 +39,7 @@ fn the_linter_has_nothing_to_say() {
 }
 
 #[test]
-fn the_image_runs_a_node_and_checks_its_http_port() {
+fn the_image_runs_a_node_with_its_defaults_and_a_health_check() {
     let config: Config = parse_config(&arguments(), &[]);
     super::assert_works_like_kafka(&config);
     let ports = [config.listen.serve.as_deref(), config.kafka_address(None)].map(super::port);
@@ -52,10 +52,10 @@ fn the_image_runs_a_node_and_checks_its_http_port() {
     let command = health.split_once("CMD ").expect("a command").1;
     let command: Vec<String> = serde_json::from_str(command).expect("a list");
     assert_eq!(command[0], "tessaridb");
-    let Some(Task::Ready(ready)) = parse_config(&command[1..], &[]).task else {
-        panic!("{command:?}")
-    };
-    assert_eq!(super::port(Some(&ready.at)), ports[0]);
+    let task = parse_config(&command[1..], &[]).task;
+    assert!(matches!(task, Some(Task::HealthCheck)), "{command:?}");
+    let defaults = format!("TESSARIDB_DEFAULT_ARGUMENTS={:?}", arguments().join(" "));
+    assert_eq!(instruction("ENV"), defaults);
 }
 
 #[test]
@@ -105,20 +105,13 @@ fn what_the_build_reads_is_let_in_and_nothing_of_the_machine() {
         .map(|line| line.strip_prefix('!').expect("let in"))
         .collect();
     for path in &let_in {
-        assert!(file(path).exists(), "{path}");
+        assert!(path.starts_with(".git/") || file(path).exists(), "{path}");
     }
     let manifest = text("Cargo.toml");
     let members = manifest.split_once("\nmembers = [").expect("members").1;
     let members = members.split(']').next().expect("an end").split('"').skip(1).step_by(2);
     for needed in members.chain([".cargo", "Cargo.toml", "Cargo.lock", "src", "proto"]) {
         assert!(let_in.iter().any(|path| needed.starts_with(path)), "{needed}");
-    }
-    for copied in instructions().into_iter().filter(|(n, _)| n == "COPY").map(|(_, c)| c) {
-        let source = copied
-            .split(' ')
-            .find(|word| !word.starts_with("--"))
-            .expect("a source");
-        assert!(copied.contains("--from=") || file(source).exists(), "{copied}");
     }
 }
 
@@ -138,16 +131,4 @@ fn the_programs_need_no_library_that_the_slim_base_lacks() {
         ];
         assert!(base.iter().any(|known| name.starts_with(known)), "{line}");
     }
-}
-
-#[test]
-#[ignore = "needs Docker; alone"]
-fn the_image_builds_and_runs() {
-    let mut build = Command::new("docker");
-    build
-        .env("DOCKER_BUILDKIT", "1")
-        .args(["build", "-t", &image_tag(), "-f"]);
-    output(build.arg(file(DOCKERFILE)).arg(file(".")));
-    let version = output(Command::new("docker").args(["run", "--rm", &image_tag(), "--version"]));
-    assert!(version.contains(env!("CARGO_PKG_VERSION")), "{version}");
 }

@@ -62,6 +62,6 @@ fn form_succeeds_on_a_formed_store_without_a_user_and_with_a_member_down() {
 
 #[test]
 #[ignore = "needs Python, user namespaces"]
-fn docker_run_advertises_the_published_port() {
-    run("docker.py", "single_node", &[]);
+fn flags_add_to_the_defaults_of_the_image_and_its_health_check_follows_them() {
+    run("docker.py", "added_flags", &[]);
 }

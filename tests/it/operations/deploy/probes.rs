@@ -69,11 +69,9 @@ fn assert_serves_operators(node: &Process) {
             assert_eq!(node.get(path).map(|(status, _)| status), Some(200), "{file}: {path}");
         }
     }
-    let image = text("deploy/Dockerfile").replace(":9080", &format!(":{}", node.http));
-    let check = image.lines().find(|line| line.starts_with("HEALTHCHECK"));
-    let (_, words) = check.and_then(|line| line.split_once(" CMD ")).expect("a health check");
-    let words: Vec<String> = serde_json::from_str(words).expect("a list");
-    output(Command::new(paths::broker()).args(&words[1..]));
+    // The health check of the image sends the same request.
+    let address = format!("127.0.0.1:{}", node.http);
+    output(Command::new(paths::broker()).args(["ready", "--in-sync", &address]));
     running_scripts(node);
     node.script_as("root", PASSWORD, "INFO FOR HEALTH");
 }

@@ -1,0 +1,88 @@
+//! The health check of the container image.
+//!
+//! An image has one check for all its containers, but a container may run a connector, or a node with its own port or
+//! with TLS. So the check reads the command lines of the container's processes. It shares their environment variables.
+
+use crate::config::Config;
+use anyhow::{Context, ensure};
+use std::ffi::{OsStr, OsString};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::time::Duration;
+use ureq::tls::TlsConfig;
+
+/// The address to check if no command line gives one.
+const DEFAULT_ADDRESS: &str = "127.0.0.1:9080";
+/// Shorter than the timeout of `HEALTHCHECK` in deploy/Dockerfile.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Checks this container. A node must be ready and in sync. A connector only has to run, because it waits for its
+/// broker and its handler by design, and a restart would fix neither.
+///
+/// # Errors
+/// Why the container is not healthy.
+pub fn health_check() -> anyhow::Result<()> {
+    let lines = command_lines();
+    let node = lines
+        .iter()
+        .filter(|line| runs(line, "tessaridb"))
+        .filter_map(|line| Config::read_from(line).ok())
+        .find(|config| config.task.is_none() && config.is_node());
+    match node {
+        Some(node) => {
+            let address = node.listen.serve.as_deref().unwrap_or(DEFAULT_ADDRESS);
+            let scheme = if node.tls.tls_cert.is_some() { "https" } else { "http" };
+            probe(scheme, &without_wildcard(address))
+        }
+        None if lines.iter().any(|line| runs(line, "tessaridb-connect")) => Ok(()),
+        None => probe("http", DEFAULT_ADDRESS),
+    }
+}
+
+fn runs(line: &[OsString], program: &str) -> bool {
+    line.first().is_some_and(|first| Path::new(first).ends_with(program))
+}
+
+/// The command lines of this container's processes. Containers can share process ids, so their namespaces decide.
+fn command_lines() -> Vec<Vec<OsString>> {
+    let namespaces = |process: &Path| ["ns/mnt", "ns/net"].map(|name| process.join(name).read_link().ok());
+    let own = namespaces(Path::new("/proc/self"));
+    let mut lines = Vec::new();
+    for process in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
+        if namespaces(&process.path()) == own
+            && let Ok(line) = std::fs::read(process.path().join("cmdline"))
+        {
+            let words = line.strip_suffix(b"\0").unwrap_or(&line).split(|byte| *byte == 0);
+            lines.push(words.map(|word| OsStr::from_bytes(word).to_owned()).collect());
+        }
+    }
+    lines
+}
+
+fn without_wildcard(address: &str) -> String {
+    match address.parse::<SocketAddr>() {
+        Ok(SocketAddr::V4(at)) if at.ip().is_unspecified() => format!("{}:{}", Ipv4Addr::LOCALHOST, at.port()),
+        Ok(SocketAddr::V6(at)) if at.ip().is_unspecified() => format!("[{}]:{}", Ipv6Addr::LOCALHOST, at.port()),
+        _ => address.to_owned(),
+    }
+}
+
+fn probe(scheme: &str, address: &str) -> anyhow::Result<()> {
+    let agent: ureq::Agent = ureq::Agent::config_builder()
+        .http_status_as_error(false)
+        .timeout_global(Some(TIMEOUT))
+        .proxy(None)
+        // A certificate is rarely valid for the local address. The request has no secret, and stays in the container.
+        .tls_config(TlsConfig::builder().disable_verification(true).build())
+        .build()
+        .into();
+    let url = format!("{scheme}://{address}/ready?in-sync");
+    let mut response = agent
+        .get(&url)
+        .call()
+        .with_context(|| format!("no response from {url}"))?;
+    let body = response.body_mut().read_to_string()?;
+    ensure!(response.status().is_success(), "the node is not ready: {body}");
+    Ok(())
+}
