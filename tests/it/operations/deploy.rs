@@ -3,12 +3,14 @@
 //! * [`local_cluster`], [`package`]: real runs; [`ready`], [`probes`]: health checks;
 //! * [`image`], [`compose`], [`kubernetes`], [`systemd`]: schemas, linters, and whether a node accepts the settings;
 //! * [`life`]: the commands and probes of the files for containers, as processes;
+//! * [`engine`]: the image, Compose and the recipes for an application's tests, in real containers;
 //! * [`balance`]: haproxy's check of its configuration. [`crate::cluster::balancer`] tests it in use;
 //! * [`alerts`]: Prometheus' tests of the alert rules.
 
 mod alerts;
 mod balance;
 mod compose;
+mod engine;
 mod image;
 mod kubernetes;
 mod life;
