@@ -2,6 +2,7 @@
 
 use super::attempts::Attempts;
 use super::audit::Audit;
+use super::clients::ClientTable;
 use super::hasher::Hasher;
 use super::password::{self, Cost, HashError, MAX_PASSWORD, cost, dummy_hash, verify};
 use super::principal::{Origin, Principal, Subject, Surface};
@@ -112,6 +113,7 @@ pub struct Auth {
     pub metrics: AuthMetrics,
     /// Limits the bytes that clients write and read.
     pub quotas: Quotas,
+    pub(super) clients: ClientTable,
     audit: Audit,
 }
 
@@ -173,6 +175,7 @@ impl Auth {
             verified: Mutex::default(),
             sessions: Mutex::default(),
             metrics,
+            clients: ClientTable::new(),
             audit: Audit::default(),
         }
     }

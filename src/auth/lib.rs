@@ -13,6 +13,7 @@ mod access;
 mod attempts;
 mod audit;
 mod authentication;
+mod clients;
 pub mod group_names;
 mod hasher;
 mod largest;
@@ -29,9 +30,10 @@ mod verified;
 pub use access::{AccessTarget, Action, NotAuthenticated, Permissions, permissions_of};
 pub use audit::{Audit, AuditEntry, AuditLogFull, check_audit_capacity, is_audited_change};
 pub use authentication::{Auth, AuthConfig, AuthenticationError, FirstUserError, WallClock};
+pub use clients::{ClientFilter, ClientMeter, ClientQuery, ClientRates, ClientReport, ClientRow, MAX_CLIENTS};
 pub use password::{HashError, InvalidHash, MAX_PASSWORD, parse_hash};
 pub use principal::{Caller, Origin, Principal, Subject, Surface};
-pub use quotas::{AboveQuota, QuotaClient, Quotas};
+pub use quotas::{ANONYMOUS, AboveQuota, QuotaClient, Quotas};
 pub use sessions::{LoginSession, SESSION_LIFETIME};
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The identity of a caller.
 
+use crate::ClientMeter;
 use cluster::catalog::User;
 use connections::ResponseReservation;
 use std::net::SocketAddr;
@@ -47,7 +48,7 @@ impl Principal {
 }
 
 /// The interface through which a request arrived.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 #[display(rename_all = "lowercase")]
 pub enum Surface {
     Kafka,
@@ -75,6 +76,8 @@ pub struct Caller {
     pub disconnected: CancellationToken,
     /// The memory reserved for the response. The default value reserves nothing in the node's response pool.
     pub reservation: Arc<ResponseReservation>,
+    /// Counts the request for `INFO FOR CLIENTS`.
+    pub meter: Arc<ClientMeter>,
 }
 
 impl Caller {
@@ -85,6 +88,7 @@ impl Caller {
             origin,
             disconnected: CancellationToken::new(),
             reservation: Arc::default(),
+            meter: Arc::default(),
         }
     }
 }

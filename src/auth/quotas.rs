@@ -31,7 +31,7 @@ const MAX_CHARGE: Duration = Duration::from_secs(24 * 3600);
 /// reached, new clients share one bucket per database instead.
 const MAX_BUCKETS: usize = 100_000;
 /// Kafka's name for the user of clients that have not authenticated.
-const ANONYMOUS: &str = "ANONYMOUS";
+pub const ANONYMOUS: &str = "ANONYMOUS";
 
 /// The attributes of a client that select its quota.
 #[derive(Clone, Copy, Debug)]

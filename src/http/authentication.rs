@@ -3,7 +3,7 @@
 //! A store without users ignores credentials.
 
 use super::server::HttpClient;
-use super::{HttpContext, rebinding, response};
+use super::{HttpContext, client_traffic, rebinding, response};
 use auth::{AuthenticationError, Caller, Origin, Principal, Subject, Surface, permissions_of};
 use axum::extract::State;
 use axum::http::request::Parts;
@@ -40,7 +40,7 @@ fn credentials(headers: &HeaderMap) -> Credentials {
     }
 }
 
-fn origin(request: &Parts) -> Origin {
+pub(super) fn origin(request: &Parts) -> Origin {
     Origin {
         surface: Surface::Http,
         remote: request.extensions.get::<Arc<HttpClient>>().map(|client| client.remote),
@@ -84,7 +84,7 @@ pub(super) async fn caller(shared: &HttpContext, request: &Parts) -> Result<Call
             );
             return Err(response::refusal(Code::Forbidden, &message));
         }
-        return Ok(Caller::new(Subject::Anonymous, origin));
+        return Ok(metered_caller(Subject::Anonymous, request));
     }
     let subject = match credentials(&request.headers) {
         Credentials::Basic(pair) => Subject::User(basic(shared, &pair, &origin).await?),
@@ -100,8 +100,17 @@ pub(super) async fn caller(shared: &HttpContext, request: &Parts) -> Result<Call
         Credentials::Unknown => return Err(unauthenticated("use Basic, or Bearer with a token")),
     };
     match permissions_of(&shared.auth.view(), &subject) {
-        Ok(_) => Ok(Caller::new(subject, origin)),
+        Ok(_) => Ok(metered_caller(subject, request)),
         Err(ended) => Err(unauthenticated(&ended.to_string())),
+    }
+}
+
+fn metered_caller(subject: Subject, request: &Parts) -> Caller {
+    let meter = client_traffic::meter(request);
+    meter.set_subject(&subject);
+    Caller {
+        meter,
+        ..Caller::new(subject, origin(request))
     }
 }
 
@@ -128,6 +137,7 @@ pub(super) async fn open(State(shared): State<Arc<HttpContext>>, request: Parts)
         return Err(unauthenticated("to open a session, send Basic credentials"));
     };
     let principal = basic(&shared, &pair, &origin(&request)).await?;
+    client_traffic::meter(&request).set_subject(&Subject::User(principal.clone()));
     let user = principal.name.clone();
     let session = shared.auth.open_session(principal);
     let expires = jiff::Timestamp::from_millisecond(session.expires_ms).unwrap_or(jiff::Timestamp::MAX);

@@ -21,6 +21,7 @@
 
 mod admission;
 mod authentication;
+mod client_traffic;
 mod console;
 mod decode;
 mod migration;
@@ -133,6 +134,7 @@ impl Server {
         let metrics = HttpMetrics::default();
         let own = metrics.clone();
         collectors.push(self.port.collector_with("http", move |to| own.register(to)));
+        let count_traffic = axum::middleware::from_fn_with_state(auth.clone(), client_traffic::count);
         let context = HttpContext {
             migrations: self.migrations.clone(),
             scripts,
@@ -163,6 +165,7 @@ impl Server {
             .method_not_allowed_fallback(|| async {
                 response::invalid(StatusCode::METHOD_NOT_ALLOWED, "method not allowed")
             })
+            .layer(count_traffic)
             .with_state(Arc::new(context));
         self.shared.router.send_replace(Some(router));
     }

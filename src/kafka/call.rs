@@ -21,7 +21,7 @@ use super::table::Api;
 use super::watch::CatalogWatch;
 use auth::AuditEntry;
 use auth::topic_names::TopicNames;
-use auth::{Auth, NotAuthenticated, Origin, Subject, Surface};
+use auth::{Auth, ClientMeter, NotAuthenticated, Origin, Subject, Surface};
 use broker::Broker;
 use bytes::BytesMut;
 use cluster::catalog::{Catalog, CatalogState, Topic};
@@ -97,6 +97,7 @@ impl KafkaPeer {
             share_sessions: ShareSessions::default(),
             next_fetch_index: AtomicUsize::new(0),
             library: OnceLock::new(),
+            meter: ClientMeter::default(),
         }
     }
 
@@ -167,6 +168,8 @@ pub(crate) struct KafkaPeer {
     pub next_fetch_index: AtomicUsize,
     /// The client library, as the connection's first ApiVersions request named it.
     pub library: OnceLock<ClientLibrary>,
+    /// Counts the client's traffic. It counts nothing for a request that another member has forwarded.
+    pub meter: ClientMeter,
 }
 
 #[derive(Clone)]
@@ -234,6 +237,9 @@ impl KafkaCall {
     /// Adds the errors of the response to the metrics, unless the member that has forwarded the request does so.
     pub fn count_errors(&self, errors: ErrorCounts) {
         if !self.is_forwarded {
+            if let Some(name) = errors.most_frequent() {
+                self.peer.meter.count_error(&name);
+            }
             errors.record(&self.shared.metrics, self.api);
         }
     }

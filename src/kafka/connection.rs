@@ -112,6 +112,7 @@ where
     let pipeline = ResponsePipeline {
         arrivals,
         sink,
+        peer: peer.clone(),
         activity: activity.clone(),
         max_pending: shared.config.pipeline.max(1),
         pending: VecDeque::new(),
@@ -200,7 +201,10 @@ async fn read<R: AsyncRead + Unpin>(
                 .ok(),
         };
         let mut throttle = Duration::ZERO;
-        let opened = decode_header(frame.bytes, hold, shared, peer).and_then(|mut arrival| {
+        let received = size_of::<i32>() + frame.bytes.len();
+        let decoded = decode_header(frame.bytes, hold, shared, peer);
+        peer.meter.count_request(received, !activity.is_admitted());
+        let opened = decoded.and_then(|mut arrival| {
             if let Arrival::Request(request) = &mut arrival {
                 peer.redirects.note_request(request.call.correlation);
                 request.call.charge_arrival(request.body.len())?;
@@ -240,6 +244,9 @@ async fn read<R: AsyncRead + Unpin>(
             // Wait until the request has run. Its end is signalled by dropping the channel's sender, so the error is
             // expected.
             let _ = done.await;
+            if peer.authentication.is_user() {
+                peer.meter.set_subject(&peer.authentication.subject());
+            }
             [arriving, memory] = request_memory(shared, peer);
             // If the user has too many connections, close this one instead of failing its authentication. Clients give
             // up after a failed authentication, but they connect again after a close.
@@ -332,6 +339,7 @@ fn decode_header(
         StrBytes::from_utf8(frame.slice(at.clone()))
             .unwrap_or_else(|_| StrBytes::from_string(String::from_utf8_lossy(&frame[at]).into_owned()))
     });
+    peer.meter.set_client_id(client_id.as_deref().unwrap_or_default());
     let body = frame.slice(body..);
     Ok(request(api, head.version, head.correlation, client_id, body, hold))
 }
@@ -340,6 +348,7 @@ fn decode_header(
 struct ResponsePipeline<S> {
     arrivals: mpsc::Receiver<Arrival>,
     sink: S,
+    peer: Arc<KafkaPeer>,
     activity: Arc<ConnectionActivity>,
     max_pending: usize,
     pending: VecDeque<Pending>,
@@ -381,6 +390,7 @@ impl<S: ResponseSink> ResponsePipeline<S> {
 
     async fn send(&mut self, bytes: BytesMut) -> io::Result<()> {
         Origin::current().wait_for_fences().await;
+        self.peer.meter.count_sent(bytes.len());
         write::write_buffer(&mut self.sink, bytes, &self.activity).await
     }
 
@@ -414,6 +424,9 @@ impl<S: ResponseSink> ResponsePipeline<S> {
                 KafkaResponse::Pieces(pieces, permit) => {
                     let _done = self.pending.pop_front();
                     self.activity.set_write_memory(permit.bytes());
+                    self.peer
+                        .meter
+                        .count_sent(pieces.iter().map(|piece| piece.size()).sum());
                     write::pieces(&mut self.sink, &pieces, &self.activity).await?;
                     self.activity.request_completed();
                 }
@@ -425,7 +438,10 @@ impl<S: ResponseSink> ResponsePipeline<S> {
                     self.send(bytes).await?;
                     return Err(refusal.into());
                 }
-                KafkaResponse::Close(refusal) => return Err(refusal.into()),
+                KafkaResponse::Close(refusal) => {
+                    self.peer.meter.count_error(&refusal.to_string());
+                    return Err(refusal.into());
+                }
             }
         }
         Ok(())

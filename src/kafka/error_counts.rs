@@ -21,6 +21,12 @@ impl ErrorCounts {
         }
     }
 
+    /// The name of the most frequent error, if there is any error.
+    pub fn most_frequent(&self) -> Option<String> {
+        let (code, _) = self.0.iter().max_by_key(|(_, count)| **count)?;
+        Some(error_name(*code))
+    }
+
     pub fn record(self, metrics: &KafkaMetrics, api: &Api) {
         for (code, count) in self.0 {
             let labels: Names = vec![("api", api.name().into()), ("error", error_name(code).into())];

@@ -10,7 +10,7 @@ use super::pool::Pool;
 use super::watch::{self, CatalogWatch};
 use crate::listener::BoundListener;
 use crate::response::RequestError;
-use auth::Auth;
+use auth::{Auth, ClientMeter};
 use broker::Broker;
 use connections::RepeatFilter;
 use connections::rate_limited_log::RateLimitedLog;
@@ -112,9 +112,11 @@ impl Protocol for KafkaContext {
         local: LocalEnd,
         activity: Arc<ConnectionActivity>,
     ) -> KafkaEnd {
+        let peer = KafkaPeer::new(remote, local.address, self.config.session);
         let peer = Arc::new(KafkaPeer {
             listener: self.listeners[local.listener].clone(),
-            ..KafkaPeer::new(remote, local.address, self.config.session)
+            meter: ClientMeter::new(self.auth.clone(), peer.origin()),
+            ..peer
         });
         // SAFETY: the stream is borrowed for this whole call, which only reads and writes it.
         let buffer = unsafe { ReceiveBuffer::of(stream) };

@@ -39,6 +39,7 @@ impl KafkaCall {
             let client = self.quota_client(&subject);
             quotas.admit(client, QuotaKind::Write)?;
             self.throttle = quotas.charge(client, QuotaKind::Write, bytes);
+            self.peer.meter.count_throttle(self.throttle);
         }
         Ok(())
     }
@@ -57,6 +58,7 @@ impl KafkaCall {
         let debt = || quotas.admit(client, QuotaKind::Read).unwrap_or(Duration::MAX);
         let delay = debt();
         if !delay.is_zero() {
+            self.peer.meter.count_throttle(delay.min(MAX_FETCH_DELAY));
             tokio::time::sleep(delay.min(MAX_FETCH_DELAY)).await;
         }
         // A fetch that has slept for its whole delay may read, even if other consumers have used up the shared quota
@@ -71,6 +73,7 @@ impl KafkaCall {
         }
         let quotas = &self.shared.auth.quotas;
         let delay = quotas.charge(self.quota_client(&self.subject), QuotaKind::Read, bytes);
+        self.peer.meter.count_throttle(delay.min(MAX_FETCH_DELAY));
         delay.min(MAX_FETCH_DELAY)
     }
 }

@@ -300,6 +300,8 @@ pub enum Info {
     User(String),
     Groups,
     Queues,
+    /// `INFO FOR CLIENTS`, with its optional `LIMIT`.
+    Clients(Option<usize>),
     /// `INFO FOR GROUP`, with the group's name. The prefix `kafka:` is optional.
     Group(String),
 }

@@ -6,6 +6,7 @@
 mod append;
 mod backups;
 mod barrier;
+mod clients;
 mod compaction;
 mod copy_group;
 mod declare;
@@ -237,10 +238,12 @@ impl ResultBudget {
 impl Engine {
     /// `auth` hashes passwords and writes the audit log. `groups` describes Kafka consumer groups.
     pub fn new(broker: Arc<Broker>, auth: Arc<Auth>, groups: Arc<Coordinator>, settings: Settings) -> Self {
+        let reports = Reports::open(broker.clone());
+        clients::serve(&reports, auth.clone());
         let groups = GroupDirectory::new(broker.clone(), groups);
         Self {
             writer: Arc::new(MessageWriter::new(broker.clone(), settings.max_message_bytes)),
-            reports: Reports::open(broker.clone()),
+            reports,
             reader: MessageReader::new(broker.clone(), groups.clone(), settings.max_message_bytes),
             members: MemberDirectory {
                 node: settings.node,

@@ -319,6 +319,7 @@ impl<'s> Parser<'s> {
             "GROUP",
             "QUEUES",
             "QUOTAS",
+            "CLIENTS",
             "BACKUP",
         ];
         Ok(match self.one_of(&kinds)? {
@@ -335,6 +336,8 @@ impl<'s> Parser<'s> {
             "USERS" => Info::Users,
             "USER" => Info::User(self.name(ObjectKind::User)?),
             "GROUPS" => Info::Groups,
+            "CLIENTS" if self.eat("LIMIT")? => Info::Clients(Some(self.count(0, u32::MAX.into())?)),
+            "CLIENTS" => Info::Clients(None),
             "QUEUES" => Info::Queues,
             _ => Info::Group(self.string()?),
         })

@@ -94,6 +94,8 @@ impl Display for Statement {
                 Info::Topic(topic) => write!(f, "INFO FOR TOPIC {topic}"),
                 Info::Node => f.write_str("INFO FOR NODE"),
                 Info::Health => f.write_str("INFO FOR HEALTH"),
+                Info::Clients(None) => f.write_str("INFO FOR CLIENTS"),
+                Info::Clients(Some(limit)) => write!(f, "INFO FOR CLIENTS LIMIT {limit}"),
                 Info::Quotas => f.write_str("INFO FOR QUOTAS"),
                 Info::Backup(at) => {
                     f.write_str("INFO FOR BACKUP")?;

@@ -10,7 +10,7 @@ use super::transaction::Transaction;
 use super::watch::CatalogChanges;
 use auth::AuditEntry;
 use auth::topic_names::{NameError, TopicAccessError};
-use auth::{Action, Auth, NotAuthenticated, Origin, Subject, Surface};
+use auth::{Action, Auth, ClientMeter, NotAuthenticated, Origin, Subject, Surface};
 use broker::Broker;
 use cluster::catalog::{CatalogState, Topic};
 use connections::{MemoryBudget, RepeatFilter, ResponseReservation};
@@ -75,13 +75,20 @@ pub(crate) struct RespPeer {
     /// Set once the client has closed its sending side, and so may have disconnected. A running XREAD then returns
     /// early.
     pub has_ended: AtomicBool,
+    /// Counts the client's traffic.
+    pub meter: ClientMeter,
     subject: Mutex<Subject>,
 }
 
 impl RespPeer {
     pub fn new(shared: Arc<RespContext>, remote: SocketAddr) -> Self {
+        let origin = Origin {
+            surface: Surface::Resp,
+            remote: Some(remote),
+        };
         Self {
             remote,
+            meter: ClientMeter::new(shared.auth.clone(), origin),
             logged: RepeatFilter::default(),
             reservation: Mutex::new(shared.new_reservation(&Subject::Anonymous, remote)),
             budget: Mutex::new(Arc::new(shared.budget.clone())),
@@ -113,6 +120,7 @@ impl RespPeer {
     pub fn set_subject(&self, subject: Subject) {
         let holder = self.shared.auth.quota_holder(&subject, self.remote.ip());
         *self.budget.lock() = Arc::new(self.shared.budget.for_holder(holder));
+        self.meter.set_subject(&subject);
         *self.subject.lock() = subject;
     }
 
@@ -169,6 +177,10 @@ pub(crate) struct RespSession {
     pub protocol: RespVersion,
     /// The client's name; empty if it has set none.
     pub name: String,
+    /// The name of the client's library, from CLIENT SETINFO.
+    pub library_name: String,
+    /// The version of that library.
+    pub library_version: String,
     /// The client sent QUIT, or disconnected during a blocking read.
     pub is_closing: bool,
     /// Commands queued since MULTI.

@@ -259,6 +259,7 @@ impl RespConnection<'_> {
             since: Instant::now(),
         };
         self.activity.request_arrived();
+        peer.meter.count_request(request.command.size(), request.is_handshake());
         if let Err(above_quota) = self.admit(&request) {
             self.reply_to_all().await?;
             if let Some(transaction) = &mut self.session.transaction {
@@ -298,6 +299,7 @@ impl RespConnection<'_> {
             self.session.is_closing = true;
             return Ok(());
         };
+        peer.meter.set_client_id(&self.session.name);
         let has_new_user = peer.subject().user_id() != user;
         if has_new_user && let Err(full) = self.activity.share.charge_to(shared.auth.account(&peer.subject())) {
             reply = RespError::try_again(full).into();
@@ -357,6 +359,7 @@ impl RespConnection<'_> {
         let subject = &self.peer.subject();
         let client = QuotaClient { subject, id: None };
         self.throttle = self.shared.auth.quotas.charge(client, kind, bytes).max(self.throttle);
+        self.peer.meter.count_throttle(self.throttle);
     }
 
     /// If the client has exceeded a quota, replies to its pending commands and then waits for the throttle time. Never
@@ -478,6 +481,9 @@ impl RespConnection<'_> {
             Reply::Written(bytes) if self.out.is_empty() => self.out = bytes,
             reply => reply.write(self.session.protocol, &mut self.out),
         }
+        if let Some(word) = word {
+            self.peer.meter.count_error(word.into());
+        }
         count_done(&self.shared.metrics, start.number, start.since, word);
         self.activity.request_completed();
     }
@@ -489,6 +495,7 @@ impl RespConnection<'_> {
         }
         Origin::current().wait_for_fences().await;
         self.activity.set_write_memory(self.peer.reservation().shared_bytes());
+        self.peer.meter.count_sent(self.out.len());
         self.stream.write_all(&self.out).await?;
         self.stream.flush().await?;
         self.out.clear();

@@ -98,6 +98,11 @@ impl Command {
         arguments.iter().map(part)
     }
 
+    /// The bytes of the command as it was received.
+    pub fn size(&self) -> usize {
+        self.bytes.len()
+    }
+
     /// Memory used, in bytes.
     pub fn weight(&self) -> usize {
         self.bytes.len() + self.arguments.len() * size_of::<(u32, u32)>()

@@ -59,6 +59,13 @@ impl Request {
         })
     }
 
+    /// True for the commands with which clients set up a connection.
+    pub(crate) fn is_handshake(&self) -> bool {
+        use CommandKind::{Auth, Client, Hello, Select};
+        self.row
+            .is_some_and(|row| matches!(row.kind, Auth | Client | Hello | Select))
+    }
+
     pub(crate) fn is_exec(&self) -> bool {
         self.is(CommandKind::Exec)
     }

@@ -163,7 +163,6 @@ pub(crate) fn client(call: &RespCall<'_>, session: &mut RespSession, command: &C
             session.name = client_name(command.argument(2))?;
             Ok(Reply::Simple("OK"))
         }
-        // Library names are accepted and ignored.
         (b"setinfo", 4) => match command.argument(2).to_ascii_lowercase().as_slice() {
             option @ (b"lib-name" | b"lib-ver") if !is_plain(command.argument(3)) => {
                 let option = String::from_utf8_lossy(option);
@@ -171,7 +170,18 @@ pub(crate) fn client(call: &RespCall<'_>, session: &mut RespSession, command: &C
                     "{option} cannot contain spaces, newlines or special characters."
                 )))
             }
-            b"lib-name" | b"lib-ver" => Ok(Reply::Simple("OK")),
+            option @ (b"lib-name" | b"lib-ver") => {
+                let text = command.argument(3).iter().take(MAX_CLIENT_NAME_BYTES);
+                let text: String = text.copied().map(char::from).collect();
+                match option {
+                    b"lib-name" => session.library_name = text,
+                    _ => session.library_version = text,
+                }
+                call.peer
+                    .meter
+                    .set_library(&session.library_name, &session.library_version);
+                Ok(Reply::Simple("OK"))
+            }
             _ => Err(RespError::invalid("Unrecognized option: use LIB-NAME or LIB-VER")),
         },
         (b"info", 2) => {

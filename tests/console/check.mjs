@@ -343,7 +343,7 @@ async function phone(browser, url, prepare) {
   await one.go("");
   await prepare?.(one.page);
   for (const hash of ["overview", "topics", "topics/shop/orders/payments", "topics/shop/orders/payments/partitions",
-    "groups", "groups/nightly-report", "queues", "connectors", "query", "users"]) {
+    "groups", "groups/nightly-report", "queues", "connectors", "clients", "query", "users"]) {
     await one.go(`#/${hash}`);
     await one.page.locator("main h1").waitFor();
     const width = await one.page.evaluate(() => document.documentElement.scrollWidth);

@@ -141,6 +141,10 @@ export class Mock {
           retain_bytes, compact: one.compact, leaderless: 0, under_replicated: under,
           written: Array.from({ length: partitions }, (_, at) => this.end(one, at)).reduce((a, b) => a + b) };
       }),
+      CLIENTS: () => ({ missing: [], omitted: 0, throttled: 0, clients: ["checkout", HOSTILE].map((client_id) => ({
+        client_id, user: "ada", address: "10.0.0.7", protocol: "kafka", library: "librdkafka 2.16.0", member: "one",
+        received_per_second: 120_000, sent_per_second: 900, requests_per_second: 15, errors: 0, throttled_ms: 0,
+        quota_for: "USER ada" })) }),
       QUEUES: () => this.queues,
       GROUPS: () => this.groups().map(({ client, ...one }) => one),
       USERS: () => this.users.map(({ password, ...one }) => one),

@@ -111,6 +111,7 @@ export const node = remembered("node", "NODE");
 export const topics = remembered("topics", "TOPICS");
 export const groups = remembered("groups", "GROUPS");
 export const queues = remembered("queues", "QUEUES");
+export const clients = remembered("clients", "CLIENTS");
 export const users = (signal) => info("USERS", signal);
 /** The user who is signed in. `null` on a store without users, also if this page still has a session of one. */
 export async function me() {

@@ -1,6 +1,7 @@
 // The frame around the views: addresses, navigation, sign-in, keys.
 
 import * as api from "./api.js";
+import { clients } from "./clients.js";
 import { connectors } from "./connectors.js";
 import { closeDialogs } from "./dialog.js";
 import { h, render } from "./dom.js";
@@ -19,9 +20,9 @@ import { topics } from "./topics.js";
 import { changePassword, users } from "./users.js";
 import { View, rest, visible } from "./view.js";
 
-const VIEWS = { overview, topics, groups, queues, connectors, query, users };
+const VIEWS = { overview, topics, groups, queues, connectors, clients, query, users };
 const TITLES = { overview: "Overview", topics: "Topics", groups: "Groups", queues: "Queues", connectors: "Connectors",
-  query: "TessariQL", users: "Users" };
+  clients: "Clients", query: "TessariQL", users: "Users" };
 
 /** `ready`: the store answers this person. If not, it wants a sign-in, or there is a problem. */
 const state = { ready: false, signIn: false, problem: null, version: null };
@@ -142,6 +143,7 @@ const ICONS = {
   groups: "M2 13c0-3 2-4 4-4s4 1 4 4M6 6.5a2 2 0 1 0 0-4 2 2 0 0 0 0 4M11 9c2 0 3 1.5 3 4M10.5 6.5a2 2 0 0 0 0-4",
   queues: "M2 5v6M5 5v6M8 5v6M10.5 8H14M12 6l2 2-2 2",
   connectors: "M6 2v4M10 2v4M4 6h8v2a4 4 0 0 1-8 0zM8 12v2.5",
+  clients: "M2 3h12v8H2zM8 11v3M5 14h6",
   query: "M3 4l4 4-4 4M8 12.5h5",
   search: "M7 12a5 5 0 1 0 0-10 5 5 0 0 0 0 10M11 11l3.5 3.5",
   users: "M3 14c0-3 2-5 5-5s5 2 5 5M8 7a2.5 2.5 0 1 0 0-5 2.5 2.5 0 0 0 0 5",

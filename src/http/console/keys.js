@@ -4,12 +4,13 @@ import { open } from "./dialog.js";
 import { h } from "./dom.js";
 import { button } from "./parts.js";
 
-const GO = { o: "overview", t: "topics", g: "groups", w: "queues", c: "connectors", q: "query", u: "users" };
+const GO = { o: "overview", t: "topics", g: "groups", w: "queues", c: "connectors", l: "clients", q: "query",
+  u: "users" };
 
 const HELP = [
   ["/", "Search"],
   ["g o", "Overview"], ["g t", "Topics"], ["g g", "Groups"], ["g w", "Queues"], ["g c", "Connectors"],
-  ["g q", "TessariQL"], ["g u", "Users"],
+  ["g l", "Clients"], ["g q", "TessariQL"], ["g u", "Users"],
   ["j", "Next row"], ["k", "Previous row"], ["Enter", "Open the row"],
   ["n", "New topic, message, user"], ["f", "Go to the filter"],
   ["Ctrl Enter", "Run a script"], ["Esc", "Close"], ["?", "This help"],

@@ -6,7 +6,7 @@ import { h } from "./dom.js";
 import { address, clientName, topicPath } from "./parts.js";
 
 const VIEWS = [["Overview", "overview"], ["Topics", "topics"], ["Groups", "groups"], ["Queues", "queues"],
-  ["Connectors", "connectors"], ["TessariQL", "query"], ["Users and grants", "users"]];
+  ["Connectors", "connectors"], ["Clients", "clients"], ["TessariQL", "query"], ["Users and grants", "users"]];
 
 function places() {
   const { topics = [], groups = [], node } = api.last;

@@ -30,6 +30,9 @@ pub(crate) async fn api_versions(call: &KafkaCall, request: ApiVersionsRequest) 
     }
     let library = || ClientLibrary::named(&request.client_software_name, &request.client_software_version);
     call.peer.library.get_or_init(library);
+    call.peer
+        .meter
+        .set_library(&request.client_software_name, &request.client_software_version);
     let name = StrBytes::from_static_str(METADATA_VERSION);
     let (oldest, current) = METADATA_VERSION_LEVELS;
     let supported = SupportedFeatureKey::default()

@@ -5,6 +5,7 @@ use super::super::error::ErrorKind;
 use super::super::value::Value;
 use super::OBJECT_BYTES;
 use super::backups::info_backup;
+use super::clients::{info_clients, rows_per_member};
 use super::grant_notes::effective_permissions;
 use super::grants::describe_grants;
 use super::health::info_health;
@@ -55,6 +56,7 @@ fn declared_objects(info: &Info, permissions: &StatementPermissions<'_>) -> usiz
             .map_or(0, |topic| topic.partitions.len()),
         Info::Node | Info::Health => state.members().count(),
         Info::Quotas => state.quotas().count(),
+        Info::Clients(limit) => state.members().count() * rows_per_member(*limit),
         Info::Users => state
             .users()
             .filter(|user| permissions.administers(user))
@@ -150,6 +152,7 @@ pub(super) async fn info(
                 Some(effective_permissions(user, permissions.state)),
             )
         }
+        Info::Clients(limit) => info_clients(&engine.reports, limit, permissions).await,
         Info::Queues => info_queues(broker, permissions, None).await?,
         Info::Groups => groups.info_groups(permissions).await?,
         Info::Group(name) => groups.info_group(&name, permissions).await?,

@@ -43,6 +43,7 @@ pub(super) async fn admit(
 /// Sleeps for `delay`. Returns early if the client disconnects or the node stops.
 pub(super) async fn wait(engine: &Engine, caller: &Caller, delay: Duration) {
     if !delay.is_zero() {
+        caller.meter.count_throttle(delay);
         let waited = caller.disconnected.run_until_cancelled(tokio::time::sleep(delay));
         engine.stopping.run_until_cancelled(waited).await;
     }

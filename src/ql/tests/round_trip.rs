@@ -288,7 +288,11 @@ fn data() -> impl Strategy<Value = Statement> {
             topic().prop_map(Info::Topic),
             Just(Info::Node),
             Just(Info::Health),
-            prop_oneof![Just(Info::Users), Just(Info::Quotas)],
+            prop_oneof![
+                Just(Info::Users),
+                Just(Info::Quotas),
+                proptest::option::of(0..1000_usize).prop_map(Info::Clients)
+            ],
             user().prop_map(Info::User),
             Just(Info::Groups),
             text().prop_map(Info::Group),

@@ -11,7 +11,7 @@ use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-const PLAYWRIGHT: &str = "playwright-core@1.66.1";
+pub const PLAYWRIGHT: &str = "playwright-core@1.66.1";
 const PAYMENTS: Stream = Stream {
     topic: "shop.orders.payments",
     partitions: 6,

@@ -1,6 +1,7 @@
 //! Several tenants share a store, and none can harm another.
 
 mod audit;
+mod clients;
 mod exhaustion;
 mod groups;
 mod largest_requests;

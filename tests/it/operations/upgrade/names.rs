@@ -15,7 +15,7 @@ use std::process::Command;
 const SCRIPT: &str = "USE shop.orders; CREATE orders = { id: 1 }; READ FROM orders FOR CONSUMER 'kafka:billing'; \
     DEFINE GROUP 'mailers' ON TOPIC orders ACK DEADLINE 1h; ALTER STORE BACKUP EVERY 1h; BACKUP STORE";
 
-const SUBJECTS: [&str; 14] = [
+const SUBJECTS: [&str; 15] = [
     "STORE",
     "NAMESPACE",
     "DATABASE",
@@ -30,6 +30,7 @@ const SUBJECTS: [&str; 14] = [
     "GROUPS",
     "GROUP 'billing'",
     "QUEUES",
+    "CLIENTS",
 ];
 
 fn flags() -> BTreeSet<String> {
