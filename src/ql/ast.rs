@@ -191,6 +191,10 @@ pub struct Read {
     pub consumer: Option<String>,
     /// Where the read begins. With `None`, it begins at the reader's committed offset, or else at the oldest message.
     pub start: Option<ReadStart>,
+    /// The `UNTIL` clause: the last position to read in each partition. A partition without an entry is not read.
+    pub until: Option<Vec<MessagePosition>>,
+    /// The `TOPIC ID` clause: the read fails if the topic has another id, because it was dropped and created again.
+    pub topic_id: Option<u64>,
     /// The `LAST` clause: read only this many of the newest messages.
     pub last: Option<u64>,
     /// The `WHERE` clause: the conditions that messages must meet.

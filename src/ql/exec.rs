@@ -45,8 +45,9 @@ mod tests;
 pub use append::{MessageWriter, too_large};
 pub use leader_retry::{retry_without_leader, with_commit_timeout};
 pub use message::{memory as record_memory, record_value};
-pub use outcome::{Note, Outcome, ResultRecord};
+pub use outcome::{Cut, Note, Outcome, ResultRecord};
 pub use queues::check_group_name;
+pub use read::DEFAULT_LIMIT;
 pub use reports::{MemberReport, Reports};
 
 use super::ast::{LocatedStatement, Statement};

@@ -23,7 +23,7 @@ pub use error::{Code, Error, ErrorKind, Span};
 pub use nearest::nearest;
 pub use parser::{
     MAX_DEPTH, MAX_SCRIPT, MAX_STATEMENTS, MAX_VALUES, Parameters, is_complete, parse, parse_bytes, parse_literal,
-    parse_parameters,
+    parse_parameters, parse_printed,
 };
 pub use scan::{SourceWord, SourceWordKind, source_words};
 pub use size::parse_size;

@@ -162,6 +162,15 @@ pub fn parse_literal(source: &str) -> Result<Value, Error> {
     literal(source, &mut ScriptSize::default())
 }
 
+/// Parses a value that a node has printed. A message in a response may be larger and deeper than a script may be.
+pub fn parse_printed(source: &str) -> Option<Value> {
+    let none = Parameters::new();
+    let mut parser = Parser::new(source, &none);
+    parser.is_response = true;
+    let value = parser.value(0).ok()?;
+    (parser.peek().ok()?.0 == Token::End).then_some(value)
+}
+
 /// Parses the parameters of a script, each a literal. Together they have the same limits as a script.
 ///
 /// # Errors
@@ -208,6 +217,8 @@ struct Parser<'s> {
     /// The size of the part of the script that has been parsed so far.
     script_size: ScriptSize,
     parameters: &'s Parameters,
+    /// Whether the source is part of a response, to which the limits of a script do not apply.
+    is_response: bool,
     /// The keywords that the parser has compared with the next token. If none matches, the syntax error suggests the
     /// most similar one.
     tried: Vec<&'static str>,
@@ -221,6 +232,7 @@ impl<'s> Parser<'s> {
             last: Span::default(),
             script_size: ScriptSize::default(),
             parameters,
+            is_response: false,
             tried: Vec::new(),
         }
     }

@@ -61,6 +61,12 @@ impl Display for Statement {
                     }
                     Some(ReadStart::Since(time)) => write!(f, " SINCE {time}")?,
                 }
+                if let Some(positions) = &read.until {
+                    f.write_str(" UNTIL [")?;
+                    list(f, positions)?;
+                    f.write_str("]")?;
+                }
+                clause(f, "TOPIC ID", read.topic_id)?;
                 clause(f, "LAST", read.last)?;
                 clause(f, "WHERE", read.filter.as_ref())?;
                 clause(f, "WAIT", read.wait.map(duration_text))?;

@@ -154,7 +154,7 @@ export function reading(from, { partition, after, since, last, key, text, wait, 
   return clauses.join(" ");
 }
 
-/** Messages, and the positions `next` after them. `unfinished`: a search that continues there. */
+/** Messages, and the positions `next` after them. `unfinished`: the result is partial. */
 export async function read(from, options, signal) {
   const [{ records, next, notes = [] }] = await ask(reading(from, options), signal);
   const messages = records.map(({ id, value }) =>

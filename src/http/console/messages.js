@@ -171,6 +171,7 @@ export function messages(view, topic, state) {
       view.draw();
     })];
     if (seen.busy) return seen.rows.length ? null : "Reading…";
+    if (newest() && seen.unfinished && !filtered) return "Older messages did not fit into the response.";
     if (newest() && seen.unfinished) return ["Only the newest part was searched. ",
       button("Search from the oldest", () => set({ from: "0" }))];
     if (seen.rows.length || seen.problem) return null;

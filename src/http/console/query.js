@@ -60,6 +60,10 @@ export function query(view) {
     view.draw();
     document.querySelector("#script").focus();
   };
+  const runInstead = (text) => {
+    recall(text);
+    run();
+  };
   const old = (text) => button(source(text.length > 200 ? `${text.slice(0, 200)}…` : text), (event) => {
     event.target.closest("details").open = false;
     recall(text);
@@ -80,7 +84,7 @@ export function query(view) {
         h("section", { class: "starts", "aria-label": "Examples" },
           examples().map((text) => button(source(text), () => recall(text)))),
       state.results && h("section", { "aria-label": "Results" },
-        state.results.map((result, at) => h("article", { key: at }, shown(result)))),
+        state.results.map((result, at) => h("article", { key: at }, shown(result, runInstead)))),
     ];
   };
 }
@@ -96,12 +100,13 @@ function examples() {
   return [...about, "INFO FOR GROUPS", "INFO FOR NODE", "INFO FOR HEALTH"];
 }
 
-function shown(result) {
+function shown(result, runInstead) {
   if (result.kind === "done") return note("Done");
   const rows = result.kind === "records" ? result.records.map(flat) : result.value;
   return [
     rows?.length === 0 ? note(result.kind === "records" ? "No messages" : "Nothing") : value(rows),
-    (result.notes ?? []).map((note) => note(note.message)),
+    (result.notes ?? []).map(({ message, rest }) => [note(message),
+      rest && h("p", null, button("Read the rest", () => runInstead(rest)))]),
     h("p", { class: "actions" }, button("Copy as JSON", () => copy(json(result.records ?? result.value)))),
   ];
 }

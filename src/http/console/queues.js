@@ -31,9 +31,11 @@ export function queues(view) {
   ];
   return () => {
     const rows = api.last.queues;
+    const leftOut = rows?.find((one) => one.queues_left_out)?.queues_left_out;
     return [
       title("Queues ", rows?.length > 0 && h("small", null, count(rows.length))),
       rows?.length > 0 && table(view, { name: "queues", label: "Queues", columns, rows, key: queueId, sort: -2 }),
+      leftOut && h("p", { class: "dim" }, `This list leaves out ${count(leftOut)} more.`),
       rows?.length === 0 && empty("There are no queues yet",
         h("p", null, "The workers of a queue share partitions, and acknowledge each record individually."),
         h("pre", { class: "statement" }, "DEFINE GROUP 'workers' ON TOPIC jobs ACK DEADLINE 30s"),

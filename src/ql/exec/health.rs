@@ -38,6 +38,8 @@ const MAX_GROUPS: usize = 10;
 /// Maximum time to collect the state of groups or queues.
 const GROUPS_TIMEOUT: Duration = Duration::from_secs(2);
 
+const ALL_GROUPS_ADVICE: &str = "INFO FOR GROUPS lists them.";
+
 const CRITICAL: &str = "critical";
 const WARNING: &str = "warning";
 
@@ -71,9 +73,10 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
         ..
     } = engine;
     let no_majority = broker.routes().members().no_majority.clone();
+    let mut not_checked = Vec::new();
     let mut problems = partition_problems(broker, permissions);
     if no_majority.is_none() {
-        problems.extend(queues::queue_problems(broker, permissions).await);
+        problems.extend(queues::queue_problems(broker, permissions, &mut not_checked).await);
     }
     let observed = members.observed_members(permissions.state);
     problems.extend(limits::limit_problems(&observed, permissions));
@@ -125,7 +128,10 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
         }
         // Problems of consumer groups are added only after the store's overall state (ok, degraded or down) is decided,
         // because a lagging consumer does not degrade the store.
-        None => problems.extend(group_problems(broker, groups, permissions).await),
+        None => match group_problems(broker, groups, permissions).await {
+            Some(found) => problems.extend(found),
+            None => not_checked.push("groups".into()),
+        },
     }
     // Critical problems come first, because "critical" sorts before "warning".
     problems.sort_by_key(|problem| problem.severity);
@@ -140,6 +146,10 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
     Value::object([
         ("backup_lag", backup_lag),
         ("backup_scrub_age", backup_scrub_age),
+        (
+            "not_checked",
+            (!not_checked.is_empty()).then_some(Value::Array(not_checked)).into(),
+        ),
         ("problems", Value::Array(problems.collect())),
         ("state", state.into()),
     ])
@@ -185,19 +195,34 @@ fn counted(count: usize, noun: &str) -> Option<String> {
     (count > 0).then(|| format!("{count} {noun}{}", if count == 1 { "" } else { "s" }))
 }
 
-/// Reports stopped connectors, and groups that are far behind. Groups whose committed offsets are unavailable at the
-/// moment are left out.
+/// The first `most` of these problems. If there are more, a further warning counts them.
+fn at_most(most: usize, mut problems: impl Iterator<Item = Problem>, noun: &str, advice: &'static str) -> Vec<Problem> {
+    let mut listed: Vec<Problem> = problems.by_ref().take(most).collect();
+    if let Some(more) = counted(problems.count(), &format!("more {noun}")) {
+        listed.push(Problem::new(
+            WARNING,
+            "store",
+            format!("this list leaves out {more}"),
+            advice,
+        ));
+    }
+    listed
+}
+
+/// Reports stopped connectors, and groups that are far behind. Returns `None` if the groups are unavailable.
 async fn group_problems(
     broker: &Broker,
     groups: &GroupDirectory,
     permissions: &StatementPermissions<'_>,
-) -> Vec<Problem> {
+) -> Option<Vec<Problem>> {
     let rows = tokio::time::timeout(GROUPS_TIMEOUT, groups.group_rows(permissions)).await;
-    let rows = rows.ok().and_then(Result::ok).unwrap_or_default();
+    let rows = rows.ok()?.ok()?;
     let is_stopped = |row: &GroupRow| row.is_connector && row.members == 0 && row.lag > 0;
     let (stopped, others): (Vec<_>, _) = rows.into_iter().partition(is_stopped);
-    let stopped = stopped.into_iter().take(MAX_GROUPS).map(stopped_connector);
-    stopped.chain(late_groups(others, broker.now_ms())).collect()
+    let stopped = stopped.into_iter().map(stopped_connector);
+    let mut problems = at_most(MAX_GROUPS, stopped, "stopped connector", ALL_GROUPS_ADVICE);
+    problems.extend(late_groups(others, broker.now_ms()));
+    Some(problems)
 }
 
 fn stopped_connector(GroupRow { name, lag, .. }: GroupRow) -> Problem {
@@ -221,7 +246,6 @@ fn late_groups(rows: Vec<GroupRow>, now_ms: i64) -> Vec<Problem> {
     });
     let mut late: Vec<(Duration, GroupRow)> = late.collect();
     late.sort_by_key(|(age, _)| Reverse(*age));
-    late.truncate(MAX_GROUPS);
     let problem = |(age, row): (Duration, GroupRow)| {
         let name = row.name;
         let lag = row.lag;
@@ -230,7 +254,12 @@ fn late_groups(rows: Vec<GroupRow>, now_ms: i64) -> Vec<Problem> {
         let advice = "INFO FOR GROUP shows whether its consumers are running, and which partitions they don't read.";
         Problem::new(WARNING, &format!("group {name}"), what, advice)
     };
-    late.into_iter().map(problem).collect()
+    at_most(
+        MAX_GROUPS,
+        late.into_iter().map(problem),
+        "lagging group",
+        ALL_GROUPS_ADVICE,
+    )
 }
 
 fn member_problems(ObservedMember { member, observed, load }: &ObservedMember, no_majority: bool) -> Vec<Problem> {
@@ -471,7 +500,8 @@ mod tests {
         };
         let rows = (0..15).map(group).chain([GroupRow::default()]).collect();
         let late = late_groups(rows, 100 * HOUR_MS);
-        assert_eq!((late.len(), &*late[0].subject), (MAX_GROUPS, "group g14"));
+        assert_eq!((late.len(), &*late[0].subject), (MAX_GROUPS + 1, "group g14"));
+        assert_eq!(late[MAX_GROUPS].what, "this list leaves out 3 more lagging groups");
         assert_eq!(late[0].what, "g14 has 7 messages to read, the oldest for 14h");
         assert!(late_groups(vec![group(1)], 100 * HOUR_MS).is_empty());
     }

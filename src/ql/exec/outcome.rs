@@ -2,6 +2,7 @@
 
 use super::super::print;
 use super::super::value::{Object, Value};
+use super::read::DEFAULT_LIMIT;
 use crate::MessagePosition;
 use cluster::catalog::Topic;
 use partition_log::Offset;
@@ -30,7 +31,7 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// The result of a statement that has appended or acquired these messages.
+    /// The result of a statement that has appended these messages.
     pub(super) fn messages(records: Vec<ResultRecord>) -> Self {
         let next = Vec::new();
         let notes = Vec::new();
@@ -87,8 +88,29 @@ impl ResultRecord {
     }
 }
 
-const ONLY_NEWEST: &str = ", so only the newest messages were searched; without LAST, it begins with the oldest";
-const HOW_TO_CONTINUE: &str = "; AFTER with the positions of `next` continues it";
+/// Why a read ended before it had all requested messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+pub enum Cut {
+    /// A READ with WHERE reached its limit of time or bytes.
+    #[display("a search ends after 64 MiB or 2 s")]
+    Search,
+    /// The next message did not fit into the response.
+    #[display("the response is full")]
+    Size,
+    /// Some partitions of a queue returned an error, and others returned messages.
+    #[display("not all partitions could be read")]
+    Failure,
+}
+
+/// The end of the text of [`Note::Unfinished`].
+fn how_to_continue(newest: bool, rest: Option<&str>) -> &'static str {
+    match (newest, rest) {
+        (false, Some(_)) => "; the statement in `rest` continues the read",
+        (true, Some(_)) => ", so only the newest messages were searched; the statement in `rest` reads the older ones",
+        (false, None) => "; for further messages, read again under the same name, without AFTER or SINCE",
+        (true, None) => ", so only the newest messages were searched; for older ones, leave out FOR CONSUMER",
+    }
+}
 
 /// A warning that is returned with the messages of a read.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, derive_more::Display)]
@@ -122,14 +144,24 @@ pub enum Note {
          read it with a Kafka client"
     )]
     TooLarge { partition: u32, position: MessagePosition },
-    /// A READ with WHERE reached its limit of time or bytes before it had checked all messages, so more messages may
-    /// match.
-    #[display("unfinished: a search ends after 64 MiB or 2 s{}", if *newest { ONLY_NEWEST } else { HOW_TO_CONTINUE })]
+    /// The read has returned fewer messages than requested, although there may be more.
+    #[display("unfinished: {cut}{}", how_to_continue(*newest, rest.as_deref()))]
     Unfinished {
-        /// Whether the search began with the newest messages (LAST).
+        #[serde(skip)]
+        cut: Cut,
+        /// The statement that reads the missing messages. A read with FOR CONSUMER has none.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        rest: Option<String>,
+        /// Whether the read began with the newest messages (LAST).
         #[serde(skip)]
         newest: bool,
     },
+    /// A READ without LIMIT or LAST has reached the default limit, and there may be more messages.
+    #[display(
+        "limited: a READ without LIMIT returns at most {} messages; add a LIMIT to get more",
+        DEFAULT_LIMIT
+    )]
+    Limited,
 }
 
 impl Display for Outcome {
@@ -143,10 +175,15 @@ impl Display for Outcome {
                     writeln!(f)?;
                 }
                 notes.iter().try_for_each(|note| writeln!(f, "-- {note}"))?;
-                if notes.contains(&Note::Unfinished { newest: false }) {
-                    f.write_str("-- next: [")?;
-                    print::list(f, next)?;
-                    f.write_str("]\n")?;
+                for note in notes {
+                    if let Note::Unfinished { rest, .. } = note
+                        && !next.is_empty()
+                    {
+                        f.write_str("-- next: [")?;
+                        print::list(f, next)?;
+                        f.write_str("]\n")?;
+                        rest.iter().try_for_each(|rest| writeln!(f, "-- rest: {rest}"))?;
+                    }
                 }
                 Ok(())
             }
@@ -207,10 +244,20 @@ mod tests {
         let outcome = Outcome::Records {
             records: Vec::new(),
             next: vec![MessagePosition(7), MessagePosition(0)],
-            notes: vec![Note::Unfinished { newest: false }],
+            notes: vec![Note::Unfinished {
+                cut: Cut::Search,
+                rest: Some("READ ..".to_owned()),
+                newest: false,
+            }],
         };
-        assert!(outcome.to_string().ends_with("\n-- next: [7, 0]\n"), "{outcome}");
+        assert!(
+            outcome.to_string().ends_with("\n-- next: [7, 0]\n-- rest: READ ..\n"),
+            "{outcome}"
+        );
         let json = serde_json::to_string(&outcome).unwrap();
-        assert!(json.contains(r#""notes":[{"kind":"unfinished","message":"#), "{json}");
+        assert!(
+            json.contains(r#""notes":[{"kind":"unfinished","rest":"READ ..","message":"#),
+            "{json}"
+        );
     }
 }

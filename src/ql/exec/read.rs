@@ -3,7 +3,7 @@
 //! The messages of several partitions are merged by the append time of their batches. Each partition keeps its own
 //! order.
 
-use super::super::ast::{Read, ReadStart};
+use super::super::ast::{Read, ReadStart, Statement, TopicName};
 use super::super::error::ErrorKind;
 use super::ResultBudget;
 use super::check_writable;
@@ -13,7 +13,7 @@ use super::message::MessageFilter;
 use super::outcome::{Note, Outcome, ResultRecord};
 use super::permissions::StatementPermissions;
 use super::readers::{committed_offset_at, find_reader};
-use super::scan::{Scan, Scanner};
+use super::scan::{PartitionScan, Scan, Scanner};
 use super::start::{partitions, start_offsets};
 use crate::MessagePosition;
 use crate::value::Value;
@@ -28,7 +28,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use storage::ids::PartitionId;
 
-pub(super) const DEFAULT_LIMIT: u64 = 100;
+/// The maximum number of messages of a READ without LIMIT or LAST.
+pub const DEFAULT_LIMIT: u64 = 100;
+/// The approximate size of a note in a response.
+const NOTE_BYTES: usize = 256;
 /// The maximum number of attempts at a read. A read is retried if another client with the same reader name has changed
 /// the committed offsets during it.
 const MAX_MOVE_RETRIES: usize = 16;
@@ -122,7 +125,8 @@ impl MessageReader {
         let Some(consumer) = &work.read.consumer else {
             let start = start.unwrap_or_else(|| vec![Offset(0); partitions.len()]);
             let scan = self.scanner.scan(work.scan(start)).await?;
-            return Ok(work.finish(scan, Vec::new()));
+            let notes = work.lapsed(&scan);
+            return Ok(work.finish(scan, notes));
         };
         let (group_scope, reader) = find_reader(consumer, topic, work.permissions)?;
         if let Some(group) = group_of_reader(&reader) {
@@ -230,9 +234,63 @@ impl TopicRead<'_> {
         let mut scan = Scan::new(self.topic.clone(), self.partitions.clone().zip(start), self.budget);
         scan.filter = filter.map(|filter| MessageFilter::new(filter, self.topic));
         scan.memory = self.permissions.memory.clone();
+        if let Some(until) = &self.read.until {
+            for part in &mut scan.partitions {
+                part.ceiling = until
+                    .get(part.partition as usize)
+                    .copied()
+                    .unwrap_or_default()
+                    .next_offset();
+            }
+        }
         scan.newest = self.read.last.is_some();
         scan.limit = usize::try_from(limit).unwrap_or(usize::MAX);
         scan
+    }
+
+    /// The statement that reads what a partial scan has left out. It ends where the partitions ended for this scan, so
+    /// a series of such statements ends even if the topic grows.
+    fn rest(&self, scan: &Scan) -> Statement {
+        let mut after = vec![MessagePosition(0); self.partitions.end as usize];
+        let mut until = after.clone();
+        for part in &scan.partitions {
+            let unread = scan.unread(part);
+            after[part.partition as usize] = MessagePosition::before(unread.start);
+            until[part.partition as usize] = MessagePosition::before(unread.end);
+        }
+        let missing = scan.missing() as u64;
+        Statement::Read(Read {
+            topic: TopicName {
+                database: Some((self.topic.namespace_name.clone(), self.topic.database_name.clone())),
+                name: self.topic.name.clone(),
+            },
+            partition: self.read.partition,
+            consumer: None,
+            start: Some(ReadStart::AfterEach(after)),
+            until: Some(until),
+            topic_id: Some(self.topic.id.0),
+            last: scan.newest.then_some(missing),
+            filter: self.read.filter.clone(),
+            wait: None,
+            limit: (!scan.newest).then_some(missing),
+        })
+    }
+
+    /// Notes about the messages between AFTER and UNTIL that retention has removed, for example since the last page.
+    fn lapsed(&self, scan: &Scan) -> Vec<Note> {
+        if self.read.start.is_none() || self.read.until.is_none() || scan.newest {
+            return Vec::new();
+        }
+        let note = |part: &PartitionScan| Note::Lapsed {
+            consumer: "this READ".to_owned(),
+            partition: part.partition,
+            passed_over: part.removed,
+        };
+        scan.partitions
+            .iter()
+            .filter(|part| part.removed > 0)
+            .map(note)
+            .collect()
     }
 
     fn finish(&self, scan: Scan, mut notes: Vec<Note>) -> ReadResult {
@@ -244,11 +302,21 @@ impl TopicRead<'_> {
         for part in &scan.partitions {
             next[part.partition as usize] = MessagePosition::before(scan.next(part));
         }
-        if scan.is_unfinished {
-            notes.push(Note::Unfinished { newest: scan.newest });
+        let mut note_bytes = notes.len() * NOTE_BYTES;
+        if let Some(cut) = scan.why_partial() {
+            let rest = self.read.consumer.is_none().then(|| self.rest(&scan).to_string());
+            note_bytes += rest.as_ref().map_or(0, String::len);
+            notes.push(Note::Unfinished {
+                cut,
+                rest,
+                newest: scan.newest,
+            });
+        } else if self.read.max_messages().is_none() && scan.missing() == 0 && scan.has_unread() {
+            notes.push(Note::Limited);
         }
         let several = self.read.partition.is_none() && self.topic.partitions.len() > 1;
-        let (messages, budget) = scan.into_messages();
+        let (messages, mut budget) = scan.into_messages();
+        budget.left = budget.left.saturating_sub(note_bytes);
         let too_large = messages.iter().filter(|message| message.value.is_none());
         notes.extend(too_large.map(|message| Note::TooLarge {
             partition: message.partition,

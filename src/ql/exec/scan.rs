@@ -9,6 +9,8 @@
 //!                                               +-- an unread message may rank better -+
 //! ```
 
+mod partial;
+
 use super::super::error::ErrorKind;
 use super::super::value::Value;
 use super::message::memory;
@@ -76,7 +78,7 @@ pub(super) struct Scan {
     /// it always makes progress.
     until: Option<Instant>,
     /// Whether a scan with a filter reached its limit of time or bytes before it had checked all messages.
-    pub(super) is_unfinished: bool,
+    is_unfinished: bool,
 }
 
 /// The progress of a scan in one partition.
@@ -85,7 +87,9 @@ pub(super) struct PartitionScan {
     pub(super) partition: u32,
     /// The offset at which the caller wants the scan to begin.
     pub(super) start: Offset,
-    /// The partition's high watermark when the scan began.
+    /// The offset before which the caller wants the scan to end.
+    pub(super) ceiling: Offset,
+    /// The partition's high watermark when the scan began, or `ceiling` if that is lower.
     pub(super) end: Offset,
     /// Number of messages that retention removed before they were read.
     pub(super) removed: u64,
@@ -95,8 +99,10 @@ pub(super) struct PartitionScan {
     /// The lowest offset to read: the offset at which the caller wants to begin, clamped to the offsets that are
     /// stored.
     floor: Offset,
-    /// The lowest offset of a message that was found, but dropped because the response was full.
+    /// The offset of the first message, in the direction of the scan, that was examined but left to the next read.
     dropped: Option<Offset>,
+    /// The highest sort key among the messages that were found.
+    last_found: Option<Rank>,
     /// A lower bound on the append time in the sort keys of this partition's unread messages. The scan uses it to skip
     /// partitions that can't contribute to the response. As in `Rank`, the bits are inverted if the scan returns the
     /// newest messages first.
@@ -124,6 +130,7 @@ impl Scan {
         let partition = |(partition, start)| PartitionScan {
             partition,
             start,
+            ceiling: Offset::MAX,
             ..PartitionScan::default()
         };
         Self {
@@ -155,11 +162,7 @@ impl Scan {
     /// The offset in this partition at which a later READ should continue, once the client has received this scan's
     /// messages.
     pub(super) fn next(&self, part: &PartitionScan) -> Offset {
-        if self.newest {
-            part.end
-        } else {
-            part.dropped.map_or(part.at, |dropped| dropped.min(part.at))
-        }
+        if self.newest { part.end } else { self.unread(part).start }
     }
 
     fn is_over(&self) -> bool {
@@ -185,12 +188,12 @@ impl Scan {
         for (index, edge) in edges.into_iter().enumerate() {
             let OffsetQueryResult { offsets, found } = edge?;
             let first = offsets.log_start;
-            let end = offsets.high_watermark;
+            let end = offsets.high_watermark.min(self.partitions[index].ceiling);
             let edge = found
                 .and_then(|found| found.timestamp)
                 .map_or(i64::MIN, |append_ms| self.ranked(append_ms));
             let part = &mut self.partitions[index];
-            part.removed = (first - part.start).max(0).unsigned_abs();
+            part.removed = (first.min(end) - part.start).max(0).unsigned_abs();
             part.end = end;
             part.edge = edge;
             part.floor = part.start.max(first).min(end);
@@ -200,11 +203,20 @@ impl Scan {
         Ok(())
     }
 
+    /// A lower bound on the sort keys of the partition's unread messages.
+    fn next_rank(&self, part: &PartitionScan) -> Rank {
+        let next = if self.newest { part.at - 1 } else { part.at };
+        [part.edge, self.ranked(part.partition.into()), self.ranked(next.0)]
+    }
+
     /// Whether the partition's next unread message may sort early enough to be included in the response.
     fn may_rank(&self, part: &PartitionScan) -> bool {
-        let next = if self.newest { part.at - 1 } else { part.at };
-        let rank = [part.edge, self.ranked(part.partition.into()), self.ranked(next.0)];
-        !part.is_done && self.admits(rank)
+        let is_in_range = if self.newest {
+            part.at > part.floor
+        } else {
+            part.at < part.ceiling
+        };
+        !part.is_done && is_in_range && self.admits(self.next_rank(part))
     }
 
     /// Selects the partitions to read next: those whose next message may belong in the response. Returns their indexes
@@ -212,7 +224,7 @@ impl Scan {
     fn wanted(&self) -> Vec<usize> {
         let may_rank = |index: &usize| self.may_rank(&self.partitions[*index]);
         let mut wanted: Vec<usize> = (0..self.partitions.len()).filter(may_rank).collect();
-        wanted.sort_by_key(|index| self.partitions[*index].edge);
+        wanted.sort_by_key(|index| self.next_rank(&self.partitions[*index]));
         // Without a filter, every partition that is read yields at least one message. So reading `limit` partitions is
         // enough to fill the response.
         let needed = if self.filter.is_some() { usize::MAX } else { self.limit };
@@ -226,15 +238,19 @@ impl Scan {
         let newest = self.newest;
         let part = &mut self.partitions[index];
         if !newest && run.from > part.at {
-            part.removed += (run.from - part.at).unsigned_abs();
-            part.at = run.from;
+            let from = run.from.min(part.ceiling);
+            part.removed += (from - part.at).unsigned_abs();
+            part.at = from;
         }
         let begun = part.at;
         let wanted = if newest {
             part.floor..part.at
         } else {
-            part.at..Offset::MAX
+            part.at..part.ceiling
         };
+        if wanted.is_empty() {
+            return Ok(());
+        }
         if newest {
             run.batches.reverse();
         }
@@ -312,6 +328,7 @@ impl Scan {
             let rank = [edge, self.ranked(partition.into()), self.ranked(record.offset.0)];
             if !self.admits(rank) {
                 if self.newest {
+                    self.leave_unread(index, record.offset);
                     continue;
                 }
                 // The response is full of messages that sort before this record, so stop reading this partition. Set
@@ -351,7 +368,9 @@ impl Scan {
         part.at = if self.newest {
             part.at.min(header.base_offset)
         } else {
-            part.at.max(header.base_offset + header.offset_count())
+            part.at
+                .max(header.base_offset + header.offset_count())
+                .min(part.ceiling)
         };
         Ok(true)
     }
@@ -359,6 +378,8 @@ impl Scan {
     /// Adds a message, and then drops the messages that sort last until the rest fit the limits on count and bytes. The
     /// first message of a script's response is kept whatever its size.
     fn add(&mut self, rank: Rank, message: FoundMessage) {
+        let part = &mut self.partitions[message.partition_index];
+        part.last_found = part.last_found.max(Some(rank));
         self.bytes += message.size;
         self.found.insert(rank, message);
         let is_first = self.budget.left == self.budget.size;
@@ -390,8 +411,7 @@ impl Scan {
     /// Ends the response before the message with the sort key `rank`, and leaves that message to the next read.
     fn cut_at(&mut self, rank: Rank, partition_index: usize, offset: Offset) {
         self.cut = Some(rank);
-        let part = &mut self.partitions[partition_index];
-        part.dropped = Some(part.dropped.map_or(offset, |first| first.min(offset)));
+        self.leave_unread(partition_index, offset);
     }
 }
 
@@ -428,7 +448,11 @@ impl Scanner {
         scan.memory.reserve(partition_memory).await?;
         scan.until = scan.filter.as_ref().map(|_| Instant::now() + self.search_time);
         let edge = |part: &PartitionScan| {
-            let offset = if scan.newest { Offset::MAX } else { part.start };
+            let offset = if scan.newest {
+                (part.ceiling - 1).max(Offset(0))
+            } else {
+                part.start
+            };
             PartitionQuery::new(&scan.topic, part.partition, OffsetQuery::AppendTime(offset))
         };
         let edges = scan.partitions.iter().map(edge).collect();
@@ -437,7 +461,7 @@ impl Scanner {
         let mut part_bytes = FIRST_ROUND_BYTES;
         let mut bytes = 0;
         loop {
-            let wanted = scan.wanted();
+            let mut wanted = scan.wanted();
             if wanted.is_empty() {
                 break;
             }
@@ -447,9 +471,11 @@ impl Scanner {
                 scan.is_unfinished = true;
                 break;
             }
+            let max_bytes = part_bytes.min(ROUND_BYTES / wanted.len());
+            scan.postpone_partitions_ahead(&mut wanted);
             let reserved = scan.memory.bytes();
             let max_batch_bytes = scan.topic.max_bytes.unwrap_or(self.max_message_bytes) as usize;
-            scan.memory.reserve(ROUND_BYTES.min(wanted.len() * part_bytes)).await?;
+            scan.memory.reserve(wanted.len() * max_bytes).await?;
             // `ok()` hides no error: acquiring fails only if the semaphore is closed, which never happens.
             let _permit = match scan.filter {
                 Some(_) => self.searches.acquire().await.ok(),
@@ -464,7 +490,7 @@ impl Scanner {
                 topic: scan.topic.clone(),
                 index: scan.partitions[*part_index].partition,
                 offset: scan.partitions[*part_index].at,
-                max_bytes: part_bytes.min(ROUND_BYTES / wanted.len()),
+                max_bytes,
                 backwards: scan.newest,
             };
             let queries = wanted.iter().map(query).collect();
@@ -473,7 +499,9 @@ impl Scanner {
             let read: usize = batches.map(|batch| batch.bytes.len()).sum();
             scan.memory.try_resize(reserved + read)?;
             drop(load_permit);
-            bytes += read;
+            // The first round loads a whole batch of each partition. It must not use up the limit of a search, which
+            // needs further rounds to settle the order of its matches.
+            bytes += if bytes == 0 { read.min(ROUND_BYTES) } else { read };
             part_bytes = ROUND_BYTES.min(part_bytes * 4);
             // Use a blocking thread, because decompressing and decoding take long.
             let work = move || {
@@ -493,6 +521,7 @@ impl Scanner {
         if scan.found.is_empty() && scan.cut.is_some() {
             return Err(ErrorKind::ResponseTooLarge(scan.budget.size));
         }
+        scan.hold_back_early_matches();
         Ok(scan)
     }
 }

@@ -67,6 +67,12 @@ impl ScriptRun<'_> {
                     topic.name
                 )));
             }
+            if read.topic_id.is_some_and(|id| id != topic.id.0) {
+                return Err(ErrorKind::InvalidPosition(format!(
+                    "the topic {} was dropped and created again during the read; read the new topic from its start",
+                    topic.name
+                )));
+            }
             let indexes = partitions(topic, read.partition)?;
             if partitions_permit.is_none() && read.wait.is_some() {
                 partitions_permit = Some(engine.waits.try_take(account, indexes.len()).ok_or_else(too_many)?);
@@ -77,7 +83,7 @@ impl ScriptRun<'_> {
             if is_of_group {
                 let group = QueueRead::new(broker, &read, topic, &permissions)?;
                 let max_batch_bytes = engine.writer.max_message_bytes(topic);
-                let records = group.take(&mut self.budget, max_batch_bytes).await?;
+                let (records, note) = group.take(&mut self.budget, max_batch_bytes).await?;
                 drop(wake_permit.take());
                 let is_final = !records.is_empty() || Instant::now() >= until || read.limit == Some(0);
                 if !is_final {
@@ -85,7 +91,11 @@ impl ScriptRun<'_> {
                 }
                 let woken = async { wake_permit = Some(group.wait(until - Instant::now()).await) };
                 if is_final || !self.wait_for(woken).await {
-                    return Ok(Outcome::messages(records));
+                    return Ok(Outcome::Records {
+                        records,
+                        next: Vec::new(),
+                        notes: note.into_iter().collect(),
+                    });
                 }
                 continue;
             }

@@ -103,6 +103,8 @@ impl Parser<'_> {
             partition: None,
             consumer: None,
             start: None,
+            until: None,
+            topic_id: None,
             last: None,
             filter: None,
             wait: None,
@@ -115,6 +117,8 @@ impl Parser<'_> {
                 && self.once(&mut read.start, "AFTER or SINCE", |parser| {
                     parser.point_in_time().map(ReadStart::Since)
                 })?)
+            || self.clause(&mut read.until, "UNTIL", Self::until)?
+            || self.clause(&mut read.topic_id, "TOPIC ID", |parser| parser.count(0, MAX_INT))?
             || self.clause(&mut read.last, "LAST", |parser| parser.count(0, MAX_INT))?
             || self.clause(&mut read.filter, "WHERE", Self::filter)?
             || self.clause(&mut read.wait, "WAIT", Self::wait)?
@@ -124,6 +128,9 @@ impl Parser<'_> {
             let message = "only the shell supports FOLLOW; elsewhere, repeat READ with WAIT 10s and with the field \
                            `next` of the last response as AFTER [..]";
             return Err(self.invalid(message));
+        }
+        if read.until.is_some() && (read.consumer.is_some() || read.wait.is_some()) {
+            return Err(self.invalid("UNTIL reads a fixed range of positions: leave out FOR CONSUMER and WAIT"));
         }
         Ok(Statement::Read(read))
     }
@@ -144,6 +151,14 @@ impl Parser<'_> {
             found => whole_number(&found, 0, MAX_INT)
                 .map(MessagePosition)
                 .map(ReadStart::After),
+        }
+    }
+
+    /// Parses the argument of `UNTIL`: an array with a position for each partition.
+    fn until(&mut self) -> Result<Vec<MessagePosition>, Error> {
+        match self.after()? {
+            ReadStart::AfterEach(positions) => Ok(positions),
+            _ => Err(self.invalid("UNTIL takes a list with one position for each partition, such as [120, 88]")),
         }
     }
 

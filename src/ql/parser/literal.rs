@@ -13,7 +13,8 @@ impl<'s> Parser<'s> {
     /// Parses a literal or a parameter. `depth` is the number of enclosing arrays and objects.
     pub(super) fn value(&mut self, depth: usize) -> Result<Value, Error> {
         let (token, span) = self.peek()?.clone();
-        if depth > MAX_DEPTH {
+        let max_depth = if self.is_response { 2 * MAX_DEPTH } else { MAX_DEPTH };
+        if depth > max_depth {
             return Err(ErrorKind::TooDeep(MAX_DEPTH).at(span));
         }
         // Check the script's size limits before a parameter's value is copied.
@@ -21,7 +22,9 @@ impl<'s> Parser<'s> {
             Token::Parameter(name) => self.parameters.get(*name).map_or(ScriptSize::ONE, ScriptSize::of),
             _ => ScriptSize::ONE,
         };
-        self.script_size.take(script_size, span)?;
+        if !self.is_response {
+            self.script_size.take(script_size, span)?;
+        }
         match token {
             Token::Word(word) => self.keyword_value(word),
             Token::Mark('[') => self.array(depth),
@@ -146,7 +149,7 @@ impl<'s> Parser<'s> {
             let span = self.last;
             self.expect_mark(':')?;
             let value = self.value(depth + 1)?;
-            if fields.is_empty() {
+            if fields.is_empty() && !self.is_response {
                 // Towards the script's size limit, a non-empty object counts as `VALUES_PER_OBJECT` values. Add one
                 // less, because `Self::value` has already counted the object as one value.
                 let map = ScriptSize {

@@ -198,14 +198,26 @@ fn read() -> impl Strategy<Value = Statement> {
     let filter = filter.prop_map(|(key, contains)| Filter { key, contains });
     let consumer = of(text().prop_filter("named", |t| !t.is_empty()));
     let wait = (0u64..=30_000).prop_map(Duration::from_millis);
-    let clauses = (of(start), of(count()), of(filter), of(wait), of(count()));
+    let until = vec(count().prop_map(MessagePosition), 0..4);
+    let clauses = (
+        of(start),
+        of(count()),
+        of(filter),
+        of(wait),
+        of(count()),
+        of(until),
+        of(count()),
+    );
     (topic(), partition(), consumer, clauses).prop_map(|(topic, partition, consumer, clauses)| {
-        let (start, last, filter, wait, limit) = clauses;
+        let (start, last, filter, wait, limit, until, topic_id) = clauses;
+        let until = until.filter(|_| consumer.is_none() && wait.is_none());
         Statement::Read(Read {
             topic,
             partition,
             consumer,
             start,
+            until,
+            topic_id,
             last,
             filter,
             wait,

@@ -1,8 +1,9 @@
 //! Reports queues that are stalled because their dead letters can't be written.
 
-use super::{GROUPS_TIMEOUT, MAX_GROUPS, Problem, WARNING};
+use super::{GROUPS_TIMEOUT, MAX_GROUPS, Problem, WARNING, at_most};
 use crate::exec::permissions::StatementPermissions;
 use crate::exec::queues::{MAX_PARTITIONS, may_see};
+use crate::value::Value;
 use broker::Broker;
 use broker::queues::QueueStatus;
 use cluster::catalog::{CatalogState, DeadLetterFault, Queue, Topic};
@@ -17,8 +18,13 @@ const TOPIC_ADVICE: &str = "Declare the dead-letter topic, or choose another one
 const WRITE_ADVICE: &str =
     "If this persists, check the dead-letter topic's leaders and the quota of its database. The log has the reason.";
 
-/// Reports queues whose dead letters are not being written. Queues whose leaders do not respond are left out.
-pub(super) async fn queue_problems(broker: &Broker, permissions: &StatementPermissions<'_>) -> Vec<Problem> {
+/// Reports queues whose dead letters are not being written. Adds `queues` to `not_checked` if there are too many
+/// queues, or if a leader does not respond.
+pub(super) async fn queue_problems(
+    broker: &Broker,
+    permissions: &StatementPermissions<'_>,
+    not_checked: &mut Vec<Value>,
+) -> Vec<Problem> {
     let state = permissions.state;
     let mut queues: Vec<_> = state
         .queues()
@@ -29,6 +35,7 @@ pub(super) async fn queue_problems(broker: &Broker, permissions: &StatementPermi
     // Only a limited number of queues is inspected, so begin with those whose dead-letter topic is known to be
     // unusable.
     queues.sort_by_cached_key(|(_, queue)| fault(state, queue).is_none());
+    let count = queues.len();
     let mut partitions = 0;
     queues.retain(|(topic, queue)| {
         let has_capacity = partitions < MAX_PARTITIONS;
@@ -37,19 +44,21 @@ pub(super) async fn queue_problems(broker: &Broker, permissions: &StatementPermi
     });
     let inspect = || timeout(GROUPS_TIMEOUT, broker.queue_statuses(&queues));
     let before = inspect().await.unwrap_or_default();
+    if before.iter().flatten().count() < count {
+        not_checked.push("queues".into());
+    }
     if before.iter().flatten().all(|status| status.unwritten == 0) {
         return Vec::new();
     }
     sleep(OBSERVATION).await;
     let after = inspect().await.unwrap_or_default();
-    queues
+    let problems = queues
         .iter()
         .zip(before.into_iter().zip(after))
         .filter_map(|((topic, queue), (before, after))| {
             problem(state, topic, queue, stuck_dead_letters(before?, after?)?)
-        })
-        .take(MAX_GROUPS)
-        .collect()
+        });
+    at_most(MAX_GROUPS, problems, "stalled queue", "INFO FOR QUEUES lists them.")
 }
 
 /// Compares two successive statuses of a queue, and returns the number of dead letters that were waiting to be written

@@ -1,6 +1,6 @@
 //! Operations that make no progress. docs/internals/replication.md lists what each waits for.
 
-use super::{Problem, WARNING};
+use super::{Problem, WARNING, at_most};
 use cluster::routes::{MemberStatus, Operation};
 use std::time::Duration;
 
@@ -17,7 +17,13 @@ const DRAIN_ADVICE: &str = "Check that reassignments are not paused, all partiti
 const SPLIT_ADVICE: &str = "Some of its partitions may not be served. Start its members, and check their disks.";
 
 pub(super) fn stuck_problems(members: &MemberStatus) -> Vec<Problem> {
-    members.stuck.iter().take(MAX_OPERATIONS).map(problem).collect()
+    let advice = "INFO FOR NODE shows all members and their moves.";
+    at_most(
+        MAX_OPERATIONS,
+        members.stuck.iter().map(problem),
+        "stuck operation",
+        advice,
+    )
 }
 
 fn problem((operation, time): (&Operation, &Duration)) -> Problem {

@@ -28,12 +28,16 @@ pub(in crate::exec) async fn info_queues(
     };
     let mut shown = Vec::new();
     let mut partitions = 0;
+    let mut left_out = 0u64;
     for queue in all {
-        if partitions < MAX_PARTITIONS
-            && let Some(own) = state.topic_by_id(queue.topic)
+        if let Some(own) = state.topic_by_id(queue.topic)
             && (topic.is_some() || permissions.is_selected(own))
             && may_see(permissions, own, queue)
         {
+            if partitions >= MAX_PARTITIONS {
+                left_out += 1;
+                continue;
+            }
             partitions += queue.partitions(own).len();
             shown.push((own, queue));
         }
@@ -46,7 +50,13 @@ pub(in crate::exec) async fn info_queues(
         .into_iter()
         .zip(statuses)
         .map(|((topic, queue), status)| describe(permissions, topic, queue, status));
-    Ok(Value::Array(rows.collect()))
+    let mut rows: Vec<Value> = rows.collect();
+    if left_out > 0
+        && let Some(Value::Object(last)) = rows.last_mut()
+    {
+        last.insert("queues_left_out".to_owned(), left_out.into());
+    }
+    Ok(Value::Array(rows))
 }
 
 pub(in crate::exec) fn may_see(permissions: &StatementPermissions<'_>, topic: &Topic, queue: &Queue) -> bool {

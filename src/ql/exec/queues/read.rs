@@ -5,12 +5,12 @@ use crate::MessagePosition;
 use crate::ast::Read;
 use crate::error::ErrorKind;
 use crate::exec::leader_retry::LeaderRetry;
-use crate::exec::outcome::Note;
+use crate::exec::outcome::{Cut, Note};
 use crate::exec::permissions::StatementPermissions;
 use crate::exec::read::DEFAULT_LIMIT;
 use crate::exec::{ResultBudget, ResultRecord, check_writable, message};
 use auth::Action;
-use broker::queues::{AcquireLimits, QueuePartition, Records, WakePermit, Worker};
+use broker::queues::{AcquireLimits, MAX_RECORDS, QueuePartition, Records, WakePermit, Worker};
 use broker::{BatchQuery, Broker};
 use cluster::catalog::{CatalogState, Topic};
 use connections::{NoMemory, ResponseReservation};
@@ -131,12 +131,12 @@ impl<'r> QueueRead<'r> {
 
     /// Acquires messages. If some partitions fail but others yield messages, returns those messages and no error: they
     /// are now locked for the caller, so the caller must receive them. `max_batch_bytes` is the size of the largest
-    /// batch that the topic accepts.
+    /// batch that the topic accepts. Also returns a note if the result may be partial.
     pub async fn take(
         &self,
         budget: &mut ResultBudget,
         max_batch_bytes: usize,
-    ) -> Result<Vec<ResultRecord>, ErrorKind> {
+    ) -> Result<(Vec<ResultRecord>, Option<Note>), ErrorKind> {
         let limit = self.limit();
         let max_bytes = budget.left.min(MAX_BYTES);
         let mut retry = LeaderRetry::new(self.broker);
@@ -150,6 +150,11 @@ impl<'r> QueueRead<'r> {
                 .acquire(&Worker::unnamed(), &self.targets, AcquireLimits::new(limit, max_bytes))
                 .await;
             let batch_bytes: usize = results.iter().flatten().map(|acquired| acquired.records.bytes()).sum();
+            let taken: usize = results
+                .iter()
+                .flatten()
+                .map(|acquired| acquired.records.count() as usize)
+                .sum();
             let mut headroom = ReservedMemory {
                 spare: reserved.saturating_sub(batch_bytes),
                 is_too_small: false,
@@ -162,17 +167,32 @@ impl<'r> QueueRead<'r> {
                 }
             }
             self.memory.release(batch_bytes.min(reserved) + headroom.spare);
+            let is_full = batch_bytes >= max_bytes || taken > records.len() || taken >= MAX_RECORDS;
+            let cut = is_full.then_some(Cut::Size).or(failure.as_ref().map(|_| Cut::Failure));
+            let note = self.note(records.len(), cut);
             match failure {
-                Some(_) if !records.is_empty() => return Ok(records),
+                Some(_) if !records.is_empty() => return Ok((records, note)),
                 // The acquired messages did not fit into the reserved memory, and were given back to the queue. Retry
                 // with twice the memory. The doubling can't go on forever, because reserving fails above the limit for
                 // one response.
                 Some(_) if headroom.is_too_small => reserved *= 2,
                 Some(error) if retry.wait_for_retry(&error).await => {}
                 Some(error) => return Err(error),
-                None => return Ok(records),
+                None => return Ok((records, note)),
             }
         }
+    }
+
+    /// The note for a result with `count` messages, if it may be partial.
+    fn note(&self, count: usize, cut: Option<Cut>) -> Option<Note> {
+        if count >= self.limit() {
+            return self.read.limit.is_none().then_some(Note::Limited);
+        }
+        cut.map(|cut| Note::Unfinished {
+            cut,
+            rest: None,
+            newest: false,
+        })
     }
 
     /// Decodes the acquired messages that fit into the response, and gives the rest back to the queue.

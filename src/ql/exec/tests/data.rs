@@ -241,7 +241,7 @@ async fn responses_are_limited_but_always_make_progress() {
     for _ in 0..3 {
         store.text(&format!("CREATE plain = {{ a: '{third}' }}")).await;
     }
-    let found = |text: &str| text.lines().count();
+    let found = |text: &str| text.lines().filter(|line| !line.starts_with("-- ")).count();
     assert_eq!(found(&store.text("READ FROM plain").await), 2);
     assert_eq!(found(&store.text("READ FROM plain AFTER 2").await), 1);
     let twice = store
@@ -265,7 +265,7 @@ async fn responses_are_limited_but_always_make_progress() {
 #[tokio::test(flavor = "multi_thread")]
 async fn headers_and_empty_messages_count_towards_the_response_limit() {
     let store = Store::with_topic().await;
-    let found = |text: &str| text.lines().count();
+    let found = |text: &str| text.lines().filter(|line| !line.starts_with("-- ")).count();
     let third = vec![b'x'; RESPONSE_BYTES * 2 / 5];
     let mut builder = BatchBuilder::new();
     for _ in 0..3 {

@@ -142,7 +142,10 @@ async fn an_unfinished_search_tells_where_to_continue() {
         if let Some(record) = records.first() {
             break record.key.clone();
         }
-        assert_eq!(notes, [Note::Unfinished { newest: false }]);
+        assert!(
+            matches!(notes[..], [Note::Unfinished { newest: false, .. }]),
+            "{notes:?}"
+        );
         let then: Vec<u64> = then.iter().map(|position| position.0).collect();
         assert_ne!(then, next);
         next = then;
@@ -160,6 +163,52 @@ async fn an_unfinished_search_tells_where_to_continue() {
         .text("READ FROM orders WHERE value CONTAINS 'nothing' LAST 1")
         .await;
     assert!(text.contains("only the newest messages were searched"), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_pages_of_a_read_equal_one_large_response() {
+    let mut store = Store::with_topic().await;
+    for n in 0..24 {
+        // Partition 2 has few messages, so a search gets ahead there.
+        let partition = if n % 11 == 0 { 2 } else { n % 2 };
+        let batch = values(&"x".repeat(1000), 10, Compression::None);
+        store.produce("orders", partition, batch).await;
+    }
+    for clauses in [
+        "LIMIT 1000",
+        "LIMIT 133",
+        "LAST 133",
+        "PARTITION 1 AFTER 7 LAST 1000",
+        "AFTER [3, 4] UNTIL [95, 77] LIMIT 1000",
+        "WHERE value CONTAINS '3' LIMIT 17",
+        "WHERE value CONTAINS '3' LAST 17",
+        "WHERE value CONTAINS 'x' LAST 200",
+    ] {
+        let engine = Arc::get_mut(&mut store.engine).unwrap();
+        engine.response_bytes = usize::MAX;
+        engine.reader.scanner.search_bytes = usize::MAX;
+        let (expected, _) = store.read(clauses).await;
+        let engine = Arc::get_mut(&mut store.engine).unwrap();
+        engine.response_bytes = 17_000;
+        engine.reader.scanner.search_bytes = 1;
+        let mut pages: Vec<Vec<String>> = Vec::new();
+        let mut next = Some(format!("READ FROM shop.orders.orders {clauses}"));
+        while let Some(script) = next.take() {
+            let Some(Outcome::Records { records, notes, .. }) = store.run(&script).await.unwrap().pop() else {
+                panic!("{script}")
+            };
+            pages.push(records.into_iter().map(|record| record.key).collect());
+            if let [Note::Unfinished { rest, .. }] = &notes[..] {
+                assert_ne!(*rest, Some(script));
+                next = rest.clone();
+            }
+        }
+        if clauses.contains("LAST") {
+            pages.reverse();
+        }
+        assert!(pages.len() > 1, "{clauses}");
+        assert_eq!(pages.concat(), expected, "{clauses}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
