@@ -374,7 +374,7 @@ pub struct Storage {
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "TessariQL")]
 pub struct Script {
-    /// Run on the node at this HTTP address instead of a local store.
+    /// Run on the node at this HTTP address instead of a local store. Default for -e without PATH: 127.0.0.1:9080.
     #[arg(long, value_name = "HOST:PORT", env = "TESSARIDB_AT", value_parser = bare_address)]
     pub at: Option<String>,
 
@@ -387,6 +387,9 @@ pub struct Script {
     pub create: bool,
 
     /// Run this script and print its results.
+    ///
+    /// A READ runs to its end, or to its LIMIT, which is 100 by default. For example, to find a key:
+    /// tessaridb --format json -e "READ FROM shop.orders.payments WHERE key = 'c-17' LIMIT 1000"
     #[arg(short = 'e', long = "execute", value_name = "SCRIPT", conflicts_with = "file")]
     pub execute: Option<String>,
 

@@ -2,13 +2,12 @@
 //! `READ .. AFTER [..] WAIT ..` to get the new messages.
 
 use super::error_span::split_span;
-use super::response::{JsonResponse, Part, parts};
+use super::output::Output;
+use super::paging::Page;
+use super::response::JsonResponse;
 use super::store::JSON;
-use super::table::message;
-use super::text::{escape_for_terminal, shown};
 use super::{ScriptTarget, Shell, StoreError};
-use ql::{SourceWord, SourceWordKind, Value, source_words};
-use std::io::Write;
+use ql::{SourceWord, SourceWordKind, source_words};
 use std::thread;
 use std::time::Duration;
 
@@ -17,13 +16,14 @@ const WAIT: &str = "WAIT 25s";
 /// The clause that is added if the statement does not say where to begin.
 const DEFAULT_START: &str = "LAST 10";
 /// The pause before a retry after a transient error.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-const CLAUSES: [&str; 9] = [
+const CLAUSES: [&str; 10] = [
     "PARTITION",
     "FOR",
     "AFTER",
     "SINCE",
+    "UNTIL",
     "LAST",
     "WHERE",
     "WAIT",
@@ -64,9 +64,9 @@ impl Follow {
         };
         let has = |keywords: &[&str]| clauses.iter().any(|clause| is(clause, keywords));
         let follow = clauses.iter().find(|clause| is(clause, &["FOLLOW"]))?[0].span;
-        if has(&["LIMIT", "WAIT"]) {
+        if has(&["UNTIL", "LIMIT", "WAIT"]) {
             let message = format!(
-                "FOLLOW waits for new messages until Ctrl-C: leave out LIMIT and WAIT (at {}..{})",
+                "FOLLOW waits for new messages until Ctrl-C: leave out UNTIL, LIMIT and WAIT (at {}..{})",
                 follow.start, follow.end
             );
             return Some(Err(StoreError::Failed(message)));
@@ -134,34 +134,36 @@ fn clauses<'w>(script: &str, statement: &'w [SourceWord]) -> Option<Vec<&'w [Sou
 
 impl Shell {
     /// Shows messages until the output is closed. Returns [`StoreError::Interrupted`] on Ctrl-C.
-    pub(super) fn follow(
-        &mut self,
-        follow: &Follow,
-        out: &mut impl Write,
-        errors: &mut impl Write,
-    ) -> Result<(), StoreError> {
+    pub(super) fn follow(&mut self, follow: &Follow, output: &mut Output<'_>) -> Result<(), StoreError> {
         if let ScriptTarget::Remote(remote) = &self.store {
             remote.open_session();
         }
+        output.is_following = true;
         // Request JSON, because only that format has the positions at which the next read continues.
         let mut response = self.execute(JSON, &follow.first)?;
         loop {
             let unknown =
                 || StoreError::Failed("the node sent a response that this shell does not understand".to_owned());
             let read = JsonResponse::from_json(&response).ok_or_else(unknown)?;
-            let text = self.lines(&read.text);
-            if out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_err() {
+            let positions = read.next.ok_or_else(unknown)?;
+            let (earlier, last) = read.text.split_at(read.last_result);
+            output.show(earlier)?;
+            // The reads that follow get all newer messages, so only a read with LAST must be completed here.
+            let mut page = Page::new(last.to_owned(), &positions, read.rest.as_deref());
+            page.rest.take_if(|rest| rest.last.is_none());
+            self.show_pages(page, output)?;
+            if output.is_closed {
                 return Ok(());
             }
-            let next = follow.continued_at(&read.next.ok_or_else(unknown)?);
+            let next = follow.continued_at(&positions);
             for script in std::iter::once(&next).chain(&follow.take) {
-                response = self.retry_read(script, errors)?;
+                response = self.retry_read(script, output)?;
             }
         }
     }
 
     /// Retries a read for as long as it fails with transient errors, such as while a member restarts.
-    fn retry_read(&mut self, script: &str, errors: &mut impl Write) -> Result<String, StoreError> {
+    fn retry_read(&mut self, script: &str, output: &mut Output<'_>) -> Result<String, StoreError> {
         let mut reported = false;
         loop {
             let error = match self.execute(JSON, script) {
@@ -174,36 +176,11 @@ impl Shell {
                 response => return response,
             };
             if !reported {
-                let _ = writeln!(errors, "{}; trying again", escape_for_terminal(&error.to_string()));
+                output.warn(&format!("{error}; trying again"));
                 reported = true;
             }
-            match &self.interrupts {
-                Some(interrupts) => interrupts
-                    .run(|| thread::sleep(RETRY_PAUSE))
-                    .ok_or(StoreError::Interrupted)?,
-                None => thread::sleep(RETRY_PAUSE),
-            }
+            self.interruptible(|| thread::sleep(RETRY_PAUSE))?;
         }
-    }
-
-    /// Formats a response for people, with one line for each message.
-    fn lines(&self, response: &str) -> String {
-        if !self.view.tables || self.view.expanded {
-            return self.view.show(response);
-        }
-        let line = |part: Part<'_>| match part {
-            Part::Message(fields) => {
-                let columns = message(fields).into_iter();
-                let columns = columns.filter(|(_, value)| *value != Value::None);
-                let texts: Vec<String> = columns.map(|(_, value)| shown(&value)).collect();
-                texts.join("  ")
-            }
-            Part::Note(note) => format!("-- {note}"),
-            Part::Value(value) => shown(&value),
-            Part::Other(text) => text.to_owned(),
-        };
-        let lines = parts(response).map(|part| escape_for_terminal(&line(part)).trim_end().to_owned() + "\n");
-        lines.collect()
     }
 }
 
@@ -272,6 +249,9 @@ mod tests {
             assert_eq!(found(script), None, "{script}");
         }
         let refused = found("READ FROM t FOLLOW LIMIT 5").unwrap().unwrap_err();
-        assert!(refused.ends_with("leave out LIMIT and WAIT (at 12..18)"), "{refused}");
+        assert!(
+            refused.ends_with("leave out UNTIL, LIMIT and WAIT (at 12..18)"),
+            "{refused}"
+        );
     }
 }

@@ -6,7 +6,7 @@ use super::interrupt::Interrupts;
 use super::names::Names;
 use super::store::TEXT;
 use super::text::{escape_for_terminal, shown};
-use super::{ScriptTarget, Shell, ShellOutcome, StoreError, response};
+use super::{Format, ScriptTarget, Shell, ShellOutcome, StoreError, response};
 use cluster::catalog::identifier::Identifier;
 use ql::{SourceWordKind, Value, source_words};
 use rustyline::error::ReadlineError;
@@ -153,8 +153,9 @@ impl Shell {
                 println!("{}", if self.view.expanded { "lists" } else { "tables" });
             }
             Command::ToggleTables => {
-                self.view.tables = !self.view.tables;
-                println!("{}", if self.view.tables { "tables" } else { "TessariQL" });
+                let tables = self.view.format != Format::Table;
+                self.view.format = if tables { Format::Table } else { Format::Tessariql };
+                println!("{}", if tables { "tables" } else { "TessariQL" });
             }
             Command::Exit => {}
         }
@@ -162,7 +163,7 @@ impl Shell {
     }
 
     fn script(&mut self, script: &str) {
-        let mut out = Output { is_used: false };
+        let mut out = TrackedStdout { is_used: false };
         if self.once(script, &mut out, &mut stderr()) == ShellOutcome::Done && !out.is_used {
             let words = source_words(script);
             let last = words
@@ -189,11 +190,11 @@ impl Shell {
 }
 
 /// Standard output that remembers whether anything was written.
-struct Output {
+struct TrackedStdout {
     is_used: bool,
 }
 
-impl Write for Output {
+impl Write for TrackedStdout {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.is_used |= !bytes.is_empty();
         stdout().write(bytes)

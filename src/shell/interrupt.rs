@@ -37,10 +37,15 @@ impl Interrupts {
         Self(())
     }
 
+    /// Whether Ctrl-C was pressed since this guard was created.
+    pub(super) fn is_pressed(&self) -> bool {
+        FLAGS.pressed.load(Ordering::Relaxed)
+    }
+
     /// Runs `work` and returns its result. Returns `None` if Ctrl-C is pressed before or during `work`. Work that has
     /// started continues in the background.
     pub(super) fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-        let interrupted = || FLAGS.pressed.load(Ordering::Relaxed);
+        let interrupted = || self.is_pressed();
         let result = if interrupted() {
             None
         } else {

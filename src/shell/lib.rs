@@ -18,9 +18,13 @@ mod grammar;
 mod interactive;
 mod interrupt;
 mod names;
+mod output;
+mod paging;
+mod plain;
 mod prompt;
 mod remote;
 mod response;
+mod script;
 mod selection;
 mod status;
 mod store;
@@ -39,6 +43,7 @@ pub use view::Format;
 
 use follow::Follow;
 use interrupt::{Interrupts, run_within};
+use output::Output;
 use selection::Selection;
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
@@ -58,7 +63,8 @@ pub enum ShellOutcome {
     Done = 0,
     /// A statement failed; the error is on standard error.
     Failed = 1,
-    /// The store or the script file is not accessible; the error is on standard error.
+    /// The store or the script file is not accessible, or the output can't be written. The error is on standard
+    /// error.
     Unusable = 2,
 }
 
@@ -120,19 +126,15 @@ impl Shell {
 
     /// Runs a script and writes its results, or its error.
     fn once(&mut self, script: &str, out: &mut impl Write, errors: &mut impl Write) -> ShellOutcome {
+        let mut output = Output::new(self.view, out, errors);
         let done = match Follow::find(script) {
-            Some(follow) => match follow.and_then(|follow| self.follow(&follow, out, errors)) {
+            Some(follow) => match follow.and_then(|follow| self.follow(&follow, &mut output)) {
                 Err(StoreError::Interrupted) => Ok(()),
                 ended => ended,
             },
-            None => self.execute(TEXT, script).map(|response| {
-                // Ignore write errors, such as a closed pipe. The script has succeeded, so it must not be reported as
-                // failed.
-                let _ = out
-                    .write_all(self.view.show(&response).as_bytes())
-                    .and_then(|()| out.flush());
-            }),
+            None => self.run_in_steps(script, &mut output),
         };
+        output.clear_progress();
         let Err(error) = done else {
             return ShellOutcome::Done;
         };

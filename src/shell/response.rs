@@ -1,7 +1,7 @@
 //! Parses responses. Nodes and local stores respond in TessariQL, with one part on each line.
 
 use ql::json::Document;
-use ql::{Object, Value, parse_literal};
+use ql::{Object, Value, parse_printed};
 use serde_json::Value as Json;
 
 /// A line of a response.
@@ -13,7 +13,7 @@ pub(super) enum Part<'a> {
     Note(&'a str),
     /// The result of an `INFO` statement.
     Value(Value),
-    /// A line that this version does not understand, or that is too large.
+    /// A line that this version does not understand.
     Other(&'a str),
 }
 
@@ -21,18 +21,18 @@ pub(super) fn parts(response: &str) -> impl Iterator<Item = Part<'_>> {
     response.lines().map(part)
 }
 
-fn part(line: &str) -> Part<'_> {
+pub(super) fn part(line: &str) -> Part<'_> {
     if let Some(note) = line.strip_prefix("-- ") {
         return Part::Note(note);
     }
     let id = line.find(|c: char| !c.is_ascii_digit() && c != ':').unwrap_or(0);
     let (id, rest) = line.split_at(id);
     if id.ends_with(':')
-        && let Ok(Value::Object(fields)) = parse_literal(rest)
+        && let Some(Value::Object(fields)) = parse_printed(rest)
     {
         return Part::Message(fields);
     }
-    parse_literal(line).map_or(Part::Other(line), Part::Value)
+    parse_printed(line).map_or(Part::Other(line), Part::Value)
 }
 
 /// The values that statements such as `INFO` returned in a response, without its messages and notes.
@@ -51,6 +51,10 @@ pub(super) struct JsonResponse {
     pub(super) text: String,
     /// The positions at which the next read continues, in the syntax of `AFTER`.
     pub(super) next: Option<String>,
+    /// The index in `text` at which the last result begins.
+    pub(super) last_result: usize,
+    /// The statement that completes the last result, if that is partial.
+    pub(super) rest: Option<String>,
 }
 
 impl JsonResponse {
@@ -59,7 +63,11 @@ impl JsonResponse {
         let response = json_tree::parse(response).ok()?;
         let mut text = String::new();
         let mut next = None;
-        for result in response.get("results")?.as_array()? {
+        let mut last_result = 0;
+        let mut rest = None;
+        let results = response.get("results")?.as_array()?;
+        for (index, result) in results.iter().enumerate() {
+            last_result = text.len();
             if let Some(value) = result.get("value") {
                 text += &format!("{}\n", typed(value, &Json::Null)?);
             }
@@ -67,15 +75,26 @@ impl JsonResponse {
                 let (_, key) = record.get("id")?.as_str()?.split_once(':')?;
                 text += &format!("{key}: {}\n", message(record.get("value")?)?);
             }
-            // Hide the note that a filtered read has not searched all messages yet, because the next read continues the
-            // search.
-            let is_news = |note: &&Json| note.get("kind").and_then(Json::as_str) != Some("unfinished");
-            for note in list(result.get("notes")).iter().filter(is_news) {
-                text += &format!("-- {}\n", note.get("message")?.as_str()?);
+            let is_last = index + 1 == results.len();
+            for note in list(result.get("notes")) {
+                let message = note.get("message")?.as_str()?;
+                // FOLLOW continues its own read. It can't go back for older messages without a statement for them.
+                let is_partial = matches!(note.get("kind")?.as_str()?, "unfinished" | "limited");
+                let statement = note.get("rest").and_then(Json::as_str);
+                if is_last && is_partial && (statement.is_some() || !message.contains("only the newest")) {
+                    rest = statement.map(str::to_owned);
+                } else {
+                    text += &format!("-- {message}\n");
+                }
             }
             next = result.get("next").map(Json::to_string).or(next);
         }
-        Some(Self { text, next })
+        Some(Self {
+            text,
+            next,
+            last_result,
+            rest,
+        })
     }
 }
 

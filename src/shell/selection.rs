@@ -23,19 +23,22 @@ impl Selection {
         format!("{}; ", Statement::Use { namespace, database })
     }
 
+    /// Applies one `USE` statement.
+    pub(super) fn select(&mut self, namespace: Option<String>, database: Option<String>) {
+        if namespace.is_some() {
+            self.database = None;
+            self.namespace = namespace;
+        }
+        self.database = database.or_else(|| self.database.take());
+    }
+
     /// Applies the `USE` statements of a script that has succeeded.
     pub(super) fn follow(&mut self, script: &str, parameters: &BTreeMap<String, String>) {
         let parsed = ql::parse_parameters(parameters.clone()).and_then(|parameters| ql::parse(script, &parameters));
         let Ok(statements) = parsed else { return };
         for located in statements {
             match located.statement {
-                Statement::Use { namespace, database } => {
-                    if namespace.is_some() {
-                        self.database = None;
-                        self.namespace = namespace;
-                    }
-                    self.database = database.or_else(|| self.database.take());
-                }
+                Statement::Use { namespace, database } => self.select(namespace, database),
                 Statement::Declare(Declaration::DropNamespace(name)) if self.namespace.as_ref() == Some(&name) => {
                     *self = Self::default();
                 }

@@ -96,9 +96,13 @@ impl Layout {
 
     fn counted(self, out: &mut String, rows: &[Row]) {
         self.rows(out, rows);
-        let plural = if rows.len() == 1 { "" } else { "s" };
-        line(out, &format!("({} row{plural})", rows.len()));
+        out.push_str(&row_count(rows.len()));
     }
+}
+
+/// The line below a table.
+pub(super) fn row_count(rows: usize) -> String {
+    format!("({rows} row{})\n", if rows == 1 { "" } else { "s" })
 }
 
 struct Column<'r> {
@@ -255,7 +259,8 @@ pub(super) fn message(mut fields: Object) -> Row {
     columns
 }
 
-fn is_record(parts: &Object) -> bool {
+/// Whether a message's value is a Kafka client's record.
+pub(super) fn is_record(parts: &Object) -> bool {
     let names = ["headers", "key", "timestamp", "value"];
     let is_bytes = |name: &str| matches!(parts.get(name), Some(Value::Bytes(_) | Value::Null));
     parts.keys().eq(names) && is_bytes("key") && is_bytes("value")

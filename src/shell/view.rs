@@ -7,24 +7,29 @@ use super::text::escape_for_terminal;
 use std::io::{IsTerminal, stderr, stdout};
 
 /// The output format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
     /// Tables. Bytes are shown as text where possible.
     Table,
     /// TessariQL, which can be parsed again.
+    #[default]
     Tessariql,
+    /// One line of JSON for each message or value. Bytes are text if they are UTF-8, and otherwise {"base64": ".."}.
+    Json,
+    /// One line for each message: its key and a tab if it has a key, then its value. Bytes are not encoded.
+    Raw,
 }
 
 /// How responses and errors are shown. The default suits programs: responses in TessariQL, and errors on one line.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct View {
-    pub(super) tables: bool,
+    pub(super) format: Format,
     /// Whether to show lists in place of tables.
     pub(super) expanded: bool,
     /// Whether standard output is a terminal.
-    terminal: bool,
-    /// Whether errors underline the faulty part of the script.
-    underlines_errors: bool,
+    pub(super) terminal: bool,
+    /// Whether standard error is a terminal. It then shows progress, and errors underline their part of the script.
+    pub(super) errors_on_terminal: bool,
 }
 
 impl View {
@@ -32,15 +37,15 @@ impl View {
     pub(super) fn of_process(format: Option<Format>) -> Self {
         let terminal = stdout().is_terminal();
         Self {
-            tables: format.map_or(terminal, |format| format == Format::Table),
+            format: format.unwrap_or(if terminal { Format::Table } else { Format::Tessariql }),
             expanded: false,
             terminal,
-            underlines_errors: stderr().is_terminal(),
+            errors_on_terminal: stderr().is_terminal(),
         }
     }
 
     pub(super) fn show(self, response: &str) -> String {
-        match (self.tables, self.terminal) {
+        match (self.format == Format::Table, self.terminal) {
             (true, _) => self.layout().show(response),
             (false, true) => response
                 .lines()
@@ -59,7 +64,7 @@ impl View {
 
     /// Formats an error that `script` caused.
     pub(super) fn error(self, script: &str, error: &StoreError) -> String {
-        if self.underlines_errors {
+        if self.errors_on_terminal {
             underlined(script, &error.to_string())
         } else {
             error.to_string()

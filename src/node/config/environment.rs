@@ -12,6 +12,8 @@ use std::ffi::{OsStr, OsString};
 
 /// The flags that open a port. With any of them, the process runs as a node.
 const PORTS: [&str; 4] = ["serve", "kafka", "resp", "cluster_address"];
+/// The node on which a script runs without PATH and --at.
+const LOCAL_NODE: &str = "127.0.0.1:9080";
 /// Flags of a process that runs TessariQL and exits.
 const SCRIPT: [&str; 4] = ["execute", "file", "format", "parameters"];
 
@@ -88,6 +90,9 @@ impl Config {
         }
         if self.path.is_some() && self.script.at.is_some() {
             return conflict("PATH opens a local store and --at connects to a running node: give only one of them");
+        }
+        if self.path.is_none() && any(&SCRIPT) && !listens && !self.script.create {
+            self.script.at.get_or_insert_with(|| LOCAL_NODE.to_owned());
         }
         if self.path.is_none() && self.script.at.is_none() {
             let message = "give PATH, the data directory of a store, or --at, the address of a node";
@@ -194,6 +199,16 @@ mod tests {
         assert_eq!(read(&data_dir, &[]).unwrap_err(), ErrorKind::ArgumentConflict);
         let nowhere = read(&CLIENT, &["--kafka", "127.0.0.1:9092"]);
         assert_eq!(nowhere.unwrap_err(), ErrorKind::MissingRequiredArgument);
+    }
+
+    #[test]
+    fn a_script_without_a_store_runs_on_the_local_node() {
+        assert_eq!(
+            read(&[], &["-e", ";"]).unwrap().script.at.as_deref(),
+            Some("127.0.0.1:9080")
+        );
+        assert_eq!(read(&NODE, &["-e", ";"]).unwrap().script.at, None);
+        assert!(read(&[], &["--create", "-e", ";"]).is_err());
     }
 
     #[test]

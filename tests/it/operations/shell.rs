@@ -1,5 +1,6 @@
 //! The shell as someone at a terminal sees it, and `tessaridb status`.
 
+mod paging;
 mod terminal;
 
 use harness::daemon::free_port;

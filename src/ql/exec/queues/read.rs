@@ -168,7 +168,9 @@ impl<'r> QueueRead<'r> {
             }
             self.memory.release(batch_bytes.min(reserved) + headroom.spare);
             let is_full = batch_bytes >= max_bytes || taken > records.len() || taken >= MAX_RECORDS;
-            let cut = is_full.then_some(Cut::Size).or(failure.as_ref().map(|_| Cut::Failure));
+            let cut = is_full
+                .then_some(Cut::Size)
+                .or_else(|| failure.as_ref().map(|_| Cut::Failure));
             let note = self.note(records.len(), cut);
             match failure {
                 Some(_) if !records.is_empty() => return Ok((records, note)),

@@ -1,0 +1,251 @@
+//! Reads a result to its end. A partial response names the statement that reads the rest, and the shell runs it.
+//!
+//! The pages of a read with LAST arrive newest first, but are shown oldest first. The shell keeps the newest pages if
+//! they are small. It only counts the others, and reads them again in order once it knows where the result begins.
+
+use super::error_span::split_span;
+use super::follow::RETRY_PAUSE;
+use super::interrupt::{Interrupts, run_within};
+use super::output::Output;
+use super::script::reworded;
+use super::store::{ParameterSources, TEXT};
+use super::{ScriptTarget, Shell, StoreError};
+use auth::AboveQuota;
+use ql::ast::{Read, ReadStart, Statement};
+use ql::exec::{DEFAULT_LIMIT, Note};
+use ql::{MessagePosition, Parameters};
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// How many bytes of pages a read with LAST keeps.
+const KEPT_BYTES: usize = 8 << 20;
+/// How long a page is retried after its first transient error. That covers a failover.
+const RETRY_TIME: Duration = Duration::from_secs(15);
+/// How long the shell waits for a page, including the delay of a quota and the transfer over a slow link.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// One response to a READ without FOR CONSUMER.
+pub(super) struct Page {
+    /// The messages and notes, in TessariQL.
+    text: String,
+    /// The field `next` of a partial response. After LAST, it has the ends of the partitions.
+    next: Vec<MessagePosition>,
+    /// The read that continues a partial response.
+    pub(super) rest: Option<Read>,
+}
+
+impl Page {
+    /// Creates a page from the fields of a response. Ignores `rest` unless it is a read that changes nothing.
+    pub(super) fn new(text: String, next: &str, rest: Option<&str>) -> Self {
+        let next: Vec<u64> = serde_json::from_str(next).unwrap_or_default();
+        let rest = rest.and_then(
+            |rest| match ql::parse(rest, &Parameters::new()).ok()?.pop()?.statement {
+                Statement::Read(read) if read.consumer.is_none() => Some(read),
+                _ => None,
+            },
+        );
+        Self {
+            text,
+            next: next.into_iter().map(MessagePosition).collect(),
+            rest,
+        }
+    }
+
+    /// Parses a response in TessariQL. If the read can be continued, removes the notes that say so.
+    fn parse(mut text: String) -> Self {
+        let notes = text
+            .split_inclusive('\n')
+            .rev()
+            .take_while(|line| line.starts_with("-- "));
+        let start = text.len() - notes.map(str::len).sum::<usize>();
+        let notes = text.split_off(start);
+        let field = |name: &str| notes.lines().find_map(|line| line.strip_prefix(name));
+        let mut page = Self::new(text, field("-- next: ").unwrap_or_default(), field("-- rest: "));
+        for line in notes.split_inclusive('\n') {
+            let is_about_rest = ["-- unfinished: ", "-- next: ", "-- rest: "]
+                .iter()
+                .any(|name| line.starts_with(name));
+            if page.rest.is_none() || !is_about_rest {
+                page.text.push_str(line);
+            }
+        }
+        page
+    }
+}
+
+fn message_count(text: &str) -> u64 {
+    text.lines().filter(|line| !line.starts_with("-- ")).count() as u64
+}
+
+/// The most messages that a continued read has yet to examine.
+fn messages_left(rest: &Read) -> u64 {
+    let (Some(ReadStart::AfterEach(after)), Some(until)) = (&rest.start, &rest.until) else {
+        return 0;
+    };
+    let ranges = after
+        .iter()
+        .zip(until)
+        .map(|(after, until)| until.0.saturating_sub(after.0));
+    let limit = rest.last.or(rest.limit).filter(|_| rest.filter.is_none());
+    ranges.fold(0, u64::saturating_add).min(limit.unwrap_or(u64::MAX))
+}
+
+impl Shell {
+    /// Shows `response`, which is the first page of `read`, and all further pages.
+    pub(super) fn read_to_end(&self, read: &Read, response: String, output: &mut Output<'_>) -> Result<(), StoreError> {
+        self.complete(read, Page::parse(response), output)
+            .map_err(|error| match error {
+                StoreError::Interrupted => StoreError::Failed("stopped; the result is incomplete".to_owned()),
+                // Remove the error's span. It refers to a statement that the user has never seen.
+                error => reworded(error, |message| {
+                    let what = split_span(message).map_or(message, |(what, _)| what);
+                    format!("{what}; the result is incomplete")
+                }),
+            })
+    }
+
+    fn complete(&self, read: &Read, first: Page, output: &mut Output<'_>) -> Result<(), StoreError> {
+        let Some(rest) = first.rest.clone() else {
+            return self.show_pages(first, output).map(drop);
+        };
+        let ends = if read.last.is_some() {
+            Some(first.next.clone())
+        } else {
+            rest.until.clone()
+        };
+        let count = self.show_pages(first, output)?;
+        if count == 0 && read.wait.is_some() {
+            // No stored message matches, so the wait begins now.
+            let waiting = Read {
+                start: ends.map(ReadStart::AfterEach),
+                until: None,
+                wait: read.wait,
+                ..rest
+            };
+            output.progress("waiting for a message");
+            self.show_pages(self.fetch(&waiting)?, output)?;
+        } else if count == DEFAULT_LIMIT && read.last.or(read.limit).is_none() {
+            output.show(&format!("-- {}", Note::Limited))?;
+        }
+        Ok(())
+    }
+
+    /// Shows the messages of `first` and of all further pages, oldest first. Returns their number.
+    pub(super) fn show_pages(&self, first: Page, output: &mut Output<'_>) -> Result<u64, StoreError> {
+        let count = if first.rest.as_ref().is_some_and(|rest| rest.last.is_some()) {
+            self.show_newest(first, output)?
+        } else {
+            self.show_oldest(first, output)?
+        };
+        output.end_result()?;
+        Ok(count)
+    }
+
+    fn show_oldest(&self, mut page: Page, output: &mut Output<'_>) -> Result<u64, StoreError> {
+        let mut count = 0;
+        loop {
+            count += message_count(&page.text);
+            self.show_text(page.text, output)?;
+            match page.rest {
+                Some(rest) if !output.is_closed => page = self.next_page(&rest, count, output)?,
+                _ => return Ok(count),
+            }
+        }
+    }
+
+    fn show_newest(&self, mut page: Page, output: &mut Output<'_>) -> Result<u64, StoreError> {
+        let mut count = 0;
+        let mut kept = String::new();
+        // The positions after which the kept messages begin.
+        let mut kept_after = Some(page.next.clone());
+        let mut skipped = 0;
+        let mut read_skipped = None;
+        while let Some(rest) = page.rest {
+            let messages = message_count(&page.text);
+            count += messages;
+            if skipped == 0 && kept.len() + page.text.len() <= KEPT_BYTES {
+                kept.insert_str(0, &page.text);
+                kept_after = rest.until.clone();
+            } else if messages > 0 {
+                skipped += messages;
+                read_skipped = Some(Read {
+                    start: rest.until.clone().map(ReadStart::AfterEach),
+                    until: kept_after.clone(),
+                    last: None,
+                    limit: Some(skipped),
+                    ..rest.clone()
+                });
+            }
+            drop(page.text);
+            page = self.next_page(&rest, count, output)?;
+        }
+        count += message_count(&page.text);
+        page.rest = read_skipped;
+        self.show_oldest(page, output)?;
+        self.show_text(kept, output)?;
+        Ok(count)
+    }
+
+    /// Shows the text of a page, and frees it.
+    fn show_text(&self, text: String, output: &mut Output<'_>) -> Result<(), StoreError> {
+        for line in text.lines() {
+            if self.interrupts.as_ref().is_some_and(Interrupts::is_pressed) {
+                return Err(StoreError::Interrupted);
+            }
+            output.line(line)?;
+        }
+        output.flush()
+    }
+
+    fn next_page(&self, rest: &Read, count: u64, output: &mut Output<'_>) -> Result<Page, StoreError> {
+        output.progress(&format!(
+            "{count} messages so far, up to {} left to read",
+            messages_left(rest)
+        ));
+        self.fetch(rest)
+    }
+
+    /// Runs a read that changes nothing, and retries it after transient errors.
+    fn fetch(&self, read: &Read) -> Result<Page, StoreError> {
+        let mut failed_at = None;
+        loop {
+            let store = self.store.clone();
+            let script = Statement::Read(read.clone()).to_string();
+            let request = move || {
+                if let ScriptTarget::Remote(remote) = &store {
+                    remote.open_session();
+                }
+                store.execute(TEXT, &script, &ParameterSources::new())
+            };
+            let Some(response) = self.interruptible(|| run_within(PAGE_TIMEOUT, request))? else {
+                return Err(StoreError::Unusable(format!(
+                    "{}: no response in time",
+                    self.store.name()
+                )));
+            };
+            match response {
+                Ok(text) => return Ok(Page::parse(text)),
+                Err(error @ (StoreError::Failed(_) | StoreError::NotAuthenticated(_))) => return Err(error),
+                // One page can exceed a small quota by minutes. The refusals end once that time has passed.
+                Err(error) if error.to_string().contains(&AboveQuota.to_string()) => failed_at = None,
+                Err(error) => {
+                    if failed_at.get_or_insert_with(Instant::now).elapsed() >= RETRY_TIME {
+                        return Err(error);
+                    }
+                }
+            }
+            self.interruptible(|| thread::sleep(RETRY_PAUSE))?;
+        }
+    }
+
+    /// Runs `work`. In the interactive shell, Ctrl-C ends the wait for it.
+    pub(super) fn interruptible<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, StoreError> {
+        match &self.interrupts {
+            Some(interrupts) => interrupts.run(work).ok_or(StoreError::Interrupted),
+            None => Ok(work()),
+        }
+    }
+}

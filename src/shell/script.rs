@@ -1,0 +1,97 @@
+//! Runs a script in steps. Each READ is a request of its own, so that it is read to its end before the next statement
+//! runs. No step is ever repeated. A READ can't stand between BEGIN and COMMIT, so such a block stays in one step.
+
+use super::error_span::split_span;
+use super::output::Output;
+use super::selection::Selection;
+use super::store::TEXT;
+use super::{ScriptTarget, Shell, StoreError};
+use ql::ast::{LocatedStatement, Statement};
+
+fn is_read(located: &LocatedStatement) -> bool {
+    matches!(located.statement, Statement::Read(_))
+}
+
+/// Whether a step that begins with this statement depends on an earlier `USE`.
+fn needs_selection(first: &Statement) -> bool {
+    match first {
+        Statement::Read(read) => read.topic.database.is_none(),
+        Statement::Use { namespace, .. } => namespace.is_none(),
+        _ => true,
+    }
+}
+
+impl Shell {
+    /// Runs a script, and writes all its results.
+    pub(super) fn run_in_steps(&mut self, script: &str, output: &mut Output<'_>) -> Result<(), StoreError> {
+        // A script that does not parse is sent whole. The store then refuses it whole, unless it is of a later release.
+        let parsed = ql::parse_parameters((*self.parameters).clone()).and_then(|values| ql::parse(script, &values));
+        let Some(statements) = parsed.ok().filter(|statements| statements.iter().any(is_read)) else {
+            return output.show(&self.execute(TEXT, script)?);
+        };
+        // Within a script, only USE changes the selection. It outlasts a DROP, as it does in the store.
+        let mut selected = self.selected.clone();
+        for (index, step) in statements.chunk_by(|a, b| !is_read(a) && !is_read(b)).enumerate() {
+            // After the pipe has closed, only changes still run. A read could move a position past unseen messages.
+            if output.is_closed && is_read(&step[0]) {
+                continue;
+            }
+            if let (2, ScriptTarget::Remote(remote)) = (index, &self.store) {
+                remote.open_session();
+            }
+            let response = if index == 0 && needs_selection(&step[0].statement) {
+                // `execute` also ends a selection that another client has dropped.
+                self.execute(TEXT, &script[..step[step.len() - 1].span.end])?
+            } else {
+                self.run_step(script, step, &selected)?
+            };
+            match &step[0].statement {
+                Statement::Read(read) if read.consumer.is_none() => self.read_to_end(read, response, output)?,
+                _ => output.show(&response)?,
+            }
+            for located in step {
+                if let Statement::Use { namespace, database } = &located.statement {
+                    selected.select(namespace.clone(), database.clone());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends some statements of `script`. The span of an error refers to the whole script.
+    fn run_step(
+        &mut self,
+        script: &str,
+        step: &[LocatedStatement],
+        selected: &Selection,
+    ) -> Result<String, StoreError> {
+        let first = step[0].span;
+        let source = &script[first.start..step[step.len() - 1].span.end];
+        let prefix = if needs_selection(&step[0].statement) {
+            selected.prefix()
+        } else {
+            String::new()
+        };
+        let in_script = |at: usize| first.start + at - prefix.len();
+        let response = self.ask(TEXT, &format!("{prefix}{source}")).map_err(|error| {
+            reworded(error, |message| match split_span(message) {
+                Some((what, at)) if at.start >= prefix.len() => {
+                    format!("{what} (at {}..{})", in_script(at.start), in_script(at.end))
+                }
+                Some((what, _)) => format!("{what}, but USE has selected it (at {}..{})", first.start, first.end),
+                None => message.to_owned(),
+            })
+        })?;
+        self.selected.follow(source, &self.parameters);
+        Ok(response)
+    }
+}
+
+/// Replaces the message of an error that ends a script, and keeps its exit status.
+pub(super) fn reworded(error: StoreError, reword: impl FnOnce(&str) -> String) -> StoreError {
+    match error {
+        StoreError::Unusable(message) => StoreError::Unusable(reword(&message)),
+        StoreError::Interrupted => StoreError::Interrupted,
+        other => StoreError::Failed(reword(&other.to_string())),
+    }
+}
