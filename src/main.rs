@@ -75,6 +75,8 @@ fn run(config: &Config) -> anyhow::Result<u8> {
         tracing::warn!("{warning}");
     }
     match &config.task {
+        Some(Task::Topic(topic)) => return Ok(topic.arguments.run(shell_on(remote(&topic.node)?)) as u8),
+        Some(Task::Group(group)) => return Ok(group.arguments.run(shell_on(remote(&group.node)?)) as u8),
         Some(Task::Certs(certs)) => {
             let written =
                 issue::issue(&certs.dir, &certs.nodes, &certs.also, certs.renew).map_err(anyhow::Error::msg)?;

@@ -5,6 +5,7 @@
 
 mod defaults;
 mod environment;
+mod first_word;
 mod generated;
 mod help;
 mod limits;
@@ -17,6 +18,7 @@ mod tls;
 mod values;
 
 pub use environment::FORMER_VARIABLES;
+pub(crate) use first_word::command_advice;
 pub use generated::{Completions, Manual};
 pub use limits::Limits;
 pub use listeners::PerListener;
@@ -32,7 +34,7 @@ use cluster::raft::HostConfig;
 use kafka::KafkaConfig;
 use std::path::PathBuf;
 use storage::wal::WalConfig;
-use values::{address, bare_address, database, parameter, rack, user};
+use values::{address, bare_address, database, parameter, rack, size, user};
 use zeroize::Zeroizing;
 
 /// A durable, clustered message store that unchanged Kafka clients use as their broker.
@@ -222,7 +224,7 @@ pub struct Kafka {
     /// Largest accepted batch in bytes, as sent. A topic's MAX BYTES (max.message.bytes) overrides it.
     #[arg(long, value_name = "BYTES", env = "TESSARIDB_MAX_MESSAGE_BYTES",
           default_value_t = KafkaConfig::default().max_message_bytes,
-          value_parser = clap::value_parser!(u32).range(1024..=104_857_600))]
+          value_parser = size::<u32>(1024..=104_857_600))]
     pub max_message_bytes: u32,
 
     /// Seconds after which a client must reauthenticate, or its connection is closed (Kafka's
@@ -302,13 +304,13 @@ pub struct Storage {
     /// Size in bytes at which a partition's segment file is closed.
     #[arg(long, value_name = "BYTES", env = "TESSARIDB_SEGMENT_BYTES",
           default_value_t = KafkaConfig::default().segment_bytes,
-          value_parser = clap::value_parser!(u64).range(1_048_576..=2_147_483_648))]
+          value_parser = size::<u64>(1_048_576..=2_147_483_648))]
     pub segment_bytes: u64,
 
     /// Take a checkpoint each time this many bytes have been written to the write-ahead log.
     #[arg(long, value_name = "BYTES", env = "TESSARIDB_CHECKPOINT_BYTES",
           default_value_t = HostConfig::default().checkpoint_bytes,
-          value_parser = clap::value_parser!(u64).range(1_048_576..=17_179_869_184))]
+          value_parser = size::<u64>(1_048_576..=17_179_869_184))]
     pub checkpoint_bytes: u64,
 
     /// Take a checkpoint at this interval, in seconds, if anything has changed.
@@ -326,7 +328,7 @@ pub struct Storage {
     /// Batches of at least this many bytes stay in the write-ahead log's files instead of being copied to segments,
     /// which saves a second write. 0: copy all batches; use this if the write-ahead log has a small disk of its own.
     #[arg(long, value_name = "BYTES", env = "TESSARIDB_EXTENT_BYTES",
-          default_value_t = WalConfig::default().extent_bytes)]
+          default_value_t = WalConfig::default().extent_bytes, value_parser = size::<usize>(0..=u64::MAX))]
     pub extent_bytes: usize,
 
     /// INFO FOR HEALTH warns once this percentage of the disk is used. 0: never.
@@ -343,13 +345,13 @@ pub struct Storage {
     /// Size of the backup's index that this member has the memory for, in bytes. INFO FOR HEALTH warns at 80 % of it.
     /// The backup continues beyond it.
     #[arg(long, value_name = "BYTES", env = "TESSARIDB_BACKUP_INDEX_BYTES", default_value_t = 512 << 20,
-          value_parser = clap::value_parser!(u64).range(1..))]
+          value_parser = size::<u64>(1..=u64::MAX))]
     pub backup_index_bytes: u64,
 
     /// Bytes per second that the scrubber reads while it looks for damage.
     #[arg(long, value_name = "BYTES", env = "TESSARIDB_SCRUB_BYTES_PER_SECOND",
           default_value_t = ScrubConfig::default().bytes_per_second,
-          value_parser = clap::value_parser!(u64).range(1_000..))]
+          value_parser = size::<u64>(1_000..=u64::MAX))]
     pub scrub_bytes_per_second: u64,
 
     /// Minimum pause of the scrubber between two full scans, in seconds. After a long scan, the pause grows to at most
@@ -365,6 +367,7 @@ pub struct Storage {
         long,
         value_name = "BYTES",
         env = "TESSARIDB_CATCH_UP_BYTES_PER_SECOND",
+        value_parser = size::<u64>(0..=u64::MAX),
         default_value_t = 0
     )]
     pub catch_up_bytes_per_second: u64,

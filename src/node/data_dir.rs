@@ -9,7 +9,7 @@ pub(super) mod rejoin;
 pub(super) mod scrub;
 pub(super) mod start_checks;
 
-use crate::config::Config;
+use crate::config::{Config, command_advice};
 use crate::data_dir::open::damage;
 use anyhow::Context;
 use cluster::raft::RangeHost;
@@ -41,9 +41,9 @@ impl DataDir {
         let dir = config.path.as_deref().context("a store needs a data directory")?;
         if !is_store(&Disk, dir)? && !config.is_node() && !config.script.create {
             anyhow::bail!(
-                "there is no store at {}. A node creates one (--serve, --kafka or --resp), and so does --create; \
-                 --help lists the commands",
-                dir.display()
+                "there is no store at {}. A node creates one (--serve, --kafka or --resp), and so does --create; {}",
+                dir.display(),
+                command_advice(&dir.to_string_lossy())
             );
         }
         Self::claim_at(dir)
@@ -84,7 +84,7 @@ impl DataDir {
 /// # Errors
 /// The directory contains unrelated files but no store. No store may be created there, because someone who later
 /// deletes the store or the unrelated files could delete both by mistake.
-fn is_store(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<bool> {
+pub(crate) fn is_store(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<bool> {
     let entries = match files.list(dir) {
         Ok(entries) => entries,
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(false),

@@ -8,6 +8,7 @@
 //! The entry points are [`Shell::run`], [`Shell::status`] and [`Shell::form`]. They block, and drive a local store
 //! through its runtime's handle.
 
+mod admin;
 mod command;
 mod confirm;
 mod editor;
@@ -35,6 +36,7 @@ mod view;
 #[cfg(test)]
 mod tests;
 
+pub use admin::{GroupArgs, TopicArgs};
 pub use grammar::forms as statement_forms;
 pub use prompt::{ask_password, can_ask};
 pub use remote::Remote;

@@ -51,7 +51,7 @@ impl Layout {
     }
 
     /// Writes the result of an `INFO` statement.
-    fn value(self, out: &mut String, value: Value) {
+    pub(super) fn value(self, out: &mut String, value: Value) {
         match value {
             Value::Object(fields) => {
                 let (tables, fields): (Row, Row) = row(fields).into_iter().partition(|(_, value)| is_table(value));

@@ -1,6 +1,6 @@
 // The store, as the page sees it: sessions, and the TessariQL statements that the views need.
 
-import { bytesOrString, name, string, topicName } from "./tessariql.js";
+import { bytesOrString, groupName, name, string, topicName } from "./tessariql.js";
 
 /** A refusal by the store. `code` is its class, `span` the bytes of the script that it is about. */
 export class Refusal extends Error {
@@ -135,7 +135,7 @@ export async function severalTopics(all, signal) {
 
 /** A group, by its name in the list of groups. */
 export async function group({ name: called }, signal) {
-  return (await ask(`INFO FOR GROUP ${string(called)}`, signal)).at(-1).value;
+  return (await ask(`INFO FOR GROUP ${groupName(called)}`, signal)).at(-1).value;
 }
 
 /** The statement that reads messages. `after`: a position in `partition`, or one for each partition. */

@@ -2,6 +2,7 @@
 
 import * as api from "./api.js";
 import { chart, sparkline } from "./chart.js";
+import { dropGroup, dropOffsets } from "./deletions.js";
 import { h } from "./dom.js";
 import { count, exact, plural } from "./format.js";
 import { groupState, lagged, oldestUnread } from "./groups.js";
@@ -9,7 +10,7 @@ import {
   address, button, dim, facts, clientName, link, note, ownName, table, title, topicLabel, topicPath,
 } from "./parts.js";
 import { reset } from "./reset.js";
-import { mayReset } from "./permissions.js";
+import { mayDeleteGroups, mayReset } from "./permissions.js";
 import { Samples, sparkPoints } from "./series.js";
 
 const known = new Map();
@@ -36,7 +37,10 @@ export function group(view) {
         which.namespace && dim(which.namespace)),
       h("div", { class: "head" }, title(name),
         info?.topics.some((topic) => mayReset(topic)) &&
-          button("Reset offsets", () => reset(which, info, refresh))),
+          button("Reset offsets", () => reset(which, info, refresh)),
+        info?.topics.length > 0 && mayDeleteGroups() &&
+          button("Delete offsets", () => dropOffsets(which, info, refresh)),
+        info && mayDeleteGroups() && button("Delete group", () => dropGroup(which, info))),
       info && overall(view, info, lags),
       info && info.topics.map((topic) => partitions(view, topic, info, lags)),
       info && !info.topics.length && note(info.members.length

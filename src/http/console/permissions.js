@@ -36,6 +36,10 @@ export function mayTopic(operation, topic) {
 export const mayReset = (topic) =>
   mayTopic("read", topic) && (!me.user || isEditor(me.user) || Boolean(me.user.group_grants));
 
+/** Whether the user may delete any group. */
+export const mayDeleteGroups = () => !me.user || isEditor(me.user) ||
+  Object.values(me.user.group_grants ?? {}).some((operations) => allows(operations, "delete"));
+
 /** Whether the user may declare topics anywhere. */
 export const mayDeclare = () => !me.user || isEditor(me.user) ||
   grantsOf(me.user).some(([on, operations]) => !on.startsWith("GROUP ") && allows(operations, "create"));

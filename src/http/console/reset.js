@@ -6,7 +6,7 @@ import { h } from "./dom.js";
 import { count, exact } from "./format.js";
 import { clientName, toast } from "./parts.js";
 import { mayReset } from "./permissions.js";
-import { name, string, topicName } from "./tessariql.js";
+import { groupName, name, topicName } from "./tessariql.js";
 
 const TARGETS = [
   ["EARLIEST", "the oldest message"], ["LATEST", "the end: skip everything"], ["TIME", "a time"],
@@ -27,7 +27,7 @@ export function reset(group, info, done) {
       POSITION: /^\d+$/.test(offset) && ` ${offset}` };
     const value = values[target] ?? "";
     if (target in values && !value) return null;
-    return `RESET GROUP ${string(group.name)} ON ${topicName(topics[topic])}${of} TO ${target}${value}`;
+    return `RESET GROUP ${groupName(group.name)} ON ${topicName(topics[topic])}${of} TO ${target}${value}`;
   };
 
   /** Asks for a preview shortly after the last change. */

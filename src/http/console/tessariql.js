@@ -30,6 +30,9 @@ export const topicName = (topic) => [topic.namespace, topic.database, topic.name
 /** A string literal. */
 export const string = (text) => `'${text.replace(/[\\']/g, "\\$&").replaceAll("\n", "\\n").replaceAll("\0", "\\0")}'`;
 
+/** A Kafka group in a statement. Statements remove one prefix `kafka:`, so an id that has it needs another. */
+export const groupName = (id) => string(id.replace(/^kafka:/, "$&$&"));
+
 /** What somebody typed as a key or a value: `0x00ff` are bytes, anything else is text. */
 export const bytesOrString = (text) => (/^0x([0-9a-f]{2})+$/i.test(text) ? text : string(text));
 

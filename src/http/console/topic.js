@@ -2,6 +2,7 @@
 
 import * as api from "./api.js";
 import { clientCode } from "./client-code.js";
+import { trimTopic } from "./deletions.js";
 import { h } from "./dom.js";
 import { bytes, count, exact, rate } from "./format.js";
 import { messages } from "./messages.js";
@@ -27,6 +28,11 @@ export function topic(view) {
     state.info = await api.topic(which, view.signal);
     state.samples.add(new Map(state.info.each.map((one) => [one.partition, one])));
   };
+  // Leaves the list of messages, which would still show the deleted ones.
+  const trimmed = async () => {
+    await refresh();
+    location.hash = address(topicPath(which, "partitions"));
+  };
   view.every(tab === "messages" ? 5000 : 3000, refresh);
   const inside = tab === "messages" ? messages(view, which, state) : { partitions, consumers }[tab];
   return () => {
@@ -37,6 +43,7 @@ export function topic(view) {
       h("div", { class: "head" }, title(name, " ", h("small", null, summary(which))),
         info && button("Client code", () => clientCode(which)),
         info && mayTopic("alter_configs", which) && button("Settings", () => alterTopic(which, info, refresh)),
+        info && mayTopic("delete", which) && button("Delete messages", () => trimTopic(which, info, trimmed)),
         info && mayTopic("delete", which) && button("Drop", () => dropTopic(which)),
         info && mayTopic("write", which) && button("Produce", () => produce(which, info.partitions),
           { class: "primary", "data-new": true })),

@@ -38,7 +38,7 @@ impl Config {
     /// # Errors
     /// Invalid arguments, or a request for help.
     pub fn read() -> Result<Self, clap::Error> {
-        Self::read_from(std::env::args_os())
+        super::first_word::read(&std::env::args_os().collect::<Vec<_>>())
     }
 
     /// Like [`Self::read`], for these arguments, beginning with the program's name.

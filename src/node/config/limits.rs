@@ -1,6 +1,7 @@
 //! Limits on client connections. Beyond a limit, the node closes a connection, logs it (at most one line per second),
 //! and increments a counter in `/metrics`.
 
+use super::values::size;
 use broker::BrokerConfig;
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
@@ -51,19 +52,19 @@ pub struct Limits {
     /// 16384 for RESP.
     #[arg(long, value_name = "BYTES", env = "TESSARIDB_MAX_REQUEST_BYTES",
           default_value_t = connections::DEFAULT_MAX_REQUEST_BYTES, hide_short_help = true,
-          value_parser = clap::value_parser!(u32).range(1_048_576..=1_073_741_824))]
+          value_parser = size::<u32>(1_048_576..=1_073_741_824))]
     pub max_request_bytes: u32,
 
     /// Memory for requests of all connections, in bytes. A quarter of it is for requests that are still arriving.
     #[arg(long, value_name = "BYTES", env = "TESSARIDB_MAX_INFLIGHT_BYTES",
           default_value_t = MemoryBudget::DEFAULT_BYTES, hide_short_help = true,
-          value_parser = clap::value_parser!(u32).range(4_194_304..))]
+          value_parser = size::<u32>(4_194_304..=u32::MAX.into()))]
     pub max_inflight_bytes: u32,
 
     /// Memory for requests of one Kafka connection, in bytes. A request larger than this is still accepted on its own.
     #[arg(long, value_name = "BYTES", env = "TESSARIDB_MAX_INFLIGHT_BYTES_PER_CONNECTION",
           default_value_t = KafkaConfig::default().pipeline_bytes as u32, hide_short_help = true,
-          value_parser = clap::value_parser!(u32).range(65_536..=1_073_741_824))]
+          value_parser = size::<u32>(65_536..=1_073_741_824))]
     pub max_inflight_bytes_per_connection: u32,
 
     /// Maximum number of requests queued per Kafka connection, and of unanswered XADDs per RESP connection.
@@ -88,7 +89,7 @@ pub struct Limits {
     /// Bytes of responses that the kernel buffers per connection. 0: the kernel decides, which suits distant clients.
     #[arg(long, value_name = "BYTES", env = "TESSARIDB_SEND_BUFFER_BYTES",
           default_value_t = PortLimits::default().send_buffer.unwrap_or(0) as u32, hide_short_help = true,
-          value_parser = clap::value_parser!(u32).range(..=1_073_741_824))]
+          value_parser = size::<u32>(0..=1_073_741_824))]
     pub send_buffer_bytes: u32,
 
     /// Maximum number of pairs of an idempotent producer and a partition that a range remembers. Beyond it, the least

@@ -9,6 +9,8 @@ use std::path::PathBuf;
 /// Subcommands. If a data directory is named like a subcommand, write ./ before its name.
 #[derive(Clone, Debug, Subcommand)]
 pub enum Task {
+    Topic(Box<TopicTask>),
+    Group(GroupTask),
     Certs(Certs),
     Form(Form),
     Ready(Ready),
@@ -33,6 +35,32 @@ pub struct Connect {
     /// Arguments of tessaridb-connect; --help lists them.
     #[arg(value_name = "ARGUMENTS", trailing_var_arg = true, allow_hyphen_values = true)]
     pub arguments: Vec<OsString>,
+}
+
+/// List, describe, create, alter, trim (empty) and delete topics.
+#[derive(Clone, Debug, Args)]
+#[command(arg_required_else_help = false)]
+pub struct TopicTask {
+    /// What to do.
+    #[command(flatten)]
+    pub arguments: shell::TopicArgs,
+
+    /// The node to ask.
+    #[command(flatten)]
+    pub node: NodeAccess,
+}
+
+/// List, describe, reset and delete consumer groups.
+#[derive(Clone, Debug, Args)]
+#[command(arg_required_else_help = false)]
+pub struct GroupTask {
+    /// What to do.
+    #[command(flatten)]
+    pub arguments: shell::GroupArgs,
+
+    /// The node to ask.
+    #[command(flatten)]
+    pub node: NodeAccess,
 }
 
 /// Verify every file in the data directory of a stopped node.
@@ -166,16 +194,16 @@ pub struct Form {
 #[derive(Clone, Debug, Args)]
 pub struct NodeAccess {
     /// HTTP address of any member.
-    #[arg(long, value_name = "HOST:PORT", env = "TESSARIDB_AT", default_value = "127.0.0.1:9080",
+    #[arg(long, global = true, value_name = "HOST:PORT", env = "TESSARIDB_AT", default_value = "127.0.0.1:9080",
           value_parser = bare_address)]
     pub at: String,
 
     /// Use TLS, and trust this CA certificate (PEM file).
-    #[arg(long, value_name = "FILE", env = "TESSARIDB_TLS_AUTHORITY")]
+    #[arg(long, global = true, value_name = "FILE", env = "TESSARIDB_TLS_AUTHORITY")]
     pub tls_authority: Option<PathBuf>,
 
     /// Authenticate as this user, with the password in TESSARIDB_PASSWORD. If that is not set, the password is prompted
     /// for on a terminal.
-    #[arg(long, value_name = "NAME", env = "TESSARIDB_USER", value_parser = user)]
+    #[arg(long, global = true, value_name = "NAME", env = "TESSARIDB_USER", value_parser = user)]
     pub user: Option<String>,
 }

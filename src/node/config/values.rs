@@ -4,6 +4,16 @@ use cluster::catalog::identifier::is_word;
 use cluster::catalog::{ObjectKind, check_name};
 use ipnet::IpNet;
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
+
+/// A parser for a number of bytes within `bounds`, which may have a unit.
+pub(super) fn size<N: TryFrom<u64>>(bounds: RangeInclusive<u64>) -> impl Fn(&str) -> Result<N, String> + Clone {
+    move |text| {
+        let bytes = ql::parse_size(text).ok_or("give a size such as 4096, 512MiB or 10GB")?;
+        let within = N::try_from(bytes).ok().filter(|_| bounds.contains(&bytes));
+        within.ok_or_else(|| format!("{bytes} is not in {bounds:?}"))
+    }
+}
 
 pub(super) fn user(text: &str) -> Result<String, String> {
     let checked = check_name(ObjectKind::User, text);

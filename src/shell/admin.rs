@@ -1,0 +1,203 @@
+//! The commands `tessaridb topic` and `tessaridb group`. They build TessariQL statements, and show the results.
+//!
+//! Their users know Kafka's tools, so flags and results have Kafka's offsets instead of TessariQL's positions.
+
+mod group;
+mod settings;
+mod topic;
+
+pub use group::GroupArgs;
+pub use topic::TopicArgs;
+
+use crate::store::{JSON, ScriptTarget, StoreError};
+use crate::text::escape_for_terminal;
+use crate::view::{Format, View};
+use crate::{Shell, ShellOutcome, can_ask};
+use cluster::catalog::{ObjectKind, check_name};
+use ql::Value;
+use ql::ast::{PointInTime, TopicName};
+use ql::json::Document;
+use ql::value::{parse_duration, parse_rfc3339};
+use std::io::{self, Write};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum AdminFormat {
+    Table,
+    Json,
+}
+
+/// The flags of all commands for topics and groups.
+#[derive(Clone, Copy, Debug, clap::Args)]
+struct AdminFlags {
+    /// Format of the result.
+    // Clap copies a global flag to the program's own flags, so the id must differ from their `format`.
+    #[arg(
+        long = "format",
+        value_name = "FORMAT",
+        value_enum,
+        default_value = "table",
+        global = true
+    )]
+    admin_format: AdminFormat,
+
+    /// Delete without asking. The command asks only on a terminal.
+    #[arg(long, short, global = true)]
+    yes: bool,
+}
+
+/// The result of a command.
+enum AdminResult {
+    Value(Value),
+    /// A change of the topic or group `name`. `status` is a word such as `created`.
+    Changed {
+        name: String,
+        status: &'static str,
+    },
+}
+
+/// A running command.
+struct Admin {
+    shell: Shell,
+    flags: AdminFlags,
+}
+
+impl Admin {
+    /// Runs a command, and prints its result or its error.
+    fn run(self, command: impl FnOnce(&Self) -> Result<AdminResult, StoreError>) -> ShellOutcome {
+        let result = self.shell.contact().and_then(|()| command(&self));
+        if let ScriptTarget::Remote(remote) = &self.shell.store {
+            remote.close_session();
+        }
+        let Err(error) = result.and_then(|result| self.print(result)) else {
+            return ShellOutcome::Done;
+        };
+        // The user has not seen the script, so a byte range in it means nothing.
+        let text = error.to_string();
+        let message = text.rsplit_once(" (at ").map_or(&*text, |(message, _)| message);
+        let _ = writeln!(io::stderr(), "tessaridb: {}", escape_for_terminal(message));
+        match error {
+            StoreError::Unusable(_) => ShellOutcome::Unusable,
+            _ => ShellOutcome::Failed,
+        }
+    }
+
+    fn print(&self, result: AdminResult) -> Result<(), StoreError> {
+        let mut text = String::new();
+        match (result, self.flags.admin_format) {
+            (AdminResult::Value(value), AdminFormat::Table) => {
+                View::of_process(Some(Format::Table)).layout().value(&mut text, value);
+            }
+            (AdminResult::Value(value), AdminFormat::Json) => text = format!("{}\n", serde_json::json!(value)),
+            (AdminResult::Changed { name, status }, AdminFormat::Table) => {
+                text = format!("{}: {status}\n", escape_for_terminal(&name));
+            }
+            (AdminResult::Changed { name, status }, AdminFormat::Json) => {
+                text = format!("{}\n", serde_json::json!({ "name": name, "status": status }));
+            }
+        }
+        match io::stdout().write_all(text.as_bytes()) {
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(StoreError::Unusable(format!(
+                "the command has run, but its result can't be written: {error}"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Runs a script, and returns the value of its first statement. On a terminal, asks before a deletion.
+    fn execute(&self, script: impl ToString) -> Result<Value, StoreError> {
+        let script = script.to_string();
+        if can_ask() && !self.flags.yes && !self.shell.questions(&script).iter().all(|text| is_confirmed(text)) {
+            return Err(StoreError::Failed("nothing was deleted".to_owned()));
+        }
+        // JSON, because the parser of TessariQL refuses a result with over a million values.
+        let response = self.shell.ask(JSON, &script)?;
+        let value = json_tree::parse(&response)
+            .ok()
+            .and_then(|json| match json.pointer("/results/0/value") {
+                Some(value) => Document::decode(value.to_string().as_bytes(), None),
+                None => Some(Value::None),
+            });
+        value.ok_or_else(|| StoreError::Unusable("the node's response can't be read".to_owned()))
+    }
+
+    /// Keeps only these fields in the rows of a table, so that it fits on a screen. JSON keeps all fields.
+    fn narrow(&self, mut rows: Value, columns: &[&str]) -> AdminResult {
+        if self.flags.admin_format == AdminFormat::Table {
+            for row in rows_of(&mut rows) {
+                row.retain(|name, _| name == "unconfirmed" || columns.contains(&name.as_str()));
+            }
+        }
+        AdminResult::Value(rows)
+    }
+}
+
+impl Shell {
+    /// Resolves a topic's name from the command line. With plain names, a name of three or more parts is a full name
+    /// only if it begins with a namespace. Backticks around a name always make it a plain name.
+    pub(crate) fn resolve_topic(&self, text: &str) -> Result<TopicName, StoreError> {
+        let quoted = text.strip_prefix('`').and_then(|rest| rest.strip_suffix('`'));
+        let mut database = None;
+        let mut name = quoted.unwrap_or(text);
+        if quoted.is_none()
+            && let [first, second, rest] = text.splitn(3, '.').collect::<Vec<_>>()[..]
+        {
+            let store = self.info("INFO FOR STORE")?;
+            let is_namespace = store.field("namespaces").items().contains(&first.into());
+            let plain = store.field("kafka_plain_names").as_str();
+            if is_namespace || plain.is_none_or(|plain| plain == format!("{first}.{second}")) {
+                database = Some((
+                    checked(ObjectKind::Namespace, first)?,
+                    checked(ObjectKind::Database, second)?,
+                ));
+                name = rest.trim_matches('`');
+            }
+        }
+        let name = checked(ObjectKind::Topic, name)?;
+        Ok(TopicName { database, name })
+    }
+}
+
+/// A valid name has no character that could end it in a statement.
+fn checked(kind: ObjectKind, name: &str) -> Result<String, StoreError> {
+    check_name(kind, name).map_err(|error| StoreError::Failed(error.to_string()))?;
+    Ok(name.to_owned())
+}
+
+fn is_confirmed(question: &str) -> bool {
+    let mut response = String::new();
+    write!(io::stderr(), "{question}").is_ok()
+        && io::stdin().read_line(&mut response).is_ok()
+        && matches!(response.trim().to_lowercase().as_str(), "y" | "yes")
+}
+
+/// The objects in an array, or the object itself.
+fn rows_of(value: &mut Value) -> Vec<&mut ql::Object> {
+    match value {
+        Value::Array(items) => items.iter_mut().flat_map(rows_of).collect(),
+        Value::Object(fields) => vec![fields],
+        _ => Vec::new(),
+    }
+}
+
+/// Replaces the positions in a result with Kafka's offsets, at any depth.
+fn use_offsets(value: &mut Value) {
+    for row in rows_of(value) {
+        for (position, offset, difference) in [
+            ("first", "start_offset", 1),
+            ("last", "end_offset", 0),
+            ("position", "offset", 0),
+        ] {
+            if let Some(&Value::Int(number)) = row.get(position) {
+                row.remove(position);
+                row.insert(offset.to_owned(), Value::Int(number - difference));
+            }
+        }
+        row.values_mut().for_each(use_offsets);
+    }
+}
+
+fn point_in_time(text: &str) -> Result<PointInTime, &'static str> {
+    let ago = parse_duration(text).map(PointInTime::Ago);
+    ago.or_else(|| parse_rfc3339(text).map(PointInTime::At))
+        .ok_or("give an age such as 90m or 7d, or a time such as 2026-10-22T11:45:00Z")
+}
