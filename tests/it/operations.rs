@@ -1,5 +1,6 @@
 //! What operators use: the command line, the console, metrics, packages and the docs.
 
+mod admin;
 mod backup;
 pub(crate) mod console;
 mod deploy;

@@ -29,10 +29,7 @@ export function topic(view) {
     state.samples.add(new Map(state.info.each.map((one) => [one.partition, one])));
   };
   // Leaves the list of messages, which would still show the deleted ones.
-  const trimmed = async () => {
-    await refresh();
-    location.hash = address(topicPath(which, "partitions"));
-  };
+  const trimmed = () => (tab === "messages" ? location.assign(address(topicPath(which, "partitions"))) : refresh());
   view.every(tab === "messages" ? 5000 : 3000, refresh);
   const inside = tab === "messages" ? messages(view, which, state) : { partitions, consumers }[tab];
   return () => {

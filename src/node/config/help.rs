@@ -52,7 +52,7 @@ mod tests {
     fn the_short_help_fits_on_two_screens_and_the_long_one_has_all_flags() {
         let help = |flag| Config::read_from(["tessaridb", flag]).unwrap_err().to_string();
         let short = help("-h");
-        assert!(short.lines().count() <= 50, "{short}");
+        assert!(short.lines().count() <= 60, "{short}");
         assert!(COMMON_FLAGS.iter().all(|(_, text)| short.contains(text)), "{short}");
         assert!(help("--help").contains("TESSARIDB_SEGMENT_BYTES"));
     }

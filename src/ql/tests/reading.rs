@@ -320,8 +320,8 @@ fn refusals_say_what_and_where() {
         ),
         (
             "DELETE FROM orders:'a'",
-            "the topic orders is append-only: messages can't be changed, and the store assigns their positions; did you \
-             mean TRIM TOPIC? (at 12..18)",
+            "the topic orders is append-only: messages can't be changed, and the store assigns their positions; \
+             did you mean TRIM TOPIC? (at 12..18)",
         ),
         (
             "BEGIN; READ FROM t; COMMIT",

@@ -39,6 +39,7 @@ in_both_outages!(
     a_late_change_restores_no_old_setting,
     a_late_redis_command_is_not_executed,
     a_late_script_is_not_executed,
+    a_late_drop_deletes_no_later_offsets,
 );
 
 fn a_late_purge_deletes_no_later_records(mut store: Store) {
@@ -70,6 +71,18 @@ fn a_late_commit_moves_no_offset_back(mut store: Store) {
     let late = LateRequest::kafka(&client::commit_request(10));
     let node = store.deliver_late(store.coordinator(), &late, |other| {
         client::commit(other, 10);
+        client::commit(other, 20);
+    });
+    assert_eq!(client::committed(node), 20);
+}
+
+fn a_late_drop_deletes_no_later_offsets(mut store: Store) {
+    const DROP: &str = "DROP GROUP 'billing'";
+    client::commit(&store.cluster.nodes[0], 5);
+    let node = store.deliver_late(store.coordinator(), &LateRequest::script(DROP), |other| {
+        until("the group is deleted", || {
+            other.ask(DROP).is_some_and(|(_, text)| text.contains("does not exist"))
+        });
         client::commit(other, 20);
     });
     assert_eq!(client::committed(node), 20);

@@ -73,6 +73,30 @@ fn the_shell_asks_before_it_drops_records() {
 }
 
 #[test]
+fn a_terminal_is_asked_before_a_trim() {
+    let node = node();
+    let mut shell = shell(&node);
+    shell.enter("tri\ttop\tshop.orders.payments to lat\t;");
+    shell.see("Delete 1 message of shop.orders.payments? [y/N] ");
+    shell.enter("");
+    shell.see("Nothing was run.");
+    for (response, status) in [("n", 1), ("y", 0)] {
+        let mut trim = Terminal::start(&[
+            "topic",
+            "--at",
+            &address(node.http),
+            "trim",
+            "shop.orders.payments",
+            "--all",
+        ]);
+        trim.see("Delete 1 message of shop.orders.payments? [y/N] ");
+        trim.enter(response);
+        assert_eq!(trim.ended(), Some(status));
+    }
+    assert!(node.script("INFO FOR TOPICS").contains("messages: 0"));
+}
+
+#[test]
 fn a_statement_may_span_lines_and_ctrl_c_drops_it() {
     let node = node();
     let mut shell = shell(&node);

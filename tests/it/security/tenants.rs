@@ -2,6 +2,7 @@
 
 mod audit;
 mod clients;
+mod deletions;
 mod exhaustion;
 mod groups;
 mod largest_requests;
