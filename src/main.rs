@@ -42,7 +42,10 @@ fn main() -> ExitCode {
     #[cfg(target_os = "linux")]
     use_small_pages();
     let config = match Config::read() {
-        Ok(config) => config,
+        Ok(config) => Config {
+            build: VERSION,
+            ..config
+        },
         Err(e) if e.kind() == ErrorKind::DisplayVersion => {
             let _ = writeln!(std::io::stdout(), "tessaridb {VERSION}");
             return ExitCode::SUCCESS;
@@ -91,7 +94,8 @@ fn run(config: &Config) -> anyhow::Result<u8> {
             }
             println!("ready");
         }
-        Some(Task::Status(status)) => return Ok(shell_on(remote(&status.node)?).status()),
+        Some(Task::Status(status)) => return Ok(shell_on(remote(&status.node)?).status(status.format)),
+        Some(Task::Bundle(bundle)) => return Ok(shell_on(remote(&bundle.node)?).bundle(&bundle.arguments) as u8),
         Some(Task::Form(form)) => return form_store(form),
         Some(Task::Check(what)) => {
             let faults = node::check(config, &what.path)?;

@@ -310,7 +310,12 @@ fn redact(text: &str, mut keys: Vec<String>) -> String {
         Some((url, _)) if url.contains("://") => url,
         _ => word,
     });
-    let text = without_queries.collect::<Vec<_>>().join(" ");
+    // An endpoint or a proxy may have a user and a password in its URL.
+    let without_users = without_queries.map(|word| match word.split_once("://") {
+        Some((scheme, rest)) => format!("{scheme}://{}", rest.rsplit('@').next().unwrap_or_default()),
+        None => word.to_owned(),
+    });
+    let text = without_users.collect::<Vec<_>>().join(" ");
     // Replace the longest credential first, because one may contain another.
     keys.sort_by_key(|key| std::cmp::Reverse(key.len()));
     keys.iter()
@@ -324,7 +329,7 @@ mod tests {
 
     #[test]
     fn errors_have_no_keys() {
-        let text = "GET https://host/b?sig=abc\n<Message>no key-secret or key</Message><Token>xyz</Token>";
+        let text = "GET https://id:pw@host/b?sig=abc\n<Message>no key-secret or key</Message><Token>xyz</Token>";
         let keys = ["key", "", "key-secret"].map(String::from);
         assert_eq!(
             redact(text, keys.into()),

@@ -69,6 +69,7 @@ pub struct Server {
     pub migrations: Option<MigrationHandler>,
     shared: Arc<server::HttpPort>,
     script_slots: ScriptSlots,
+    metrics: HttpMetrics,
 }
 
 /// The settings of the node that the web console needs.
@@ -116,7 +117,14 @@ impl Server {
             migrations: None,
             shared,
             script_slots,
+            metrics: HttpMetrics::default(),
         }
+    }
+
+    /// Returns the collector of this port's own metrics. `/metrics` always includes them.
+    pub fn collector(&self) -> Collector {
+        let own = self.metrics.clone();
+        self.port.collector_with("http", move |to| own.register(to))
     }
 
     /// Begins to serve all requests, once the node is ready. `scripts` runs scripts, `auth` authenticates users,
@@ -131,9 +139,7 @@ impl Server {
         mut collectors: Vec<Collector>,
         named_collectors: Vec<Collector>,
     ) {
-        let metrics = HttpMetrics::default();
-        let own = metrics.clone();
-        collectors.push(self.port.collector_with("http", move |to| own.register(to)));
+        collectors.push(self.collector());
         let count_traffic = axum::middleware::from_fn_with_state(auth.clone(), client_traffic::count);
         let context = HttpContext {
             migrations: self.migrations.clone(),
@@ -146,7 +152,7 @@ impl Server {
             operator_scrape_permit: Arc::new(Semaphore::new(1)),
             decoder: console.decoder.map(Arc::new),
             ready,
-            metrics,
+            metrics: self.metrics.clone(),
             collectors,
             named_collectors,
         };
@@ -198,10 +204,11 @@ async fn read_metrics(
     // Format the metrics on a blocking thread: with many partitions, that takes several milliseconds.
     let printed = storage::threads::blocking(move || {
         let _permit = permit;
-        metrics::print(&[Box::new(move |to| {
+        let own = metrics::print(&[Box::new(move |to| {
             let named = shared.named_collectors.iter().filter(|_| sees_names);
             shared.collectors.iter().chain(named).for_each(|collect| collect(to));
-        })])
+        })]);
+        metrics::process::print() + &own
     });
     let failed = |_| response::refusal(ql::Code::Internal, "the metrics can't be read");
     let printed = printed.await.map_err(failed)?;

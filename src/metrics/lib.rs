@@ -4,6 +4,8 @@
 //! values that are kept in other modules. Every name gets the prefix `tessaridb_`, and counters also get the suffix
 //! `_total`. Units are part of the name.
 
+pub mod process;
+
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet, text};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;

@@ -11,6 +11,7 @@ mod help;
 mod limits;
 mod listeners;
 mod misspelled;
+mod shown;
 mod tasks;
 #[cfg(test)]
 mod tests;
@@ -32,6 +33,7 @@ use broker::{BrokerConfig, ScrubConfig};
 use clap::{Args, Parser, ValueEnum};
 use cluster::raft::HostConfig;
 use kafka::KafkaConfig;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use storage::wal::WalConfig;
 use values::{address, bare_address, database, parameter, rack, size, user};
@@ -108,6 +110,14 @@ pub struct Config {
         default_value = "info,openraft=error"
     )]
     pub log: String,
+
+    /// The value of each flag, without credentials, for a support bundle.
+    #[arg(skip)]
+    pub shown_settings: BTreeMap<String, String>,
+
+    /// The version and the commit, which only `main` knows.
+    #[arg(skip)]
+    pub build: &'static str,
 }
 
 /// Format of log lines.

@@ -55,6 +55,7 @@ use tokio::task::JoinSet;
 
 /// Runs a node until SIGTERM, SIGINT, or a fatal error.
 pub fn run(config: &Config) -> anyhow::Result<()> {
+    metrics::process::note_start();
     runtime()?.block_on(serve::serve(config))
 }
 
@@ -134,6 +135,7 @@ impl Node {
             // At most half of the HTTP connections may be blocked in a read that waits for new messages. The rest stay
             // free for other scripts and health checks.
             .with_max_waiting_reads(config.limits.max_http_connections.div_ceil(2));
+        monitoring::resources::start(&store, &engine.reports)?;
         Ok(Self {
             store,
             auth,

@@ -7,6 +7,7 @@ use super::{LocalStore, Node, advertise, descriptors, name_check, settings};
 use crate::commands::check;
 use crate::config::{Config, Credentials, Listen, PerListener, Validate};
 use crate::data_dir::{adoption, ballast};
+use crate::monitoring::diagnostics;
 use crate::monitoring::series::SeriesConfig;
 use anyhow::Context;
 use cluster::membership::has_declarations;
@@ -251,6 +252,14 @@ impl ClientPorts {
         node.load.set_starting(None);
         let all = ports.iter().chain(self.http.as_ref().map(|server| &server.port));
         all.for_each(|port| node.load.add_port(port.meter()));
+        let [general, bundled_general] = diagnostics::share(collectors);
+        let [named, bundled_named] = diagnostics::share(vec![node.named_collector(SeriesConfig {
+            by_partition: config.metrics_partitions,
+            max_series: config.metrics_max_series,
+        })]);
+        let of_http = self.http.iter().map(http_api::Server::collector);
+        let bundled = of_http.chain([bundled_general, bundled_named]).collect();
+        diagnostics::serve(&engine.reports, config, bundled);
         if let Some(mut server) = self.http.take() {
             let migrations = MigrationService {
                 broker: broker.clone(),
@@ -260,12 +269,15 @@ impl ClientPorts {
             };
             server.migrations = Some(Arc::new(move |caller, body| migrations.handle(caller, body)));
             let readiness = node.store.readiness(ready.subscribe());
-            let named = vec![node.named_collector(SeriesConfig {
-                by_partition: config.metrics_partitions,
-                max_series: config.metrics_max_series,
-            })];
             let console = settings::console(config)?;
-            server.set_ready(engine.clone(), auth.clone(), console, readiness, collectors, named);
+            server.set_ready(
+                engine.clone(),
+                auth.clone(),
+                console,
+                readiness,
+                vec![general],
+                vec![named],
+            );
             ports.push(server.port);
         }
         let [http, kafka, resp] = [

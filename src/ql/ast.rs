@@ -297,6 +297,8 @@ pub enum Info {
     Topic(TopicName),
     Node,
     Health,
+    Load,
+    Diagnostics,
     Quotas,
     /// `INFO FOR BACKUP`, with the time of its optional `AT` clause.
     Backup(Option<PointInTime>),

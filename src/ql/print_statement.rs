@@ -100,6 +100,8 @@ impl Display for Statement {
                 Info::Topic(topic) => write!(f, "INFO FOR TOPIC {topic}"),
                 Info::Node => f.write_str("INFO FOR NODE"),
                 Info::Health => f.write_str("INFO FOR HEALTH"),
+                Info::Load => f.write_str("INFO FOR LOAD"),
+                Info::Diagnostics => f.write_str("INFO FOR DIAGNOSTICS"),
                 Info::Clients(None) => f.write_str("INFO FOR CLIENTS"),
                 Info::Clients(Some(limit)) => write!(f, "INFO FOR CLIENTS LIMIT {limit}"),
                 Info::Quotas => f.write_str("INFO FOR QUOTAS"),

@@ -11,7 +11,7 @@ pub use topic::TopicArgs;
 
 use crate::store::{JSON, ScriptTarget, StoreError};
 use crate::text::escape_for_terminal;
-use crate::view::{Format, View};
+use crate::view::{Format, ReportFormat, View};
 use crate::{Shell, ShellOutcome, can_ask};
 use cluster::catalog::{ObjectKind, check_name};
 use ql::Value;
@@ -19,12 +19,6 @@ use ql::ast::{PointInTime, TopicName};
 use ql::json::Document;
 use ql::value::{parse_duration, parse_rfc3339};
 use std::io::{self, Write};
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum AdminFormat {
-    Table,
-    Json,
-}
 
 /// The flags of all commands for topics and groups.
 #[derive(Clone, Copy, Debug, clap::Args)]
@@ -38,7 +32,7 @@ struct AdminFlags {
         default_value = "table",
         global = true
     )]
-    admin_format: AdminFormat,
+    admin_format: ReportFormat,
 
     /// Delete without asking. The command asks only on a terminal.
     #[arg(long, short, global = true)]
@@ -84,14 +78,14 @@ impl Admin {
     fn print(&self, result: AdminResult) -> Result<(), StoreError> {
         let mut text = String::new();
         match (result, self.flags.admin_format) {
-            (AdminResult::Value(value), AdminFormat::Table) => {
+            (AdminResult::Value(value), ReportFormat::Table) => {
                 View::of_process(Some(Format::Table)).layout().value(&mut text, value);
             }
-            (AdminResult::Value(value), AdminFormat::Json) => text = format!("{}\n", serde_json::json!(value)),
-            (AdminResult::Changed { name, status }, AdminFormat::Table) => {
+            (AdminResult::Value(value), ReportFormat::Json) => text = format!("{}\n", serde_json::json!(value)),
+            (AdminResult::Changed { name, status }, ReportFormat::Table) => {
                 text = format!("{}: {status}\n", escape_for_terminal(&name));
             }
-            (AdminResult::Changed { name, status }, AdminFormat::Json) => {
+            (AdminResult::Changed { name, status }, ReportFormat::Json) => {
                 text = format!("{}\n", serde_json::json!({ "name": name, "status": status }));
             }
         }
@@ -122,7 +116,7 @@ impl Admin {
 
     /// Keeps only these fields in the rows of a table, so that it fits on a screen. JSON keeps all fields.
     fn narrow(&self, mut rows: Value, columns: &[&str]) -> AdminResult {
-        if self.flags.admin_format == AdminFormat::Table {
+        if self.flags.admin_format == ReportFormat::Table {
             for row in rows_of(&mut rows) {
                 row.retain(|name, _| name == "unconfirmed" || columns.contains(&name.as_str()));
             }

@@ -9,6 +9,7 @@
 //! through its runtime's handle.
 
 mod admin;
+mod bundle;
 mod command;
 mod confirm;
 mod editor;
@@ -37,11 +38,12 @@ mod view;
 mod tests;
 
 pub use admin::{GroupArgs, TopicArgs};
+pub use bundle::BundleArgs;
 pub use grammar::forms as statement_forms;
 pub use prompt::{ask_password, can_ask};
 pub use remote::Remote;
 pub use store::{ScriptTarget, StoreError};
-pub use view::Format;
+pub use view::{Format, ReportFormat};
 
 use follow::Follow;
 use interrupt::{Interrupts, run_within};

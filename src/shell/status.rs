@@ -1,15 +1,21 @@
 //! The health of a store in one screen: `tessaridb status`, and `\status` in the shell.
 
+mod load;
+
 use super::interrupt::run_within;
+use super::store::{ParameterSources, TEXT};
 use super::table::Row;
 use super::text::{escape_for_terminal, shown};
-use super::{Shell, StoreError};
+use super::{ReportFormat, Shell, StoreError, response};
 use ql::Value;
 use std::fmt::Write;
+use std::io::{self, Write as _};
 use std::time::Duration;
 
 /// How long a node has to report the store's health. The node may have to wait for other members.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
+/// After this time, the health is shown without the load. With the default lease, a silent member costs less.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The exit status if the store is down or does not respond.
 const EXIT_DOWN: u8 = 2;
@@ -18,13 +24,15 @@ const EXIT_DOWN: u8 = 2;
 pub(super) struct Health {
     /// The report, formatted for people.
     pub(super) text: String,
+    /// The report for programs.
+    value: Value,
     /// The exit status: 0 if all is well, 1 if something needs attention, 2 if the store is down.
     status: u8,
 }
 
 impl Shell {
     /// Prints the health of the store, and returns the exit status for scripts.
-    pub fn status(self) -> u8 {
+    pub fn status(self, format: ReportFormat) -> u8 {
         // Contact the store before `HEALTH_TIMEOUT` starts, because the user may have to type a password first.
         let health = self.contact().and_then(|()| {
             let late = || StoreError::Unusable(format!("no response within {} seconds", HEALTH_TIMEOUT.as_secs()));
@@ -32,11 +40,15 @@ impl Shell {
         });
         match health {
             Ok(health) => {
-                print!("{}", health.text);
+                // The exit status describes the store, even if the output is a closed pipe.
+                let _ = match format {
+                    ReportFormat::Table => write!(io::stdout(), "{}", health.text),
+                    ReportFormat::Json => writeln!(io::stdout(), "{}", serde_json::json!(health.value)),
+                };
                 health.status
             }
             Err(error) => {
-                eprintln!("{}", escape_for_terminal(&error.to_string()));
+                let _ = writeln!(io::stderr(), "{}", escape_for_terminal(&error.to_string()));
                 EXIT_DOWN
             }
         }
@@ -47,10 +59,23 @@ impl Shell {
         // If `INFO FOR NODE` fails, show the health without the list of members. Only users whose scope is the whole
         // store may run that statement.
         let node = self.info("INFO FOR NODE");
-        Ok(self.screen(&health, &node.unwrap_or_default()))
+        Ok(self.screen(&health, &node.unwrap_or_default(), &self.load()))
     }
 
-    fn screen(&self, health: &Value, node: &Value) -> Health {
+    /// The result of `INFO FOR LOAD`, or an object with the field `error`.
+    fn load(&self) -> Value {
+        let store = self.store.clone();
+        let request = move || store.execute(TEXT, "INFO FOR LOAD", &ParameterSources::new());
+        let error = match run_within(LOAD_TIMEOUT, request) {
+            Some(Ok(text)) => return response::values(&text).next().unwrap_or_default(),
+            Some(Err(StoreError::Failed(why))) if why.starts_with("expected") => "the member needs an upgrade".into(),
+            Some(Err(error)) => error.to_string(),
+            None => format!("no response within {} seconds", LOAD_TIMEOUT.as_secs()),
+        };
+        Value::object([("error", error.into())])
+    }
+
+    fn screen(&self, health: &Value, node: &Value, load: &Value) -> Health {
         let members: Vec<Row> = node.field("members").items().iter().map(member).collect();
         let state = text(health, "state");
         let problems = health.field("problems").items();
@@ -59,7 +84,12 @@ impl Shell {
             "degraded" => (1, "something needs attention"),
             _ => (EXIT_DOWN, "the store is down"),
         };
-        let mut out = format!("{}: {state}\n\n", escape_for_terminal(&self.store.name()));
+        let slow = match (load::causes(load), status) {
+            (Some(causes), 0) => format!(", but the store is slow ({causes})"),
+            (Some(causes), 1) => format!(", and the store is slow ({causes})"),
+            _ => String::new(),
+        };
+        let mut out = format!("{}: {state}{slow}\n\n", escape_for_terminal(&self.store.name()));
         if !members.is_empty() {
             self.view.layout().rows(&mut out, &members);
             out += &reassignments(node.field("moves"));
@@ -76,13 +106,26 @@ impl Shell {
         if *health.field("backup_lag") != Value::None {
             out += &format!("last backup {} ago\n", escape_for_terminal(&text(health, "backup_lag")));
         }
+        out += &load::tables(load, self.view.layout());
         for problem in problems {
             let part = |name| escape_for_terminal(&text(problem, name)).into_owned();
             // Writing to a string cannot fail.
             let _ = writeln!(out, "\n{}: {}", part("severity"), part("what"));
             let _ = writeln!(out, "  {}", part("advice"));
         }
-        Health { text: out, status }
+        out += &load::bottlenecks(load);
+        let parts = [
+            ("state", health.field("state")),
+            ("health", health),
+            ("node", node),
+            ("load", load),
+        ];
+        let value = Value::object(parts.map(|(name, part)| (name, part.clone())));
+        Health {
+            text: out,
+            value,
+            status,
+        }
     }
 }
 

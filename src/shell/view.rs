@@ -20,6 +20,13 @@ pub enum Format {
     Raw,
 }
 
+/// The output format of a subcommand that prints no records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum ReportFormat {
+    Table,
+    Json,
+}
+
 /// How responses and errors are shown. The default suits programs: responses in TessariQL, and errors on one line.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct View {

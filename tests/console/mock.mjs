@@ -148,6 +148,10 @@ export class Mock {
       QUEUES: () => this.queues,
       GROUPS: () => this.groups().map(({ client, ...one }) => one),
       USERS: () => this.users.map(({ password, ...one }) => one),
+      LOAD: () => ({ bottlenecks: [], missing: [], clients: this.info("CLIENTS", caller).clients,
+        members: (caller?.on ? [] : MEMBERS).map((member) => ({ member, seconds: 10,
+          cpu: { cores: 4, used_percent: 37, waiting_percent: 2 }, disk: { sync_micros: 1400, busy_percent: 31 },
+          links: [{ round_trip_micros: 600 }] })) }),
       HEALTH: () => {
         const problems = [...this.away].map((name) =>
           ({ severity: "critical", subject: `member ${name}`, what: `${name} does not respond for 12 s.`,

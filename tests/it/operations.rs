@@ -2,6 +2,7 @@
 
 mod admin;
 mod backup;
+mod bundle;
 pub(crate) mod console;
 mod deploy;
 mod docs;
@@ -13,6 +14,7 @@ mod panics;
 mod paused_log;
 mod proto_formats;
 mod shell;
+mod slow;
 mod store_settings;
 mod upgrade;
 mod version;

@@ -60,6 +60,7 @@ const MAKERS: &[&str] = &[
 /// Modules that access files without `storage::fs`, and which ones. None of these files belong to a store.
 const FILES: &[(&str, &str)] = &[
     ("backup", "a bucket that is a directory"),
+    ("metrics", "the process's figures in /proc"),
     ("node", "the peers' certificates, and the process's memory"),
     ("registry", "the secrets and certificates of a Schema Registry"),
     ("shell", "scripts, and what was typed"),

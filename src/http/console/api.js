@@ -108,6 +108,7 @@ const remembered = (key, what) => async (signal) => (last[key] = await info(what
 export const store = remembered("store", "STORE");
 export const health = remembered("health", "HEALTH");
 export const node = remembered("node", "NODE");
+export const load = remembered("load", "LOAD");
 export const topics = remembered("topics", "TOPICS");
 export const groups = remembered("groups", "GROUPS");
 export const queues = remembered("queues", "QUEUES");

@@ -8,6 +8,7 @@ import { h, render } from "./dom.js";
 import { group } from "./group.js";
 import { groups } from "./groups.js";
 import { keyHelp, listenToKeys } from "./keys.js";
+import { allProblems } from "./load.js";
 import { overview } from "./overview.js";
 import { address, button, empty, mark, status } from "./parts.js";
 import { query } from "./query.js";
@@ -68,7 +69,7 @@ function enter() {
 function attention() {
   const { health } = api.last;
   if (!health) return null;
-  const count = health.problems.length;
+  const count = allProblems().length;
   const level = health.state === "ok" && !count ? "ok" : health.state === "down" ||
     health.problems.some((one) => one.severity === "critical") ? "critical" : "warning";
   return h("a", { class: "attention", href: "#/overview", title: "What needs attention" },

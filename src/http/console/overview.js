@@ -5,6 +5,7 @@ import { chart } from "./chart.js";
 import { h } from "./dom.js";
 import { bytes, clock, count, duration, plural, rate, seconds } from "./format.js";
 import { groupId, groupLink, lagged, oldestUnread, shortNames } from "./groups.js";
+import { allProblems, loadTables } from "./load.js";
 import { address, dim, empty, facts, clientName, link, note, status, table, title, topicPath } from "./parts.js";
 import { memberId, memberState, placement } from "./placement.js";
 import { Samples, appendSeconds, memberRates } from "./series.js";
@@ -61,6 +62,10 @@ export function overview(view) {
       hidden = true;
     }
   });
+  // Only this view keeps the load current. Behind a load balancer, a member of an older version may refuse it.
+  const forgetLoad = () => delete api.last.load;
+  view.every(4000, () => api.load(view.signal).catch(forgetLoad));
+  view.signal.addEventListener("abort", forgetLoad);
   view.every(10_000, () => topics.refresh(async () => {
     const drawn = mostInteresting(await api.topics(view.signal));
     // Their names can be shown before it is known where their copies are.
@@ -71,11 +76,12 @@ export function overview(view) {
   view.every(10_000, () => groups.refresh(() => api.groups(view.signal), view.signal));
   return () => [
     title("Overview"),
-    api.last.health && problems(api.last.health.problems),
+    api.last.health && problems(allProblems()),
     api.last.health?.backup_lag && h("p", { class: "dim" }, `Last backup: ${duration(api.last.health.backup_lag)} ago`),
     hidden
       ? note("Members and their load are shown to users of the whole store.")
       : api.last.node && [charts(view), members(view)],
+    loadTables(view),
     groups.value.length > 0 && furthestBehind(view),
     api.last.topics?.length === 0 && firstTopic(),
   ];

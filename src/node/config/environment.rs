@@ -4,7 +4,7 @@
 //! in that container, with a data directory, `--at` or a script. Those arguments must override the variables that were
 //! meant for the node.
 
-use super::{Config, defaults, help};
+use super::{Config, defaults, help, shown};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, CommandFactory, FromArgMatches};
@@ -64,6 +64,7 @@ impl Config {
             matches = command.try_get_matches_from_mut(&arguments)?;
             config = Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
         }
+        config.shown_settings = shown::settings(&command, &matches);
         let typed = |flag: &str| matches.value_source(flag) == Some(ValueSource::CommandLine);
         config
             .resolve_conflicts(typed)

@@ -15,6 +15,7 @@ pub enum Task {
     Form(Form),
     Ready(Ready),
     Status(Status),
+    Bundle(Bundle),
     Check(Check),
     GiveUp(GiveUp),
     UnsafeRecover(UnsafeRecover),
@@ -159,11 +160,36 @@ pub struct Ready {
     pub in_sync: bool,
 }
 
-/// Show the health of a store in one screen.
+/// Show the health of a store, why it is slow, and its busiest clients.
+///
+/// Names each member with a slow disk, too little CPU time or a slow link, and the clients that a quota throttles.
+/// These findings cover the last seconds, and do not change the exit status.
 ///
 /// Exits with status 0 if all is well, 1 if something needs attention, and 2 if the store is down or does not respond.
 #[derive(Clone, Debug, Args)]
+#[command(after_help = "Example:\n  tessaridb status --at db-1:9080")]
 pub struct Status {
+    /// Output format.
+    #[arg(long, value_enum, value_name = "FORM", default_value = "table")]
+    pub format: shell::ReportFormat,
+
+    /// The node to ask.
+    #[command(flatten)]
+    pub node: NodeAccess,
+}
+
+/// Collect a support bundle from all members into one file.
+///
+/// The file has the versions, settings, health, placement and metrics of all members that respond, even without a
+/// majority. It has no secrets and no records, but it names topics, groups, users and addresses. If the store has
+/// users, --user must be an owner of the whole store. Exits with status 0 if the file was written.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "Example:\n  tessaridb bundle --at db-1:9080 --output bundle.json")]
+pub struct Bundle {
+    /// Where to write the bundle.
+    #[command(flatten)]
+    pub arguments: shell::BundleArgs,
+
     /// The node to ask.
     #[command(flatten)]
     pub node: NodeAccess,

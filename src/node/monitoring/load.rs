@@ -243,9 +243,7 @@ fn resident_bytes() -> Option<u64> {
     // Preallocate the buffer. The file does not report its size, so a buffer that starts empty would need seven reads.
     let mut status = String::with_capacity(4096);
     File::open("/proc/self/status").ok()?.read_to_string(&mut status).ok()?;
-    let size = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    let kibibytes: u64 = size.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    Some(kibibytes * 1024)
+    Some(metrics::process::number_after(&status, "VmRSS:")? * 1024)
 }
 
 #[cfg(test)]

@@ -29,7 +29,9 @@ enum Consistency {
 
 fn consistency(statement: &Statement, permissions: &StatementPermissions<'_>) -> Consistency {
     let is_local = match statement {
-        Statement::Info(Info::Node | Info::Health | Info::Clients(_)) | Statement::Commit | Statement::Cancel => true,
+        Statement::Info(Info::Node | Info::Health | Info::Load | Info::Diagnostics | Info::Clients(_))
+        | Statement::Commit
+        | Statement::Cancel => true,
         Statement::Info(_) => return Consistency::Diagnostic,
         Statement::Use { namespace, database } => permissions.select(namespace.as_deref(), database.clone()).is_ok(),
         Statement::Append { topic, .. } => permissions.topic(topic, Action::Write).is_ok(),

@@ -380,7 +380,7 @@ fn check_load(name: &str, load: &MemberLoad, mut report: impl FnMut(&'static str
     let append = Duration::from_micros(load.recent_append_micros);
     if append > SLOW_APPEND_TIME {
         let what = format!("writes through {name} take {} ms on average", append.as_millis());
-        let advice = "Check the sync times of the members' disks, then the CPU and the network between members.";
+        let advice = "INFO FOR LOAD and `tessaridb status` say whether a disk, the CPU or a link is the cause.";
         report(WARNING, what, advice);
     }
     if load.clock_off {

@@ -6,9 +6,11 @@ use super::super::value::Value;
 use super::OBJECT_BYTES;
 use super::backups::info_backup;
 use super::clients::{info_clients, rows_per_member};
+use super::diagnostics::info_diagnostics;
 use super::grant_notes::effective_permissions;
 use super::grants::describe_grants;
 use super::health::info_health;
+use super::load::info_load;
 use super::permissions::StatementPermissions;
 use super::queues::info_queues;
 use super::quotas::info_quotas;
@@ -55,6 +57,9 @@ fn declared_objects(info: &Info, permissions: &StatementPermissions<'_>) -> usiz
             .topic(name, Action::Describe)
             .map_or(0, |topic| topic.partitions.len()),
         Info::Node | Info::Health => state.members().count(),
+        // Each member reports its clients, and its links to all others.
+        Info::Load => state.members().count() * (rows_per_member(None) + state.members().count()),
+        Info::Diagnostics => state.ranges().count() + topics().count() / 2,
         Info::Quotas => state.quotas().count(),
         Info::Clients(limit) => state.members().count() * rows_per_member(*limit),
         Info::Users => state
@@ -134,6 +139,8 @@ pub(super) async fn info(
             members.info_node(permissions.state, broker.routes())
         }
         Info::Health => info_health(engine, permissions).await,
+        Info::Load => info_load(engine, permissions).await,
+        Info::Diagnostics => info_diagnostics(engine, permissions).await?,
         Info::Backup(at) => info_backup(engine, at, permissions).await?,
         Info::Quotas => {
             permissions.may(Action::Describe, AccessTarget::Store, "the store")?;

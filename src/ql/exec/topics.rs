@@ -24,7 +24,7 @@ pub(super) struct RangeReplicas {
     pub(super) leader: Option<NodeId>,
     pub(super) all: Vec<NodeId>,
     /// The replicas that are in sync with the leader.
-    in_sync: Vec<NodeId>,
+    pub(super) in_sync: Vec<NodeId>,
     /// The number of replicas that the range should have. `all` has more during a reassignment.
     wanted: usize,
 }

@@ -125,6 +125,8 @@ fn statements_print_in_their_full_form() {
         ),
         ("INFO FOR GROUPS", "INFO FOR GROUPS"),
         ("INFO FOR HEALTH", "INFO FOR HEALTH"),
+        ("info for load", "INFO FOR LOAD"),
+        ("info for diagnostics", "INFO FOR DIAGNOSTICS"),
         (
             "READ FROM consumer FOR CONSUMER 'c'",
             "READ FROM consumer FOR CONSUMER 'c'",

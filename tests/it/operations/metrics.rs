@@ -43,6 +43,30 @@ fn partitions_have_metrics_if_that_is_wanted() {
     until("the lag is measured", || value(&node, lag) == Some(2));
 }
 
+#[test]
+fn the_standard_process_metrics_describe_the_process() {
+    let now = || std::time::UNIX_EPOCH.elapsed().expect("a time").as_secs();
+    let before = now();
+    let node = Process::start_by(r#"ulimit -n 1000; exec "$0" "$@""#, &[]);
+    assert_eq!(node.metric("process_max_fds"), 1000);
+    assert!((before..=now()).contains(&node.metric("process_start_time_seconds")));
+    assert!(
+        (1 << 20..node.metric("process_virtual_memory_bytes")).contains(&node.metric("process_resident_memory_bytes"))
+    );
+    let open = node.metric("process_open_fds");
+    let _connections = [(); 20].map(|()| Wire::connect(node.kafka));
+    until("the connections count", || node.metric("process_open_fds") > open + 10);
+    let cpu_seconds = || {
+        let (_, text) = node.get("/metrics").expect("metrics");
+        let seconds = text
+            .lines()
+            .find_map(|line| line.strip_prefix("process_cpu_seconds_total "));
+        seconds.expect("the metric").parse::<f64>().expect("a number")
+    };
+    let used = cpu_seconds();
+    until("the scrapes take CPU time", || cpu_seconds() > used);
+}
+
 /// A script that declares the database `<team>.db`, and selects it.
 fn define_team(team: &str) -> String {
     format!("DEFINE NAMESPACE {team}; USE NAMESPACE {team}; DEFINE DATABASE db; USE DATABASE db;")

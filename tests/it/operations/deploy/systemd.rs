@@ -114,14 +114,8 @@ fn the_unit_does_not_restart_a_dropped_member() {
 }
 
 #[test]
-fn the_node_reads_nothing_that_the_unit_hides_in_proc() {
-    assert_eq!(setting(UNIT, "ProcSubset"), "pid");
-    let mut grep = Command::new("grep");
-    grep.args(["-rn", "--include=*.rs", "\"/proc/"])
-        .args(["src", "cluster"].map(file));
-    for line in output(&mut grep).lines() {
-        assert!(line.contains("\"/proc/self/"), "{line}");
-    }
+fn the_unit_does_not_hide_the_stolen_cpu_time_in_proc() {
+    assert!(!text(UNIT).contains("\nProcSubset="));
 }
 
 #[test]
