@@ -42,12 +42,6 @@ def until(what, attempt):
     raise TimeoutError(f"{what}: {last}")
 
 
-def documented(heading):
-    """The commands below a heading of docs/operate/deploy.md."""
-    section = (ROOT / "docs/operate/deploy.md").read_text().split(f"# {heading}\n")[1].split("\n#")[0]
-    return "".join(re.findall(r"```sh\n(.*?)```", section, re.S)).replace("\\\n", "").splitlines()
-
-
 def image(instruction):
     """The list of arguments of an instruction in the Dockerfile."""
     return json.loads(re.search(rf"^{instruction} .*?(\[.*)", Path("deploy/Dockerfile").read_text(), re.M)[1])

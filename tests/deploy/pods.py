@@ -1,126 +1,82 @@
-"""The documented steps for Kubernetes, with pods as processes. See containers.py.
+"""Follows docs/operate/kubernetes.md with real Helm and real controllers, and pods as processes. See containers.py."""
 
-kubectl renders the manifests and the secrets. `Cluster` does what the kubelet and the StatefulSet's controller would.
-"""
-
-import base64
+import json
 import os
 import re
 import shlex
-import shutil
+import sys
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
-import yaml
-from containers import Container, documented, image, main, run, until
+import api_server
+import containers
+from api_server import objects
+from chart import blocks, refused, values
+from containers import ROOT, main, run, until
+from kubelet import Kubelet, secret
+
+MEMBERS = ["tessaridb-0", "tessaridb-1", "tessaridb-2"]
+UPGRADE = "helm upgrade tessaridb deploy/helm --reset-then-reuse-values"
+# If this names a program, a takeover runs it as the image of 0.1.0.
+OLD_PROGRAM = Path(os.environ.get("TESSARIDB_UPGRADE_FROM", ""))
+# Longer than Helm waits.
+containers.TIMEOUT = 360
+kubelet = Kubelet()
+pods = kubelet.pods
 
 
-class Cluster:
-    def __init__(self, directory):
-        """Follows the steps at the top of the directory's kustomization.yaml."""
-        self.pods, self.deleted_claims = {}, set()
-        steps = re.findall(r"^#   (.*\n)", Path(directory, "kustomization.yaml").read_text(), re.M)
-        self.follow("".join(steps).replace("\\\n", "").splitlines())
-
-    def follow(self, lines):
-        assert lines
-        for line in lines:
-            if line.startswith("kubectl "):
-                self.kubectl(shlex.split(line.split(" | ")[0])[1:])
-            else:
-                run(line)
-
-    def kubectl(self, arguments):
-        match arguments:
-            case ["create", "secret", "generic", name, *_]:
-                secret = yaml.safe_load(run(["kubectl", *arguments, "--dry-run=client", "-o", "yaml"]))
-                assert "ca.key" not in secret["data"]
-                Path(name).mkdir(exist_ok=True)
-                for key, value in secret["data"].items():
-                    Path("next").write_bytes(base64.b64decode(value))
-                    Path("next").replace(Path(name, key))
-            case ["apply", "-k", directory]:
-                self.apply(directory)
-            case ["apply", "-f", service]:
-                assert yaml.safe_load(Path(service).read_text())["kind"] == "Service"
-            case ["rollout", "status", "statefulset/tessaridb"]:
-                self.until_ready(*self.pods)
-            case ["rollout", "restart", "statefulset/tessaridb"]:
-                for pod in sorted(self.pods, reverse=True):
-                    self.kubectl(["delete", "pod", pod])
-                    self.until_ready(pod)
-            case ["exec", pod, "--", *command]:
-                self.pods[pod].execute(command)
-            case ["wait", pod, _, condition]:
-                assert condition.endswith(f".exitCode}}={self.pods[pod.removeprefix('pod/')].status()}")
-            case ["delete", "pvc", claim, *_]:
-                assert Path(claim).is_dir()
-                self.deleted_claims.add(claim)
-            case ["delete", "pod", pod]:
-                self.pods[pod].stop()
-                self.start(pod)
+def execute(script):
+    for line in script.replace("\\\n", "").splitlines():
+        print(line, flush=True)
+        match shlex.split(line):
+            case ["kubectl", "exec", pod, "--", *command]:
+                pods[pod].execute(command)
             case _:
-                raise NotImplementedError(arguments)
-
-    def apply(self, directory):
-        manifests = yaml.safe_load_all(run(["kubectl", "kustomize", directory]))
-        (self.spec,) = [manifest["spec"] for manifest in manifests if manifest["kind"] == "StatefulSet"]
-        (self.container,) = self.spec["template"]["spec"]["containers"]
-        wanted = {f"tessaridb-{ordinal}" for ordinal in range(self.spec["replicas"])}
-        for pod in self.pods.keys() - wanted:
-            self.pods.pop(pod).stop()
-        for pod in sorted(wanted - self.pods.keys()):
-            self.start(pod)
-
-    def start(self, pod):
-        declared = self.spec["template"]["spec"]["volumes"]
-        secrets = {volume["name"]: volume["secret"]["secretName"] for volume in declared}
-        mounts = self.container["volumeMounts"]
-        volumes = {mount["mountPath"]: secrets.get(mount["name"], f"{mount['name']}-{pod}") for mount in mounts}
-        for claim in self.deleted_claims.intersection(volumes.values()):
-            shutil.rmtree(claim)
-            self.deleted_claims.remove(claim)
-        variables = self.variables(pod)
-        command = image("ENTRYPOINT") + [expand(argument, variables) for argument in self.container["args"]]
-        self.pods[pod] = Container(f"{pod}.{self.spec['serviceName']}", command, variables, volumes)
-
-    def variables(self, pod):
-        variables = {}
-        for source in self.container.get("envFrom", []):
-            variables |= {key.name: key.read_text() for key in Path(source["secretRef"]["name"]).glob("*")}
-        for variable in self.container["env"]:
-            match variable.get("valueFrom"):
-                case {"fieldRef": {"fieldPath": field}}:
-                    value = {"metadata.name": pod, "metadata.namespace": "shop"}.get(field, "")
-                case {"secretKeyRef": {"name": secret, "key": key}}:
-                    value = Path(secret, key).read_text()
-                case _:
-                    value = expand(variable["value"], variables)
-            variables[variable["name"]] = value
-        return variables
-
-    def passes(self, pod, probe):
-        request = self.container[probe]["httpGet"]
-        (port,) = [port["containerPort"] for port in self.container["ports"] if port["name"] == request["port"]]
-        return self.pods[pod].passes(request["path"], port, request.get("scheme", "http").lower())
-
-    def until_ready(self, *pods):
-        until(f"{pods} are ready", lambda: all(self.passes(pod, "readinessProbe") for pod in pods))
+                run(line.replace("s3://name/prefix", Path("bucket").absolute().as_uri()))
 
 
-def expand(text, variables):
-    return re.sub(r"\$\((\w+)\)", lambda name: variables[name[1]], text)
+def follow(*headings):
+    for heading in headings:
+        execute(blocks(heading, "sh"))
+
+
+def start_cluster():
+    api_server.start()
+    kubelet.start()
+
+
+def until_ready(*names):
+    until(f"{names} are ready", lambda: all(name in pods and pods[name].probe("readinessProbe") for name in names))
+
+
+def script(statements, pod="tessaridb-0"):
+    """Runs TessariQL, as the owner if the store has one."""
+    variables = pods[pod].variables
+    if "TESSARIDB_INITIAL_USER" in variables:
+        variables.update(TESSARIDB_USER="root", TESSARIDB_PASSWORD=secret("tessaridb-owner")["password"])
+    return pods[pod].script(statements)
+
+
+def until_voting(count):
+    until(f"{count} members vote", lambda: script("INFO FOR NODE").count("'voting'") == count)
+
+
+def uids(kind):
+    return {name: item["metadata"]["uid"] for name, item in objects(kind).items()}
 
 
 def lose_a_volume():
-    cluster = Cluster("deploy/kubernetes")
-    first, second, third = pods = cluster.pods
+    start_cluster()
+    follow("Create the certificates", "Start an open store")
+    first, second, third = MEMBERS
     pods[first].script("ALTER STORE MOVE RATE 1; DEFINE TOPIC IF NOT EXISTS events")
     # After each start, the first chunk of a copy does not wait for the move rate.
     for _ in range(12):
         pods[first].script(f"CREATE events = {{ text: '{os.urandom(450_000).hex()}' }}")
 
     def is_copying_or_done():
-        is_ready = cluster.passes(third, "readinessProbe")
+        is_ready = pods[third].probe("readinessProbe")
         members = pods[third].script("INFO FOR NODE")
         lacks_megabytes = re.search(r"bytes_left: \d{7}", members)
         if is_ready and lacks_megabytes:
@@ -128,56 +84,187 @@ def lose_a_volume():
         # A new leader may send its log, which the move rate does not limit.
         return lacks_megabytes or members.count("'voting'") == 3
 
-    cluster.follow(documented("Replace a volume"))
+    follow("Replace a volume")
     for _ in range(2):
-        until("a balancer may use the pod", lambda: pods[third].passes("/ready"))
+        until("a balancer may use the pod", lambda: third in pods and pods[third].passes("/ready"))
         until("the pod copies", is_copying_or_done)
-        cluster.until_ready(first, second)
-        assert cluster.passes(third, "startupProbe") and cluster.passes(third, "livenessProbe")
+        until_ready(first, second)
+        assert pods[third].probe("startupProbe") and pods[third].probe("livenessProbe")
         is_copying_or_done()
-        cluster.kubectl(["delete", "pod", third])
+        run(f"kubectl delete pod {third}")
 
     pods[first].script("ALTER STORE MOVE RATE NONE")
-    cluster.until_ready(third)
+    until_ready(third)
     pods[second].stop()
     pods[first].script("CREATE events = { text: 'without the second' }")
     until("the second is missed", lambda: "unreachable" in pods[first].script("INFO FOR NODE"))
-    cluster.until_ready(first, third)
+    until_ready(first, third)
 
     # A majority that returns is ready without the last pod.
     pods[third].stop()
-    until("the first has no majority", lambda: not cluster.passes(first, "readinessProbe"))
-    cluster.start(second)
-    cluster.until_ready(first, second)
-    for pod in pods:
-        pods[pod].stop()
-    for pod in pods:
-        cluster.start(pod)
-    cluster.until_ready(*pods)
+    until("the first has no majority", lambda: not pods[first].probe("readinessProbe"))
+    run(f"kubectl delete pod {second}")
+    until_ready(first, second)
+    run("helm uninstall tessaridb")
+    until("the pods are gone", lambda: not objects("pods"))
+    assert "data-tessaridb-1 exists" in refused("helm install tessaridb deploy/helm --set members=1")
+    follow("Start an open store")
+    assert "without the second" in pods[third].script("READ FROM events LAST 1")
+    until_ready(*MEMBERS)
     assert not pods[first].passes("/ready?insync"), "a misspelled probe passes"
 
 
 def grow_and_shrink():
-    cluster = Cluster("deploy/kubernetes")
-    first = cluster.pods["tessaridb-0"]
-    first.script("DEFINE TOPIC IF NOT EXISTS wide PARTITIONS 12 BY id; DEFINE TOPIC IF NOT EXISTS events")
-    first.script("CREATE events = { text: 'kept' }")
-    for heading, members in [("Add a pod", 4), ("Remove a pod", 3), ("Add a pod", 4)]:
-        cluster.follow(documented(heading))
-        assert len(cluster.pods) == members
-        until(f"{members} members vote", lambda: first.script("INFO FOR NODE").count("'voting'") == members)
-    assert "kept" in cluster.pods["tessaridb-3"].script("READ FROM events")
+    start_cluster()
+    assert "no Secret tessaridb-peers" in refused(blocks("Start an open store", "sh"))
+    follow("Create the certificates")
+
+    # Before the store is formed, each node is ready as a store of its own. Clients must not reach it.
+    kubelet.unschedulable = ("tessaridb-form",)
+    run("helm install tessaridb deploy/helm")
+    until_ready(*MEMBERS)
+    assert not any(pods[name].probe("startupProbe") for name in MEMBERS)
+    kubelet.unschedulable = ()
+    until_voting(3)
+    first_pods = [pods[name] for name in MEMBERS]
+
+    script("DEFINE TOPIC IF NOT EXISTS wide PARTITIONS 12 BY id; DEFINE TOPIC IF NOT EXISTS events")
+    script("CREATE events = { text: 'kept' }")
+    assert "tessaridb-3.tessaridb-peers.pem" in refused(f"{UPGRADE} --set members=4")
+    follow("Add a pod")
+    until_voting(4)
+
+    for count in [0, 3]:
+        assert "is still a member" in refused(f"{UPGRADE} --set members={count}")
+    refused("helm rollback tessaridb 1")
+    run("helm rollback tessaridb 2")
+    pods["tessaridb-3"].stop()
+    run("kubectl wait pod/tessaridb-3 --for=condition=Ready=false")
+    refused(f"{UPGRADE} --set members=3")
+    assert run("cat tessaridb-check-members-*.log").count("Run DROP REPLICA tessaridb_3") == 2
+    # With TLS, the hook can't reach this store.
+    refused(f"{UPGRADE} --set members=3,tls.enabled=true")
+    assert "may still be a member" in run("cat tessaridb-check-members-*.log")
+    run("kubectl delete pod tessaridb-3")
+    until_ready("tessaridb-3")
+
+    follow("Remove a pod")
+    until_voting(3)
+    assert "tessaridb-3" not in pods
+    assert "keep storage.size=20Gi" in refused(f"{UPGRADE} --set storage.size=50Gi")
+    follow("Enlarge the volumes", "Add a pod")
+    until_voting(4)
+    assert "kept" in script("READ FROM events", "tessaridb-3")
+    assert first_pods == [pods[name] for name in MEMBERS], "a pod has restarted"
+
+
+def grow_from_one():
+    """Also has a separate CA for clients, and a size that Kubernetes rewrites."""
+    start_cluster()
+    follow("Create the certificates")
+    run("tessaridb certs clients --node all --also tessaridb.shop.svc '*.tessaridb-peers.shop.svc'")
+    files = "tls.crt=clients/all.pem,tls.key=clients/all.key,ca.crt=clients/ca.pem"
+    run(f"kubectl create secret generic clients --from-file={files}")
+    settings = "members=1,tls.enabled=true,tls.secret=clients,storage.size=1024Gi"
+    run(f"helm install tessaridb deploy/helm --wait --set {settings}")
+    script("DEFINE TOPIC IF NOT EXISTS events; CREATE events = { text: 'kept' }")
+    run(f"{UPGRADE} --wait --set members=3")
+    until_voting(3)
+    assert "kept" in script("READ FROM events", "tessaridb-2")
+
+
+class Scorer(BaseHTTPRequestHandler):
+    events = []
+
+    def do_POST(self):
+        self.events.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
+        self.send_response(204)
+        self.end_headers()
 
 
 def secure_with_a_bucket():
-    cluster = Cluster("deploy/kubernetes-secure")
-    bucket = Path("bucket").absolute()
-    *steps, statement = [line.replace("s3://name/prefix", bucket.as_uri()) for line in documented("Add a bucket")]
-    cluster.follow(steps)
-    # An operator would type the password.
-    cluster.pods["tessaridb-0"].variables["TESSARIDB_PASSWORD"] = Path("tessaridb-owner/password").read_text()
-    cluster.follow([f"{statement} --user root"])
-    until("the bucket has objects", lambda: any(path.is_file() for path in bucket.rglob("*")))
+    start_cluster()
+    follow("Create the certificates", "Start a store with TLS and users", "Add a bucket")
+    assert not pods["tessaridb-1"].passes("/metrics", scheme="https"), "the store is open"
+    until("the bucket has objects", lambda: any(path.is_file() for path in Path("bucket").rglob("*")))
+
+    threading.Thread(target=HTTPServer(("10.92.0.1", 8080), Scorer).serve_forever, daemon=True).start()
+    script("DEFINE TOPIC IF NOT EXISTS payments; CREATE payments = { amount: 12 }")
+    script("DEFINE USER IF NOT EXISTS fraud ON main.main ROLE editor PASSWORD 'another-password'")
+    user = "--from-literal=username=fraud --from-literal=password=another-password"
+    run(f"kubectl create secret generic fraud-user {user}")
+    run(f"{UPGRADE} --wait {values('Run connectors')}")
+    assert until("the handler gets the record", lambda: Scorer.events)[0]["data"]["value"] == {"amount": 12}
+
+
+def install_old_manifests(directory):
+    """Follows the steps at the top of a kustomization.yaml of 0.1.0, and stores a record."""
+    if OLD_PROGRAM.is_file():
+        Path("old").mkdir()
+        Path("old/tessaridb").symlink_to(OLD_PROGRAM)
+        kubelet.programs["tessaridb:0.1.0"] = os.path.abspath("old")
+    start_cluster()
+    # Made by: git archive be614145 deploy/kubernetes deploy/kubernetes-secure
+    run(["tar", "--no-same-owner", "-xf", ROOT / "tests/deploy/manifests-0.1.0.tar.gz"])
+    run("sed -i s/outside=localhost/outside=kafka.example.com/ deploy/kubernetes/members.yaml")
+    execute("".join(re.findall(r"^#   (.*\n)", Path(directory, "kustomization.yaml").read_text(), re.M)))
+    script("DEFINE TOPIC IF NOT EXISTS events; CREATE events = { text: 'kept' }")
+
+
+def take_over(settings):
+    """Checks that the chart refuses without each of the settings, and that with all it keeps volumes and Services."""
+    before = uids("persistentvolumeclaims") | uids("services")
+    for missing in settings:
+        Path("values.yaml").write_text(json.dumps({key: settings[key] for key in settings if key != missing}))
+        error = refused(blocks("Take over from 0.1.0", "sh"))
+        assert "the running members" in error and f"{missing}." in error, error
+    Path("values.yaml").write_text(json.dumps(settings))
+    follow("Take over from 0.1.0")
+    assert before == uids("persistentvolumeclaims") | uids("services")
+    for name in MEMBERS:
+        assert pods[name].spec["enableServiceLinks"] is False, "the pod is not the chart's"
+        assert "kept" in script("READ FROM events", name)
+
+
+def take_over_and_upgrade():
+    install_old_manifests("deploy/kubernetes")
+    take_over({"outside": {"host": "kafka.example.com"}})
+    follow("Upgrade the pods")
+    assert {pods[name].container["image"] for name in MEMBERS} == {"tessaridb:NEW"}
+    follow("Add a pod")
+    assert "kept" in script("READ FROM events", "tessaridb-3")
+
+
+def take_over_secured():
+    install_old_manifests("deploy/kubernetes-secure")
+    run("kubectl apply -f deploy/kubernetes/clients/outside.yaml")
+    enabled = {"enabled": True}
+    outside = {"enabled": True, "host": "kafka.example.com", "allowInsecure": True}
+    take_over({"tls": enabled, "auth": enabled, "outside": outside})
+
+
+def operators():
+    """The API server checks the objects against the definitions of KEDA and the Prometheus Operator."""
+    start_cluster()
+    kubelet.unschedulable = (*MEMBERS, "tessaridb-form", "tessaridb-connect")
+    # The last two arguments are the sources of these projects.
+    keda, prometheus = sys.argv[-2:]
+    for kind in ["scaledobjects", "triggerauthentications"]:
+        run(f"kubectl create -f {keda}/config/crd/bases/keda.sh_{kind}.yaml")
+    for kind in ["podmonitors", "prometheusrules"]:
+        run(f"kubectl create -f {prometheus}/example/prometheus-operator-crd/monitoring.coreos.com_{kind}.yaml")
+    run("kubectl wait crd --all --for=condition=Established")
+    follow("Create the certificates")
+    examples = values("Let outside clients connect", "Run connectors", "Scale with KEDA")
+    execute(blocks("Start a store with TLS and users", "sh").replace("--wait", examples))
+    follow("Monitor the store")
+    kinds = "podmonitors,prometheusrules,scaledobjects,triggerauthentications"
+    assert len(run(f"kubectl get {kinds} -o name").split()) == 5
+
+    # An upgrade leaves the number of pods to KEDA. It also works while the store is down.
+    run("kubectl scale deployment/tessaridb-connect-orders --replicas=5")
+    run(f"{UPGRADE} --set image.tag=later,connectors.fraud=null")
+    assert run("kubectl get deployments -o 'jsonpath={.items[*].spec.replicas}'") == "5"
 
 
 main(globals())

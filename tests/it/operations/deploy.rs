@@ -4,6 +4,7 @@
 //! * [`image`], [`compose`], [`kubernetes`], [`systemd`]: schemas, linters, and whether a node accepts the settings;
 //! * [`life`]: the commands and probes of the files for containers, as processes;
 //! * [`engine`]: the image, Compose and the recipes for an application's tests, in real containers;
+//! * [`helm`]: the chart's page, with Kubernetes' API server and controllers;
 //! * [`balance`]: haproxy's check of its configuration. [`crate::cluster::balancer`] tests it in use;
 //! * [`alerts`]: Prometheus' tests of the alert rules.
 
@@ -11,6 +12,7 @@ mod alerts;
 mod balance;
 mod compose;
 mod engine;
+mod helm;
 mod image;
 mod kubernetes;
 mod life;

@@ -1,26 +1,19 @@
-//! Validates the manifests: Kubernetes' strict schema, and consistency with each other and with the binary.
+//! Validates the chart's manifests: Kubernetes' strict schema, and consistency with each other and the binary.
 
-use super::{checked, image, parse_config, port, strings};
+use super::{checked, file, helm, image, output, parse_config, port, strings};
 use node::config::Config;
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::process::Command;
 
-const DIRECTORY: &str = "deploy/kubernetes";
-
-fn resources() -> Vec<String> {
-    let kustomization = &checked("plain", &["deploy/kubernetes/kustomization.yaml"])[0];
-    let tag = &kustomization["images"][0]["newTag"];
-    assert_eq!(tag, env!("CARGO_PKG_VERSION"));
-    let mut all = strings(&kustomization["resources"]);
-    // Applied by hand, once the cluster has formed.
-    all.extend(["clients/service.yaml", "clients/outside.yaml"].map(str::to_owned));
-    all.iter().map(|name| format!("{DIRECTORY}/{name}")).collect()
-}
-
-/// All manifests, by kind and name.
+/// The manifests of a secured store with outside access, by kind and name. The Job `form` has no fixed name.
 fn manifests() -> BTreeMap<String, Value> {
-    let paths = resources();
-    let paths: Vec<&str> = paths.iter().map(String::as_str).collect();
+    let mut command = Command::new(helm::installed().join("helm"));
+    command.args(["template", "tessaridb"]).arg(file("deploy/helm"));
+    command.arg("--set=form=false,tls.enabled=true,auth.enabled=true,outside.enabled=true,outside.host=lb");
+    let rendered = tempfile::NamedTempFile::new().expect("a temporary file");
+    std::fs::write(&rendered, output(&mut command)).expect("the manifests");
+    let paths = [rendered.path().to_str().expect("UTF-8")];
     let name = |manifest: &Value| {
         let text = |v: &Value| v.as_str().expect("text").to_owned();
         format!("{} {}", text(&manifest["kind"]), text(&manifest["metadata"]["name"]))
@@ -56,12 +49,15 @@ fn member(members: &Value, ordinal: u64) -> Config {
 }
 
 #[test]
-#[ignore = "needs Python"]
+#[ignore = "needs Python, micromamba"]
 fn the_manifests_are_those_that_are_known_and_follow_their_schemas() {
-    let all: Vec<String> = manifests().into_keys().collect();
+    let manifests = manifests();
+    assert_eq!(container(members(&manifests))["image"], super::image_tag());
+    let all: Vec<String> = manifests.into_keys().collect();
     assert_eq!(
         all,
         [
+            "Job tessaridb-check-members",
             "PodDisruptionBudget tessaridb",
             "Service tessaridb",
             "Service tessaridb-outside",
@@ -72,7 +68,7 @@ fn the_manifests_are_those_that_are_known_and_follow_their_schemas() {
 }
 
 #[test]
-#[ignore = "needs Python"]
+#[ignore = "needs Python, micromamba"]
 fn each_member_has_its_name_its_certificate_and_its_ports() {
     let manifests = manifests();
     let members = members(&manifests);
@@ -134,7 +130,7 @@ fn each_member_has_its_name_its_certificate_and_its_ports() {
 }
 
 #[test]
-#[ignore = "needs Python"]
+#[ignore = "needs Python, micromamba"]
 fn members_find_each_other_before_they_are_ready() {
     let manifests = manifests();
     let members = members(&manifests);
@@ -153,7 +149,7 @@ fn members_find_each_other_before_they_are_ready() {
 }
 
 #[test]
-#[ignore = "needs Python"]
+#[ignore = "needs Python, micromamba"]
 fn members_are_selected_kept_apart_and_stopped_one_at_a_time() {
     let manifests = manifests();
     let members = members(&manifests);
@@ -188,7 +184,7 @@ fn members_are_selected_kept_apart_and_stopped_one_at_a_time() {
 }
 
 #[test]
-#[ignore = "needs Python"]
+#[ignore = "needs Python, micromamba"]
 fn containers_run_without_root_and_write_only_to_their_volume() {
     let manifests = manifests();
     let user = image::instruction("USER");
@@ -205,10 +201,10 @@ fn containers_run_without_root_and_write_only_to_their_volume() {
 }
 
 #[test]
-#[ignore = "needs Python"]
+#[ignore = "needs Python, micromamba"]
 fn the_secured_members_have_tls_and_the_owner_that_forms_the_store() {
-    let patches = checked("plain", &["deploy/kubernetes-secure/members.yaml"]);
-    let secured = container(&patches[0]["spec"]);
+    let manifests = manifests();
+    let secured = container(members(&manifests));
     let variable = |name: &str| {
         let all = secured["env"].as_array().expect("variables");
         all.iter()
@@ -217,7 +213,7 @@ fn the_secured_members_have_tls_and_the_owner_that_forms_the_store() {
             .clone()
     };
     assert_eq!(variable("TESSARIDB_INITIAL_USER")["value"], "root");
-    let arguments = strings(&container(members(&manifests()))["args"]);
+    let arguments = strings(&secured["args"]);
     for (flag, file) in [
         ("--cluster-credential", variable("TESSARIDB_TLS_CERT")),
         ("--cluster-key", variable("TESSARIDB_TLS_KEY")),

@@ -59,7 +59,7 @@ fn running_scripts(node: &Process) -> usize {
 
 fn assert_serves_operators(node: &Process) {
     for (file, before) in [
-        ("deploy/kubernetes/members.yaml", "httpGet: { path: "),
+        ("deploy/helm/templates/members.yaml", "httpGet: { path: "),
         ("deploy/haproxy/haproxy.cfg", "meth GET uri "),
     ] {
         let text = text(file);

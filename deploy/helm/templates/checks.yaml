@@ -1,0 +1,101 @@
+{{- /* Creates nothing. Refuses values that contradict each other, or the objects that already exist. */}}
+{{- $name := .Release.Name }}
+{{- $namespace := .Release.Namespace }}
+{{- $members := int .Values.members }}
+
+{{- if not (regexMatch "^[a-z][a-z0-9-]{0,29}$" $name) }}
+  {{- include "tessaridb.refuse" (list "the release name " $name " is part of host names: "
+    "use up to 30 letters, digits and hyphens, and begin with a letter") }}
+{{- end }}
+{{- if eq $members 2 }}
+  {{- include "tessaridb.refuse" (list "members is 2, so each restart would stop the store: use 1, or 3 or more") }}
+{{- end }}
+{{- if and .Values.tls.secret (not .Values.tls.enabled) }}
+  {{- include "tessaridb.refuse" (list "tls.secret is set, but TLS is off: set tls.enabled") }}
+{{- end }}
+{{- if and .Values.auth.secret (not .Values.auth.enabled) }}
+  {{- include "tessaridb.refuse" (list "auth.secret is set, but the store would have no users: set auth.enabled") }}
+{{- end }}
+{{- if and .Values.backup.enabled (not .Values.backup.bucket) }}
+  {{- include "tessaridb.refuse" (list "backup.enabled needs backup.bucket, such as s3://name/prefix") }}
+{{- end }}
+{{- if and .Values.monitoring.enabled .Values.auth.enabled (not .Values.monitoring.userSecret) }}
+  {{- include "tessaridb.refuse" (list "the store has users, so Prometheus needs one: set monitoring.userSecret") }}
+{{- end }}
+{{- if .Values.outside.enabled }}
+  {{- if not (or .Values.outside.allowInsecure (and .Values.tls.enabled .Values.auth.enabled)) }}
+    {{- include "tessaridb.refuse" (list "outside.enabled may make the store public: "
+      "set tls.enabled and auth.enabled, or outside.allowInsecure") }}
+  {{- end }}
+  {{- if and (eq .Values.outside.host "localhost") (eq .Values.outside.type "LoadBalancer") }}
+    {{- include "tessaridb.refuse" (list "outside.host is localhost: set it to the name of the load balancer") }}
+  {{- end }}
+{{- end }}
+
+{{- /* `helm template` has no cluster. There, even the lookup of a list is empty, and the other checks are skipped. */}}
+{{- if and $members (lookup "v1" "Service" $namespace "") }}
+  {{- $files := list "ca.pem" }}
+  {{- range until $members }}
+    {{- $host := include "tessaridb.host" (list $ .) }}
+    {{- $files = concat $files (list (print $host ".pem") (print $host ".key")) }}
+  {{- end }}
+  {{- $needs := list (list (include "tessaridb.peersSecret" .) $files "create it with `tessaridb certs`") }}
+  {{- if .Values.auth.enabled }}
+    {{- $needs = append $needs (list (include "tessaridb.ownerSecret" .) (list "password") "create it") }}
+  {{- end }}
+  {{- with .Values.tls.secret }}
+    {{- $needs = append $needs (list . (list "tls.crt" "tls.key" "ca.crt") "add it, or change tls.secret") }}
+  {{- end }}
+  {{- range $need := $needs }}
+    {{- $data := lookup "v1" "Secret" $namespace (first $need) | dig "data" dict }}
+    {{- range index $need 1 }}
+      {{- if not (hasKey $data .) }}
+        {{- include "tessaridb.refuse" (list "there is no Secret " (first $need) " with the key " . ": "
+          (last $need)) }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
+  {{- $claim := printf "data-%s-%d" $name $members }}
+  {{- if and .Release.IsInstall (lookup "v1" "PersistentVolumeClaim" $namespace $claim) }}
+    {{- include "tessaridb.refuse" (list "members is " $members ", but the volume " $claim " exists: "
+      "raise members, or delete the volume if its member was dropped") }}
+  {{- end }}
+{{- end }}
+
+{{- with $running := lookup "apps/v1" "StatefulSet" $namespace $name }}
+  {{- /* Only the store knows whether a pod that is not ready was dropped. The hook in jobs.yaml asks it. */}}
+  {{- range untilStep $members (int .spec.replicas) 1 }}
+    {{- $pod := printf "%s-%d" $name . }}
+    {{- $status := lookup "v1" "Pod" $namespace $pod | dig "status" "containerStatuses" list | first | default dict }}
+    {{- if or $status.ready $.Release.IsInstall (not $members) }}
+      {{- include "tessaridb.refuse" (list "members is " $members ", but pod " $pod " is still a member: "
+        "set members to " $running.spec.replicas ", or run DROP REPLICA first") }}
+    {{- end }}
+  {{- end }}
+
+  {{- $claim := (first .spec.volumeClaimTemplates).spec }}
+  {{- $sizes := list $claim.resources.requests.storage (dig "annotations" "tessaridb/storage-size" "" .metadata) }}
+  {{- $class := dig "storageClassName" "" $claim }}
+  {{- if or (not (has $.Values.storage.size $sizes)) (ne $class ($.Values.storage.className | default "")) }}
+    {{- include "tessaridb.refuse" (list "Kubernetes can't change a StatefulSet's volumes: keep storage.size="
+      (first $sizes) " and storage.className=" (quote $class) ", or follow \"Enlarge the volumes\"") }}
+  {{- end }}
+
+  {{- /* A takeover of the manifests of 0.1.0 must lose no setting. */}}
+  {{- if $.Release.IsInstall }}
+    {{- $container := first .spec.template.spec.containers }}
+    {{- $arguments := include "tessaridb.args" $ | fromYamlArray }}
+    {{- range $container.args }}
+      {{- if not (or (has . $arguments) (hasPrefix "--cluster-members=" .)) }}
+        {{- include "tessaridb.refuse" (list "the running members would lose the argument " . ": "
+          "set its value, such as outside.host, or add it to extraArgs") }}
+      {{- end }}
+    {{- end }}
+    {{- range $container.env }}
+      {{- $section := get (dict "TESSARIDB_TLS_CERT" "tls" "TESSARIDB_INITIAL_USER" "auth") .name }}
+      {{- if and $section (not (index $.Values $section "enabled")) }}
+        {{- include "tessaridb.refuse" (list "the running members have " .name ": set " $section ".enabled") }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
+{{- end }}
