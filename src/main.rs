@@ -6,7 +6,7 @@
 use anyhow::anyhow;
 use clap::error::ErrorKind;
 use log_queue::{FlushOnDrop, LogOutput};
-use node::config::{self, Config, Connect, Form, LogFormat, NodeAccess, Task};
+use node::config::{self, Config, Connect, Form, LogFormat, NodeAccess, Ready, Task};
 use shell::{Remote, ScriptTarget, Shell};
 use std::io::Write;
 use std::os::unix::process::CommandExt;
@@ -85,15 +85,7 @@ fn run(config: &Config) -> anyhow::Result<u8> {
                 issue::issue(&certs.dir, &certs.nodes, &certs.also, certs.renew).map_err(anyhow::Error::msg)?;
             written.iter().for_each(|path| println!("{}", path.display()));
         }
-        Some(Task::Ready(ready)) => {
-            let node = Remote::new(&ready.at, ready.tls_authority.as_deref(), None)?;
-            let checked = if ready.in_sync { node.in_sync() } else { node.ready() };
-            if let Err(why) = checked {
-                eprintln!("tessaridb: {why}");
-                return Ok(1);
-            }
-            println!("ready");
-        }
+        Some(Task::Ready(ready)) => return check_ready(ready),
         Some(Task::Status(status)) => return Ok(shell_on(remote(&status.node)?).status(status.format)),
         Some(Task::Bundle(bundle)) => return Ok(shell_on(remote(&bundle.node)?).bundle(&bundle.arguments) as u8),
         Some(Task::Form(form)) => return form_store(form),
@@ -137,6 +129,14 @@ fn shell_on(node: Remote) -> Shell {
     Shell::new(ScriptTarget::Remote(Arc::new(node)), [])
 }
 
+/// Runs the subcommand `ready`. Returns the process's exit status.
+fn check_ready(ready: &Ready) -> anyhow::Result<u8> {
+    let node = Remote::new(ready.at(), ready.node.tls_authority.as_deref(), None)?;
+    let checked = if ready.in_sync { node.in_sync() } else { node.ready() };
+    let result = checked.map(|()| "ready").map_err(|why| why.to_string());
+    Ok(ready.format.print_verdict("ready", "tessaridb", result) as u8)
+}
+
 /// Runs the subcommand `form`. Returns the process's exit status.
 fn form_store(form: &Form) -> anyhow::Result<u8> {
     let node = remote(&form.node)?;
@@ -144,7 +144,8 @@ fn form_store(form: &Form) -> anyhow::Result<u8> {
         node.authenticate(&owner.name, &owner.password);
     }
     let timeout = Duration::from_secs(form.timeout_seconds.into());
-    Ok(shell_on(node).form(&form.members, timeout) as u8)
+    let result = shell_on(node).form(&form.members, timeout);
+    Ok(form.format.print_verdict("formed", "the store is not formed", result) as u8)
 }
 
 /// Replaces this process with the connector. Returns only on failure, with the reason.

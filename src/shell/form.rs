@@ -1,9 +1,9 @@
 //! `tessaridb form`: declares the members of a store, and waits until all have joined.
 
+use super::Shell;
 use super::remote::Formation;
 use super::store::{ScriptTarget, StoreError, TEXT};
 use super::text::escape_for_terminal;
-use super::{Shell, ShellOutcome};
 use cluster::catalog::identifier::Identifier;
 use ql::Value;
 use std::thread;
@@ -37,16 +37,18 @@ impl From<StoreError> for NotFormed {
 impl Shell {
     /// Declares members, each given by its name and peer address. Then waits until all have joined or `timeout` has
     /// passed, and prints what it is waiting for. If all members had already joined before this call, the call succeeds
-    /// even if the store is unhealthy now.
-    pub fn form(self, members: &[(String, String)], timeout: Duration) -> ShellOutcome {
+    /// even if the store is unhealthy now. Returns the final message.
+    ///
+    /// # Errors
+    /// Why the store is not formed.
+    pub fn form(self, members: &[(String, String)], timeout: Duration) -> Result<&'static str, String> {
         let deadline = Instant::now() + timeout;
         let mut printed = String::new();
         let mut has_declared = false;
         let failure = loop {
             let (why, is_authenticated) = match self.try_to_form(members, &mut has_declared) {
                 Ok(()) => {
-                    println!("the store is formed: all members have joined");
-                    return ShellOutcome::Done;
+                    return Ok("the store is formed: all members have joined");
                 }
                 Err(NotFormed::Refused(why)) => break why,
                 Err(NotFormed::NotAuthenticated(why)) => (why, false),
@@ -55,8 +57,7 @@ impl Shell {
             match self.formation(members) {
                 Formation::Formed if !has_declared => {
                     eprintln!("note: {}", escape_for_terminal(&why));
-                    println!("the store is formed: all members have joined before");
-                    return ShellOutcome::Done;
+                    return Ok("the store is formed: all members have joined before");
                 }
                 Formation::Undeclared if !is_authenticated => break why,
                 _ if Instant::now() >= deadline => break why,
@@ -68,8 +69,7 @@ impl Shell {
             }
             thread::sleep(POLL_INTERVAL);
         };
-        eprintln!("the store is not formed: {}", escape_for_terminal(&failure));
-        ShellOutcome::Failed
+        Err(failure)
     }
 
     /// Asks the node at `--at` whether the members have joined. If that node is down or gives no definite response,

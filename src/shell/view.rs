@@ -1,10 +1,11 @@
 //! How responses and errors are shown.
 
+use super::ShellOutcome;
 use super::error_span::underlined;
 use super::store::StoreError;
 use super::table::Layout;
 use super::text::escape_for_terminal;
-use std::io::{IsTerminal, stderr, stdout};
+use std::io::{IsTerminal, Write, stderr, stdout};
 
 /// The output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -25,6 +26,21 @@ pub enum Format {
 pub enum ReportFormat {
     Table,
     Json,
+}
+
+impl ReportFormat {
+    /// Prints the result of a command that only succeeds or fails. In JSON, `field` says which. As text, the reason of
+    /// a failure goes to standard error, after `prefix`.
+    pub fn print_verdict(self, field: &str, prefix: &str, result: Result<&str, String>) -> ShellOutcome {
+        // The exit status has the result, even if the output is closed.
+        let _ = match (self, &result) {
+            (Self::Table, Ok(message)) => writeln!(stdout(), "{message}"),
+            (Self::Table, Err(why)) => writeln!(stderr(), "{prefix}: {}", escape_for_terminal(why)),
+            (Self::Json, Ok(_)) => writeln!(stdout(), "{}", serde_json::json!({ field: true })),
+            (Self::Json, Err(why)) => writeln!(stdout(), "{}", serde_json::json!({ field: false, "reason": why })),
+        };
+        result.map_or(ShellOutcome::Failed, |_| ShellOutcome::Done)
+    }
 }
 
 /// How responses and errors are shown. The default suits programs: responses in TessariQL, and errors on one line.

@@ -51,7 +51,7 @@ fn resembled<'k>(name: &str, known: &'k BTreeSet<String>) -> Option<&'k str> {
         .iter()
         .map(|other| (strsim::osa_distance(&name, other), other))
         .min()?;
-    if typos <= MAX_TYPOS.min(name.len() / 4) {
+    if typos <= MAX_TYPOS.min((name.len() + 1) / 4) {
         return Some(nearest);
     }
     known.iter().map(String::as_str).find(|other| {

@@ -146,18 +146,31 @@ pub struct UnsafeRecover {
 /// Exits with status 0 if it is, 1 if it is not or can't be reached. Needs no credentials. For health checks in
 /// environments without an HTTP client.
 #[derive(Clone, Debug, Args)]
+#[command(mut_arg("at", |at| at.env(None).global(false).help("HTTP address. TESSARIDB_AT is not read")))]
+#[command(mut_arg("user", |user| user.env(None).help("Accepted as in other commands. The check needs no user")))]
 pub struct Ready {
-    /// HTTP address of the node.
-    #[arg(value_name = "HOST:PORT", default_value = "127.0.0.1:9080", value_parser = bare_address)]
-    pub at: String,
+    /// The same as --at.
+    #[arg(value_name = "HOST:PORT", value_parser = bare_address, conflicts_with = "at")]
+    address: Option<String>,
 
-    /// Use TLS, and trust this CA certificate (PEM file).
-    #[arg(long, value_name = "FILE", env = "TESSARIDB_TLS_AUTHORITY")]
-    pub tls_authority: Option<PathBuf>,
+    /// The node to check.
+    #[command(flatten)]
+    pub node: NodeAccess,
+
+    /// Output format.
+    #[arg(long, value_enum, value_name = "FORM", default_value = "table")]
+    pub format: shell::ReportFormat,
 
     /// Also require that the member has caught up with the others. Wait for this before you stop the next member.
     #[arg(long)]
     pub in_sync: bool,
+}
+
+impl Ready {
+    /// The node's HTTP address. TESSARIDB_AT does not count, because it may name another member or a load balancer.
+    pub fn at(&self) -> &str {
+        self.address.as_ref().unwrap_or(&self.node.at)
+    }
 }
 
 /// Show the health of a store, why it is slow, and its busiest clients.
@@ -210,6 +223,10 @@ pub struct Form {
     /// The node whose store the others join.
     #[command(flatten)]
     pub node: NodeAccess,
+
+    /// Output format.
+    #[arg(long, value_enum, value_name = "FORM", default_value = "table")]
+    pub format: shell::ReportFormat,
 
     /// Seconds after which the command gives up, with status 1.
     #[arg(long, value_name = "SECONDS", default_value_t = 120)]

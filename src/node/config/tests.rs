@@ -37,11 +37,15 @@ fn a_node_listens_and_a_client_does_not() {
 #[test]
 fn ready_uses_the_default_or_the_given_address() {
     let at = |args: &[&str]| match parse(args).unwrap().task {
-        Some(Task::Ready(ready)) => ready.at,
+        Some(Task::Ready(ready)) => ready.at().to_owned(),
         task => panic!("{task:?}"),
     };
     assert_eq!(at(&["ready"]), "127.0.0.1:9080");
     assert_eq!(at(&["ready", "[::1]:1"]), "[::1]:1");
+    assert_eq!(
+        at(&["ready", "--at", "h:1", "--user", "ada", "--format", "json"]),
+        "h:1"
+    );
     assert!(parse(&["ready", "http://h:1"]).is_err());
     assert!(parse(&["ready", "h:1", "--kafka", "h:2"]).is_err());
 }

@@ -99,3 +99,13 @@ fn help_and_version_are_printed() {
     assert_eq!(status, Some(0));
     assert!(version.starts_with("tessaridb "), "{version}");
 }
+
+#[test]
+fn ready_never_asks_the_member_that_the_environment_names() {
+    let mut ready = std::process::Command::new(harness::paths::broker());
+    let output = ready.arg("ready").env("TESSARIDB_AT", "127.0.0.1:1").output().unwrap();
+    assert!(
+        !String::from_utf8_lossy(&output.stderr).contains("127.0.0.1:1:"),
+        "{output:?}"
+    );
+}
