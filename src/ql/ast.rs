@@ -252,6 +252,8 @@ impl CopyGroups {
 /// `RESET GROUP`: sets the committed offsets of a Kafka consumer group in a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResetGroup {
+    /// `RESET NEW GROUP`: the statement creates the group, which must not exist.
+    pub is_new: bool,
     /// The group's name, with or without the prefix `kafka:`.
     pub group: String,
     pub topic: TopicName,

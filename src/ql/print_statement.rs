@@ -73,7 +73,8 @@ impl Display for Statement {
                 clause(f, "LIMIT", read.limit)
             }
             Self::Reset(reset) => {
-                write!(f, "RESET GROUP {} ON {}", Quoted(&reset.group), reset.topic)?;
+                let new = if reset.is_new { " NEW" } else { "" };
+                write!(f, "RESET{new} GROUP {} ON {}", Quoted(&reset.group), reset.topic)?;
                 clause(f, "PARTITION", reset.partition)?;
                 write!(f, " TO {}", reset.to)?;
                 f.write_str(if reset.preview { " PREVIEW" } else { "" })

@@ -51,7 +51,7 @@ pub struct TopicTask {
     pub node: NodeAccess,
 }
 
-/// List, describe, reset and delete consumer groups.
+/// List, describe, create, reset and delete consumer groups.
 #[derive(Clone, Debug, Args)]
 #[command(arg_required_else_help = false)]
 pub struct GroupTask {

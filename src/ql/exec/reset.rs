@@ -5,7 +5,7 @@ use super::super::error::ErrorKind;
 use super::super::value::Value;
 use super::OBJECT_BYTES;
 use super::check_writable;
-use super::groups::GroupDirectory;
+use super::groups::{GroupDirectory, group_name, resolve};
 use super::leader_retry::{retry_without_leader, wait_for_leaders, with_commit_timeout};
 use super::permissions::StatementPermissions;
 use super::readers::committed_offset_at;
@@ -13,8 +13,8 @@ use super::start::{offsets_since, partitions};
 use crate::MessagePosition;
 use auth::Action;
 use broker::{Broker, OffsetQuery, PartitionOffsets, PartitionQuery, ReaderChange};
-use cluster::catalog::Topic;
-use consumer_groups::group_scope_of;
+use cluster::catalog::{MAX_GROUP_ID, Scope, Topic};
+use consumer_groups::GroupSummary;
 use consumer_groups::reader_name;
 use partition_log::Offset;
 use std::sync::Arc;
@@ -41,8 +41,13 @@ async fn reset_once(
     topic: &Arc<Topic>,
     permissions: &StatementPermissions<'_>,
 ) -> Result<Value, ErrorKind> {
-    let group = groups.find_group(&reset.group, permissions).await?;
-    let group_scope = group_scope_of(&group);
+    let (group_scope, id) = resolve(group_name(&reset.group), permissions)?;
+    let group = if reset.is_new {
+        permissions.may_move(group_scope, id, &reset.group)?;
+        new_group(groups, group_scope, id).await?
+    } else {
+        groups.find_group(&reset.group, permissions).await?
+    };
     if !reset.preview {
         permissions.may_move(group_scope, &group.group, &reset.group)?;
     }
@@ -77,6 +82,22 @@ async fn reset_once(
         .await??;
     }
     Ok(Value::Array(rows))
+}
+
+/// A group without members or offsets. Fails if the id is invalid, or if a group of any type has it.
+async fn new_group(groups: &GroupDirectory, group_scope: Scope, id: &str) -> Result<GroupSummary, ErrorKind> {
+    if !(1..=MAX_GROUP_ID).contains(&id.len()) {
+        return Err(ErrorKind::InvalidValue(format!(
+            "a group id must have 1 to {MAX_GROUP_ID} bytes"
+        )));
+    }
+    if groups.describe(id, group_scope).await?.is_some() {
+        return Err(ErrorKind::GroupExists(id.to_owned()));
+    }
+    Ok(GroupSummary {
+        group: id.to_owned(),
+        ..GroupSummary::default()
+    })
 }
 
 /// The offset that a `TO` clause means in one partition.

@@ -212,6 +212,7 @@ impl Parser<'_> {
     }
 
     pub(super) fn reset(&mut self) -> Result<Statement, Error> {
+        let is_new = self.eat("NEW")?;
         self.expect("GROUP")?;
         let group = self.string()?;
         self.expect("ON")?;
@@ -220,6 +221,7 @@ impl Parser<'_> {
         self.clause(&mut partition, "PARTITION", Self::partition)?;
         let to = self.target()?;
         Ok(Statement::Reset(ResetGroup {
+            is_new,
             group,
             topic,
             partition,

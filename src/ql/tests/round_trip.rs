@@ -263,15 +263,18 @@ fn reset() -> impl Strategy<Value = Statement> {
         point_in_time().prop_map(ResetTarget::Time),
         count().prop_map(MessagePosition).prop_map(ResetTarget::Position),
     ];
-    (text(), topic(), partition(), to, any::<bool>()).prop_map(|(group, topic, partition, to, preview)| {
-        Statement::Reset(ResetGroup {
-            group,
-            topic,
-            partition,
-            to,
-            preview,
-        })
-    })
+    (text(), topic(), partition(), to, any::<[bool; 2]>()).prop_map(
+        |(group, topic, partition, to, [is_new, preview])| {
+            Statement::Reset(ResetGroup {
+                is_new,
+                group,
+                topic,
+                partition,
+                to,
+                preview,
+            })
+        },
+    )
 }
 
 fn data() -> impl Strategy<Value = Statement> {

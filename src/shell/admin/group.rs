@@ -14,7 +14,7 @@ Examples:
   tessaridb group reset billing --to earliest
   tessaridb group delete billing
 
-A group is created by its first consumer, such as: tessaridb consume payments --group billing";
+A group need not be created: its first consumer does that.";
 
 /// The arguments of `tessaridb group`.
 #[derive(Clone, Debug, Args)]
@@ -41,6 +41,10 @@ enum GroupAction {
         /// The group's id.
         group: String,
     },
+    /// Create a group with offsets in a topic, to choose where its first consumers begin.
+    #[command(after_help = "Example: tessaridb group create reports --topic payments --to 2h")]
+    #[command(mut_arg("topic", |flag| flag.required(true).help("The topic that the group will read")))]
+    Create(ResetArgs),
     /// Set the offsets of a group. Stop its consumers first.
     #[command(
         alias = "seek",
@@ -96,7 +100,10 @@ impl GroupArgs {
                 Ok(admin.narrow(queues, &["name", "type", "topic", "partition", "waiting", "held"]))
             }
             GroupAction::Describe { group } => describe(admin, group).map(AdminResult::Value),
-            GroupAction::Reset(arguments) => reset(admin, arguments),
+            GroupAction::Create(arguments) | GroupAction::Reset(arguments) => {
+                let is_new = matches!(self.action, GroupAction::Create(_));
+                reset(admin, arguments, is_new)
+            }
             GroupAction::Delete { group, topic } => delete(admin, group, topic.as_deref()),
         })
     }
@@ -140,7 +147,7 @@ fn delete(admin: &Admin, name: &str, topic: Option<&str>) -> Result<AdminResult,
     Ok(AdminResult::Changed { name, status })
 }
 
-fn reset(admin: &Admin, arguments: &ResetArgs) -> Result<AdminResult, StoreError> {
+fn reset(admin: &Admin, arguments: &ResetArgs, is_new: bool) -> Result<AdminResult, StoreError> {
     if matches!(arguments.to, ResetTarget::Position(_)) && arguments.partition.is_none() {
         let why = "an offset belongs to one partition; add --topic and --partition";
         return Err(StoreError::Unusable(why.to_owned()));
@@ -152,6 +159,7 @@ fn reset(admin: &Admin, arguments: &ResetArgs) -> Result<AdminResult, StoreError
     let mut rows = Vec::new();
     for (done, topic) in topics.iter().enumerate() {
         let result = admin.execute(Statement::Reset(ResetGroup {
+            is_new,
             group: statement_name(&arguments.group),
             topic: topic.clone(),
             partition: arguments.partition,

@@ -128,8 +128,12 @@ fn a_group_is_reset_and_deleted() {
         result(&node, "group describe billing")["topics"][0]["each"][0]["offset"],
         2
     );
+    let create = "group create billing --topic refunds --to earliest";
+    assert_refused(&node, create, "already exists");
     result(&node, "group delete billing");
     assert_eq!(result(&node, "group list"), json!([]));
+    result(&node, create);
+    assert_eq!(result(&node, "group list")[0]["lag"], 3);
 }
 
 #[test]
