@@ -12,10 +12,7 @@ const GO_CLIENT: [(&str, &str); 2] = [
     ("go.sum", include_str!("../../../jobs/go.sum")),
 ];
 const NODE_CLIENT: &str = "kafkajs@2.2.4";
-const KAFKA_TOOLS: [(&str, &str); 2] = [
-    ("kafka-topics.sh", "TopicCommand"),
-    ("kafka-delete-records.sh", "DeleteRecordsCommand"),
-];
+const KAFKA_TOOLS: [(&str, &str); 1] = [("kafka-topics.sh", "TopicCommand")];
 
 /// The command that runs a program of the page, for a shell.
 pub fn command(language: &str, program: &str) -> String {
