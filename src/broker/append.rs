@@ -19,6 +19,9 @@ use storage::ids::RangeId;
 use storage::machine::Payload;
 use tokio::time::Instant;
 
+/// Default for how far a timestamp may be ahead of the node's clock. One hour, as in Kafka (KIP-937): a record from the
+/// far future would prevent the deletion of its segment and mislead lookups by time.
+pub const MAX_AHEAD_MS: u64 = 3_600_000;
 /// A partition forgets producers that have not written to it for 24 hours.
 const PRODUCER_EXPIRY_MS: i64 = 24 * 60 * 60 * 1000;
 /// No producer expires for this long after the node's start or a jump of the clock. By default, clients retry a batch

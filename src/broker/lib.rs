@@ -80,7 +80,7 @@ use storage::meta::MetaStore;
 use storage::tasks;
 use tokio_util::sync::CancellationToken;
 
-pub use append::{AppendTotals, Appender};
+pub use append::{AppendTotals, Appender, MAX_AHEAD_MS};
 pub use backup_access::{BackupAccess, ChangedReaders, LedRange};
 pub use checkpoint::{decode_clock, encode_clock, forget_range, given_up, log_checkpoints, range_marker, replay_trims};
 pub use command::{decode_account, encode_account};

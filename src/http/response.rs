@@ -3,7 +3,7 @@
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ql::exec::Outcome;
-use ql::{Code, Error};
+use ql::{Code, Error, parts};
 use serde::Serialize;
 use std::fmt::Write;
 
@@ -12,19 +12,38 @@ fn status_of(code: Code) -> StatusCode {
         Code::Invalid => StatusCode::BAD_REQUEST,
         Code::Unauthenticated => StatusCode::UNAUTHORIZED,
         Code::Forbidden => StatusCode::FORBIDDEN,
-        Code::Retry | Code::Conflict => StatusCode::CONFLICT,
+        Code::Retry | Code::Unknown | Code::Conflict => StatusCode::CONFLICT,
         Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
         Code::Internal => StatusCode::INTERNAL_SERVER_ERROR,
     }
 }
 
-pub(super) fn outcomes(result: Result<Vec<Outcome>, Error>, text: bool) -> Response {
+/// How a response represents the results of a script.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Representation {
+    Json,
+    /// TessariQL.
+    Text,
+    /// JSON with [`parts`].
+    Parts,
+}
+
+pub(super) fn outcomes(result: Result<Vec<Outcome>, Error>, form: Representation) -> Response {
     #[derive(Serialize)]
     struct Results<'a> {
         results: &'a [Outcome],
     }
     match result {
-        Ok(outcomes) if text => {
+        Ok(mut outcomes) if form == Representation::Parts => {
+            let bytes = parts::extract(&mut outcomes);
+            let text = serde_json::to_vec(&Results { results: &outcomes }).unwrap_or_default();
+            (
+                [(header::CONTENT_TYPE, parts::MEDIA_TYPE)],
+                parts::encode(&text, &bytes),
+            )
+                .into_response()
+        }
+        Ok(outcomes) if form == Representation::Text => {
             let mut out = String::new();
             for outcome in &outcomes {
                 // Writing to a string cannot fail.

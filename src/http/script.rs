@@ -1,7 +1,7 @@
 //! `POST /script`: reads a script, runs it and responds with its outcomes.
 
 use super::admission::{self, ScriptSlot};
-use super::response::invalid;
+use super::response::{Representation, invalid};
 use super::server::HttpClient;
 use super::{HttpContext, authentication, migration, response};
 use auth::Caller;
@@ -232,10 +232,10 @@ async fn run(
     permit: BytePermit,
     slot: Arc<ScriptSlot>,
 ) -> Response {
-    let text = wants_text(headers);
+    let form = representation(headers);
     let (script, parameters) = match parse_body(body) {
         Ok(parsed) => parsed,
-        Err(error) => return response::outcomes(Err(error), text),
+        Err(error) => return response::outcomes(Err(error), form),
     };
     let _running = InProgress::new(&shared.metrics.scripts_running, 1);
     let scripts = shared.scripts.clone();
@@ -267,11 +267,11 @@ async fn run(
     {
         tracing::error!(%error, "a script failed");
     }
-    response::outcomes(result, text)
+    response::outcomes(result, form)
 }
 
-/// True if the client prefers TessariQL to JSON.
-fn wants_text(headers: &HeaderMap) -> bool {
+/// The representation that the client prefers.
+fn representation(headers: &HeaderMap) -> Representation {
     let accepted = headers
         .get_all(header::ACCEPT)
         .iter()
@@ -279,12 +279,13 @@ fn wants_text(headers: &HeaderMap) -> bool {
     let first = accepted.flat_map(|value| value.split(',')).find_map(|kind| {
         let kind = kind.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
         match kind.as_str() {
-            "text/plain" | "text/*" => Some(true),
-            "application/json" | "application/*" => Some(false),
+            "text/plain" | "text/*" => Some(Representation::Text),
+            ql::parts::MEDIA_TYPE => Some(Representation::Parts),
+            "application/json" | "application/*" => Some(Representation::Json),
             _ => None,
         }
     });
-    first.unwrap_or(false)
+    first.unwrap_or(Representation::Json)
 }
 
 /// A JSON request body with a script and its parameters.
@@ -300,6 +301,11 @@ struct JsonScript {
 /// Extracts the script from a body. No script begins with a brace, so a body that does is JSON, whatever its content
 /// type.
 fn parse_body(body: Bytes) -> Result<(Bytes, Parameters), Error> {
+    if body.first() == Some(&ql::parts::MARK) {
+        let malformed = || ErrorKind::InvalidValue("a script must be UTF-8, or a valid list of parts".to_owned());
+        let (script, parts) = ql::parts::decode(body).ok_or_else(malformed)?;
+        return Ok((script, ql::parts::parameters(parts)));
+    }
     if body.trim_ascii_start().first() != Some(&b'{') {
         return Ok((body, Parameters::new()));
     }

@@ -31,10 +31,6 @@ pub(crate) enum ConfigSource {
     Group = 8,
 }
 
-/// Default for how far a timestamp may be ahead of the node's clock. One hour, as in Kafka (KIP-937): a record from the
-/// far future would prevent the deletion of its segment and mislead lookups by time.
-pub(crate) const MAX_AHEAD_MS: u64 = 3_600_000;
-
 pub(crate) fn settings(topic: &Topic) -> TopicSpec {
     TopicSpec {
         retain_ms: topic.retain_ms,

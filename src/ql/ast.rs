@@ -1,5 +1,9 @@
 //! The syntax tree of a parsed script. The parser has already replaced the script's parameters by their values.
 
+mod records;
+
+pub use records::{Consume, ConsumeStep, OffsetMove, Produce, ProducedRecord, ProducedRecords};
+
 use super::error::Span;
 use super::value::{Object, Value};
 use crate::MessagePosition;
@@ -57,6 +61,8 @@ pub enum Statement {
     },
     /// `PRODUCE INTO`.
     Produce(Produce),
+    /// `READ OFFSETS`, `READ BATCHES` and `COMMIT GROUP`.
+    Consume(Consume),
     /// `READ FROM`.
     Read(Read),
     /// `RESET GROUP`.
@@ -165,20 +171,6 @@ pub struct RestoreStatement {
     pub lifts_retention: bool,
     /// The `SKIP DAMAGED` clause: damaged data in the backup leaves gaps instead of failing the restore.
     pub skips_damaged: bool,
-}
-
-/// `PRODUCE INTO`: a record as Kafka clients send it.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Produce {
-    pub topic: TopicName,
-    /// The record's key. With `NONE` or `NULL`, the record has no key.
-    pub key: Value,
-    /// The record's value. With `NONE` or `NULL`, the record has no value.
-    pub value: Value,
-    /// Headers by name.
-    pub headers: Object,
-    /// The partition to append to. With `None`, the key determines the partition.
-    pub partition: Option<u32>,
 }
 
 /// `READ FROM`.

@@ -22,9 +22,10 @@ pub enum Code {
     Unauthenticated,
     /// The user lacks the permission.
     Forbidden,
-    /// The failure is transient. The message says whether the statement was certainly not applied, or its outcome is
-    /// unknown.
+    /// The failure is transient, and the statement was certainly not applied.
     Retry,
+    /// The statement may have been applied, wholly or in part, or may still be applied.
+    Unknown,
     /// The statement conflicts with the current state.
     Conflict,
     /// The store can't execute the statement at present.
@@ -128,6 +129,8 @@ pub enum ErrorKind {
     GroupInUse(String),
     #[error("the group {0} already has other offsets; add REPLACE to overwrite them")]
     GroupHasOffsets(String),
+    #[error("the offsets of the group {0} have changed meanwhile; check whether another consumer uses it")]
+    OffsetsMoved(String),
     #[error("the role {role} does not allow this")]
     RoleForbids { role: &'static str },
     #[error("this is outside the scope of user {0}")]
@@ -187,12 +190,14 @@ impl ErrorKind {
             | Self::GroupHasMembers(_)
             | Self::GroupInUse(_)
             | Self::GroupHasOffsets(_)
+            | Self::OffsetsMoved(_)
             | Self::NodeTombstoned(_)
             | Self::NoCapacity(_)
             | Self::Backup(_)
             | Self::LastOwner(_)
             | Self::FirstUserNotOwner => Code::Conflict,
-            Self::NoLeader(_) | Self::Retry(_) | Self::OutcomeUnknown(_) => Code::Retry,
+            Self::NoLeader(_) | Self::Retry(_) => Code::Retry,
+            Self::OutcomeUnknown(_) => Code::Unknown,
             Self::NotWritable | Self::Unavailable(_) => Code::Unavailable,
             Self::Internal(_) => Code::Internal,
             // All other kinds are mistakes in the script.

@@ -6,8 +6,10 @@
 mod append;
 mod backups;
 mod barrier;
+mod batches;
 mod clients;
 mod compaction;
+mod consume;
 mod copy_group;
 mod declare;
 mod detached_groups;
@@ -50,6 +52,7 @@ pub use leader_retry::{retry_without_leader, with_commit_timeout};
 pub use load::{CpuLoad, DiskLoad, LinkLoad, LoadReport};
 pub use message::{memory as record_memory, record_value};
 pub use outcome::{Cut, Note, Outcome, ResultRecord};
+pub use produce::refused_record;
 pub use queues::check_group_name;
 pub use read::DEFAULT_LIMIT;
 pub use reports::{MemberReport, Reports};
@@ -205,6 +208,7 @@ pub struct Engine {
     groups: GroupDirectory,
     members: MemberDirectory,
     backup: Option<Arc<Backup>>,
+    checks_header_names: bool,
     response_bytes: usize,
     /// Limits the total number of partitions in which `READ .. WAIT` statements are waiting for messages.
     waits: SharedLimit,
@@ -260,6 +264,7 @@ impl Engine {
             auth,
             settings,
             backup: None,
+            checks_header_names: true,
             response_bytes: RESPONSE_BYTES,
             waits: SharedLimit::new(MAX_WAITING_PARTITIONS),
             waiting_reads: SharedLimit::new(MAX_WAITING_PARTITIONS),
@@ -278,6 +283,12 @@ impl Engine {
     /// Limits how many READs may wait for messages at the same time. Each waiting READ occupies a connection.
     pub fn with_max_waiting_reads(mut self, most: usize) -> Self {
         self.waiting_reads = SharedLimit::new(most);
+        self
+    }
+
+    /// Sets whether PRODUCE refuses header names that are not UTF-8. By default, it does.
+    pub fn with_header_name_check(mut self, checks_header_names: bool) -> Self {
+        self.checks_header_names = checks_header_names;
         self
     }
 
@@ -347,9 +358,16 @@ impl ScriptRun<'_> {
                 let appended = engine.writer.append(topic, messages).await;
                 return barrier::confirm_refusal(&engine.broker, topic, appended).await;
             }
+            Statement::Consume(consume) => {
+                // Only these permissions know the default database before it is declared.
+                consume.find_topic(&permissions)?;
+                return self.consume(consume).boxed().await;
+            }
             Statement::Produce(record) => {
                 let topic = permissions.topic(&record.topic, Action::Write)?;
-                let appended = engine.writer.produce(topic, record).await;
+                let appended = produce::produce(engine, topic, record.records, permissions.memory)
+                    .boxed()
+                    .await;
                 return barrier::confirm_refusal(&engine.broker, topic, appended).await;
             }
             Statement::Read(read) => {

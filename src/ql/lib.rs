@@ -12,6 +12,7 @@ pub mod json;
 mod lexer;
 mod nearest;
 mod parser;
+pub mod parts;
 mod position;
 mod print;
 mod print_statement;

@@ -10,6 +10,7 @@ mod literal;
 mod member;
 mod queue;
 mod quota;
+mod records;
 mod tokens;
 mod topic;
 mod user;
@@ -252,6 +253,8 @@ impl<'s> Parser<'s> {
             "UPDATE" | "UPSERT" => self.change(),
             "DELETE" => self.delete(),
             "PRODUCE" => self.produce(),
+            "READ" if self.eat("OFFSETS")? => self.read_offsets(),
+            "READ" if self.eat("BATCHES")? => self.read_batches(),
             "READ" => self.read(),
             "RESET" => self.reset(),
             "COPY" => self.copy_groups(),
@@ -262,6 +265,7 @@ impl<'s> Parser<'s> {
             "REVOKE" => Ok(Statement::Administer(Administration::Revoke(self.grant("FROM")?))),
             "INFO" => self.info().map(Statement::Info),
             "BEGIN" => Ok(Statement::Begin),
+            "COMMIT" if self.eat("GROUP")? => self.commit_group(),
             "COMMIT" => Ok(Statement::Commit),
             "CANCEL" if self.eat("RESTORE")? => Ok(Statement::Backup(BackupStatement::CancelRestore)),
             "CANCEL" => Ok(Statement::Cancel),

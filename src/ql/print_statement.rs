@@ -37,16 +37,8 @@ impl Display for Statement {
                     Ok(())
                 }
             },
-            Self::Produce(record) => {
-                let headers = Some(record.headers.clone()).filter(|headers| !headers.is_empty());
-                let fields = Value::object([
-                    ("headers", headers.map_or(Value::None, Value::Object)),
-                    ("key", record.key.clone()),
-                    ("partition", record.partition.into()),
-                    ("value", record.value.clone()),
-                ]);
-                write!(f, "PRODUCE INTO {} {fields}", record.topic)
-            }
+            Self::Produce(produce) => produce.fmt(f),
+            Self::Consume(consume) => consume.fmt(f),
             Self::Read(read) => {
                 write!(f, "READ FROM {}", read.topic)?;
                 clause(f, "PARTITION", read.partition)?;
@@ -459,7 +451,7 @@ fn time(ms: u64) -> String {
 }
 
 /// Prints ` KEYWORD value`, or nothing if `value` is `None`.
-fn clause(f: &mut Formatter<'_>, keyword: &str, value: Option<impl Display>) -> fmt::Result {
+pub(crate) fn clause(f: &mut Formatter<'_>, keyword: &str, value: Option<impl Display>) -> fmt::Result {
     value.map_or(Ok(()), |value| write!(f, " {keyword} {value}"))
 }
 

@@ -123,7 +123,7 @@ impl From<ErrorKind> for RespError {
             }
             (ErrorKind::NotWritable, _) => ErrorWord::ReadOnly,
             // Reply with `ERR`, because `TRYAGAIN` would make clients repeat a command that may have taken effect.
-            (ErrorKind::OutcomeUnknown(_), _) => ErrorWord::Err,
+            (_, Code::Unknown) => ErrorWord::Err,
             (_, Code::Retry | Code::Unavailable) => ErrorWord::TryAgain,
             (_, Code::Unauthenticated) => ErrorWord::NoAuth,
             (_, Code::Forbidden) => ErrorWord::NoPerm,

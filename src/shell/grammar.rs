@@ -27,6 +27,9 @@ RESET GROUP <group> ON <topic> TO EARLIEST|LATEST [PREVIEW]
 RESET GROUP <group> ON <topic> TO TIME datetime'2026-10-22T11:45:47Z' [PREVIEW]
 RESET GROUP <group> ON <topic> PARTITION 0 TO POSITION 120 [PREVIEW]
 RESET NEW GROUP 'reports' ON <topic> TO EARLIEST|LATEST
+READ OFFSETS FROM <topic> [PARTITION 0 | FOR GROUP <group> | SINCE 1h]
+READ BATCHES FROM <topic> OFFSETS $offsets [MAX BYTES 1000000 | WAIT 10s]
+COMMIT GROUP <group> ON <topic> OFFSETS $offsets
 COPY GROUP <group> TO '@shop.orders:billing' [REPLACE]
 DEFINE GROUP 'workers' ON TOPIC <topic> ACK DEADLINE 30s [DELIVERIES 5 | IN FLIGHT 100 | DEAD LETTER TO <topic>]
 ALTER GROUP 'workers' ON TOPIC <topic> START AT 1
@@ -344,6 +347,7 @@ mod tests {
     fn the_parser_accepts_every_form() {
         let example = |element: &str| match element {
             "<group>" => "'billing'".to_owned(),
+            "$offsets" => "[]".to_owned(),
             kind if kind.starts_with('<') => "t".to_owned(),
             other => other.split('|').next().unwrap_or_default().to_owned(),
         };

@@ -33,7 +33,7 @@ pub enum StoreError {
     /// The script was refused, or one of its statements failed.
     #[error("{0}")]
     Failed(String),
-    /// Like `Failed`, but the reason is transient.
+    /// Like `Failed`, but the reason is transient. The statement may have been applied.
     #[error("{0}")]
     Temporary(String),
     /// The store has users, and the client is not authenticated. Nothing was done.
@@ -50,7 +50,7 @@ pub enum StoreError {
 impl From<ql::Error> for StoreError {
     fn from(error: ql::Error) -> Self {
         match error.code() {
-            ql::Code::Retry | ql::Code::Unavailable => Self::Temporary(error.to_string()),
+            ql::Code::Retry | ql::Code::Unknown | ql::Code::Unavailable => Self::Temporary(error.to_string()),
             _ => Self::Failed(error.to_string()),
         }
     }

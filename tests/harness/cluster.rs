@@ -374,7 +374,9 @@ impl Cluster {
     /// Returns a node's final response to a script that may fail. Retries while the response is a retriable error.
     pub fn verdict(&self, node: usize, script: &str) -> (u16, String) {
         eventually(script, || match self.nodes[node].ask(script) {
-            Some((status, text)) if status != 503 && !text.contains("\"retry\"") => Ok((status, text)),
+            Some((status, text)) if status != 503 && !text.contains("\"retry\"") && !text.contains("\"unknown\"") => {
+                Ok((status, text))
+            }
             other => Err(other),
         })
     }

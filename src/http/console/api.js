@@ -15,7 +15,7 @@ export class Refusal extends Error {
 
 /** Whether the same request may succeed later. It may without an answer, or if it arrived too slowly or too often. */
 export const isTemporary = ({ status, code }) =>
-  !status || status >= 500 || status === 408 || status === 429 || code === "retry";
+  !status || status >= 500 || status === 408 || status === 429 || code === "retry" || code === "unknown";
 
 /** Why a script failed. Without an answer, it may have run. */
 export const failure = (error) => (error.status ? error.message

@@ -238,7 +238,7 @@ fn push(builder: &mut BatchBuilder, key: Option<&[u8]>, document: &Document) -> 
 }
 
 /// Builds a batch for the partition `index`. Its records get their append time as their timestamp.
-pub(super) fn batch(topic: &Topic, index: u32, builder: BatchBuilder) -> Result<AppendBatch, ErrorKind> {
+fn batch(topic: &Topic, index: u32, builder: BatchBuilder) -> Result<AppendBatch, ErrorKind> {
     let internal = |error: &dyn std::fmt::Display| ErrorKind::Internal(format!("the batch was not built: {error}"));
     let range = topic.partitions.get(index as usize).copied();
     let bytes = builder.build().map_err(|error| internal(&error))?;

@@ -48,6 +48,7 @@ fn consistency(statement: &Statement, permissions: &StatementPermissions<'_>) ->
         | Statement::DropGroup(_)
         | Statement::DropOffsets { .. }
         | Statement::Administer(_)
+        | Statement::Consume(_)
         | Statement::Backup(_)
         | Statement::Begin => false,
     };

@@ -9,7 +9,7 @@ use super::grants;
 use super::permissions::StatementPermissions;
 use super::permissions::path;
 use crate::ast::Statement;
-use crate::ast::{QueueStatement, Read, ResetGroup, TrimTopic};
+use crate::ast::{Consume, QueueStatement, Read, ResetGroup, TrimTopic};
 use auth::Auth;
 use auth::topic_names::is_part;
 use auth::{AccessTarget, Action, parse_hash};
@@ -288,6 +288,7 @@ impl StatementPermissions<'_> {
             | Statement::Queue(QueueStatement { topic: name, .. })
             | Statement::Trim(TrimTopic { topic: name, .. })
             | Statement::DropOffsets { topic: name, .. }
+            | Statement::Consume(Consume { topic: name, .. })
             | Statement::Read(Read { topic: name, .. }) => {
                 if let Ok((namespace, database)) = self.database_of(name) {
                     name.database = Some((namespace.name.clone(), database.name.clone()));

@@ -1,16 +1,35 @@
-//! PRODUCE: appends a record with a raw key, value and headers, as a Kafka producer would.
+//! PRODUCE: appends records with raw keys, values and headers, as a Kafka producer would.
+//!
+//! All records are checked before any is stored. Those of one partition are stored atomically, and in order.
 
-use super::super::ast::Produce;
-use super::super::error::ErrorKind;
-use super::super::value::Value;
-use super::append::batch;
 use super::compaction::key_required;
 use super::message::{key_bytes, record_value};
 use super::outcome::{Outcome, ResultRecord};
 use super::start::partitions;
-use super::{MessageWriter, check_writable, too_large};
+use super::{Engine, MessageWriter, OBJECT_BYTES, check_writable, too_large};
+use crate::MessagePosition;
+use crate::ast::{Produce, ProducedRecord, ProducedRecords};
+use crate::error::{Code, ErrorKind};
+use crate::value::Value;
+use broker::{AppendBatch, Appended, MAX_AHEAD_MS};
 use cluster::catalog::Topic;
-use record::{BatchBuilder, BatchLimits, NewRecord, RecordReader};
+use connections::{NoMemory, ResponseReservation};
+use record::{
+    BatchHeader, Compression, CopiedBatch, CopiedRecord, HeaderView, Offset, RecordReader, TimestampType, batch_crc,
+};
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::Arc;
+use storage::ids::PartitionId;
+
+/// A batch with several records has at most this many bytes, because consumers fetch whole batches.
+const MAX_SHARED_BATCH_BYTES: usize = 1 << 20;
+
+/// If `error` says that PRODUCE refused one of several records, returns that record's number, from 1, and the reason.
+pub fn refused_record(error: &str) -> Option<(usize, &str)> {
+    let (number, reason) = error.strip_prefix("record ")?.split_once(": ")?;
+    Some((number.parse().ok()?, reason))
+}
 
 /// Encodes a TessariQL value as a record's key, value or header value. Returns `None` for `NULL` and `NONE`.
 fn bytes(value: &Value) -> Option<Vec<u8>> {
@@ -23,55 +42,221 @@ fn bytes(value: &Value) -> Option<Vec<u8>> {
     }
 }
 
-impl MessageWriter {
-    /// Appends a record and returns it with its position.
-    pub(super) async fn produce(&self, topic: &Topic, record: Produce) -> Result<Outcome, ErrorKind> {
-        check_writable(&self.broker)?;
-        let compacts = topic.cleanup.policy.compacts();
-        let key = if compacts && topic.by.is_some() {
+fn invalid(error: impl Display) -> ErrorKind {
+    ErrorKind::InvalidValue(error.to_string())
+}
+
+/// Appends records. Returns a single record with its position, or else the positions in each partition.
+pub(super) async fn produce(
+    engine: &Engine,
+    topic: &Arc<Topic>,
+    records: ProducedRecords,
+    memory: &Arc<ResponseReservation>,
+) -> Result<Outcome, ErrorKind> {
+    check_writable(&engine.broker)?;
+    let now_ms = engine.broker.confirmed_now_ms().await;
+    let batcher = Batcher {
+        writer: engine.writer.clone(),
+        topic: topic.clone(),
+        memory: memory.clone(),
+        checks_header_names: engine.checks_header_names,
+        now_ms,
+        keyless_partition: None,
+        batches: BTreeMap::new(),
+        count: 0,
+    };
+    if matches!(records, ProducedRecords::One(_)) {
+        let batches = batcher.build(&records)?;
+        let mut reader = RecordReader::new(&batches[0].bytes, 0).map_err(invalid)?;
+        let record = reader.next().map_err(invalid)?;
+        let value = record.map(|record| record_value(&record, &batches[0].header));
+        let appended = engine.writer.store(&batches).await?.remove(0);
+        let partition = (topic.partitions.len() > 1).then_some(batches[0].partition.index);
+        let record = ResultRecord::message(topic, partition, appended.base_offset, appended.append_ms, value.into());
+        return Ok(Outcome::messages(vec![record]));
+    }
+    let built = storage::threads::blocking(move || batcher.build(&records)).await;
+    let batches = built.map_err(|error| ErrorKind::Internal(format!("the records were not encoded: {error}")))??;
+    let appended = engine.writer.store(&batches).await?;
+    Ok(Outcome::Value(positions(&batches, &appended)))
+}
+
+/// The first and last position that the batches got in each partition.
+fn positions(batches: &[AppendBatch], appended: &[Appended]) -> Value {
+    let mut ranges = BTreeMap::new();
+    for (batch, appended) in batches.iter().zip(appended) {
+        let end = appended.base_offset + batch.header.offset_count();
+        ranges
+            .entry(batch.partition.index)
+            .or_insert(appended.base_offset..end)
+            .end = end;
+    }
+    let rows = ranges.into_iter().map(|(partition, offsets)| {
+        Value::object([
+            ("first", MessagePosition::of(offsets.start).into()),
+            ("last", MessagePosition::before(offsets.end).into()),
+            ("partition", partition.into()),
+        ])
+    });
+    Value::Array(rows.collect())
+}
+
+/// Checks the records of one statement, and sorts them into batches that their topic accepts.
+struct Batcher {
+    writer: Arc<MessageWriter>,
+    topic: Arc<Topic>,
+    memory: Arc<ResponseReservation>,
+    checks_header_names: bool,
+    now_ms: i64,
+    /// The partition of all records that have neither a key nor a partition, so that they keep their order.
+    keyless_partition: Option<u32>,
+    /// The batches of each partition, each with the offset of its next record.
+    batches: BTreeMap<u32, Vec<(CopiedBatch, Offset)>>,
+    /// The number of accepted records.
+    count: usize,
+}
+
+impl Batcher {
+    fn build(mut self, records: &ProducedRecords) -> Result<Vec<AppendBatch>, ErrorKind> {
+        let added = match records {
+            ProducedRecords::One(record) => self.add_literal(record),
+            ProducedRecords::Many(records) => records.iter().try_for_each(|record| self.add_literal(record)),
+            ProducedRecords::Batches(all) => all.iter().try_for_each(|(index, batch)| self.add_batch(*index, batch)),
+        };
+        match added {
+            Err(error) if error.code() == Code::Invalid && !matches!(records, ProducedRecords::One(_)) => {
+                return Err(invalid(format_args!("record {}: {error}", self.count + 1)));
+            }
+            added => added?,
+        }
+        let mut built = Vec::new();
+        for (index, batches) in self.batches {
+            for (batch, _) in batches {
+                let bytes = batch.build();
+                built.push(AppendBatch {
+                    partition: PartitionId::new(self.topic.id.0, index),
+                    range: self.topic.partitions[index as usize],
+                    header: BatchHeader::parse(&bytes).map_err(invalid)?,
+                    bytes,
+                    log_append_time: self.topic.log_append_time,
+                    resumes: false,
+                });
+            }
+        }
+        Ok(built)
+    }
+
+    fn add_literal(&mut self, record: &ProducedRecord) -> Result<(), ErrorKind> {
+        let key = if self.topic.cleanup.policy.compacts() && self.topic.by.is_some() {
             // Encode the key as the CREATE statement does, so that a tombstone has the same key bytes as the message
             // that it should delete.
             key_bytes(&record.key)
         } else {
             bytes(&record.key)
         };
-        if compacts && key.is_none() {
-            return Err(key_required(topic, "give the field key a value"));
-        }
         let value = bytes(&record.value);
-        let partition = match record.partition {
-            Some(_) => partitions(topic, record.partition)?.start,
-            None => self.placement.partition_of_key(topic, key.as_deref()),
-        };
-        let header_values: Vec<_> = record.headers.values().map(bytes).collect();
-        let header_names = record.headers.keys().map(String::as_str);
-        let headers: Vec<_> = header_names.zip(header_values.iter().map(Option::as_deref)).collect();
-        let mut builder = BatchBuilder::new();
-        let new = NewRecord {
-            timestamp: self.broker.now_ms(),
+        let headers: Vec<_> = record.headers.iter().map(|(key, value)| (key, bytes(value))).collect();
+        let headers = headers.iter().map(|(key, value)| HeaderView {
+            key: key.as_bytes(),
+            value: value.as_deref(),
+        });
+        let encoded = CopiedRecord {
+            offset: Offset(0),
+            timestamp: record.timestamp.unwrap_or(self.now_ms),
+            timestamp_type: TimestampType::CreateTime,
             key: key.as_deref(),
             value: value.as_deref(),
-            headers: &headers,
+            headers: headers.collect(),
+            compression: Compression::None,
         };
-        let invalid = |error: &dyn std::fmt::Display| ErrorKind::InvalidValue(error.to_string());
-        builder.push(new).map_err(|error| invalid(&error))?;
-        let mut batch = batch(topic, partition, builder)?;
-        batch.log_append_time = topic.log_append_time;
-        let limit = self.max_message_bytes(topic);
-        if batch.bytes.len() > limit {
-            return Err(too_large(topic, limit));
-        }
+        self.add(record.partition, encoded)
+    }
 
-        let stored = batch.bytes.clone();
-        let appended = self.store(&[batch]).await?.remove(0);
-        let unknown = || ErrorKind::OutcomeUnknown("the response is incomplete".to_owned());
-        let reader = RecordReader::new(&stored, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES);
-        let mut reader = reader.map_err(|error| invalid(&error))?;
-        let header = *reader.header();
-        let record = reader.next().map_err(|error| invalid(&error))?.ok_or_else(unknown)?;
-        let value = record_value(&record, &header);
-        let partition = (topic.partitions.len() > 1).then_some(partition);
-        let record = ResultRecord::message(topic, partition, appended.base_offset, appended.append_ms, value);
-        Ok(Outcome::messages(vec![record]))
+    fn add_batch(&mut self, partition: Option<u32>, batch: &[u8]) -> Result<(), ErrorKind> {
+        let header = BatchHeader::parse(batch).map_err(invalid)?;
+        if header.batch_len() != batch.len() as i64 || header.crc != batch_crc(batch) {
+            return Err(invalid("its batch has a wrong length or checksum"));
+        }
+        if header.attributes != 0 || header.producer_id != -1 {
+            return Err(invalid(
+                "its batch must have no compression, other attribute or producer id",
+            ));
+        }
+        let memory = self.memory.clone();
+        let mut scratch = memory.scratch();
+        let mut records = RecordReader::new(batch, 0).map_err(invalid)?;
+        while let Some(record) = records.next().map_err(invalid)? {
+            let header_bytes = record.headers.len() * size_of::<HeaderView<'_>>();
+            if header_bytes > OBJECT_BYTES && !scratch.try_grow_to(header_bytes) {
+                return Err(NoMemory::Busy.into());
+            }
+            self.add(partition, CopiedRecord::of(record, &header))?;
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, partition: Option<u32>, mut record: CopiedRecord<'_>) -> Result<(), ErrorKind> {
+        self.check(&record)?;
+        let topic = &self.topic;
+        let place = || self.writer.placement.partition_of_key(topic, record.key);
+        let partition = match (partition, record.key) {
+            (Some(_), _) => partitions(topic, partition)?.start,
+            (None, Some(_)) => place(),
+            (None, None) => *self.keyless_partition.get_or_insert_with(place),
+        };
+        let limit = self.writer.max_message_bytes(topic);
+        // `size` leaves out the record's numbers, and the lengths of its header names.
+        let max_size = record.size() + 32 + 5 * record.headers.len();
+        let batches = self.batches.entry(partition).or_default();
+        let is_added = batches.last_mut().is_some_and(|(batch, next)| {
+            record.offset = *next;
+            *next += 1;
+            batch.uncompressed_len() + max_size <= limit.min(MAX_SHARED_BATCH_BYTES) && batch.try_push(&record)
+        });
+        if !is_added {
+            self.memory.try_reserve(OBJECT_BYTES)?;
+            record.offset = Offset(0);
+            let batch = CopiedBatch::new(&record);
+            if batch.uncompressed_len() > limit {
+                return Err(too_large(topic, limit));
+            }
+            batches.push((batch, Offset(1)));
+        }
+        self.count += 1;
+        Ok(())
+    }
+
+    /// Applies the rules that the Kafka port has for a record.
+    fn check(&self, record: &CopiedRecord<'_>) -> Result<(), ErrorKind> {
+        let topic = &self.topic;
+        if self.count == Produce::MAX_RECORDS {
+            return Err(invalid(format_args!(
+                "a statement takes at most {} records",
+                self.count
+            )));
+        }
+        if record.key.is_none() && topic.cleanup.policy.compacts() {
+            return Err(key_required(topic, "give the field key a value"));
+        }
+        if self.checks_header_names && record.headers.iter().any(|header| str::from_utf8(header.key).is_err()) {
+            return Err(invalid(
+                "a header's name is not UTF-8; only a node with --kafka-validate header accepts that",
+            ));
+        }
+        let timestamp = record.timestamp;
+        if topic.log_append_time || timestamp == -1 {
+            return Ok(());
+        }
+        let (limit, side) = if timestamp > self.now_ms {
+            (topic.max_ahead_ms.unwrap_or(MAX_AHEAD_MS), "after")
+        } else {
+            (topic.max_behind_ms.unwrap_or(u64::MAX), "before")
+        };
+        if timestamp.abs_diff(self.now_ms) > limit {
+            return Err(invalid(format_args!(
+                "the timestamp {timestamp} is over {limit} ms {side} the store's time (message.timestamp.{side}.max.ms)"
+            )));
+        }
+        Ok(())
     }
 }

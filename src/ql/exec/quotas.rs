@@ -5,7 +5,7 @@
 //! script holds neither unwritten messages nor read results in memory. Scripts that neither write nor read messages
 //! never wait.
 
-use super::super::ast::{LocatedStatement, Statement};
+use super::super::ast::{ConsumeStep, LocatedStatement, ProducedRecord, ProducedRecords, Statement};
 use super::super::error::ErrorKind;
 use super::super::print_statement::quota_entity;
 use super::super::value::{Object, Value};
@@ -28,7 +28,7 @@ pub(super) async fn admit(
     let client = QuotaClient { subject, id: None };
     let refused = |above: AboveQuota| ErrorKind::Unavailable(above.to_string());
     let statements = || script.iter().map(|located| &located.statement);
-    if statements().any(|one| matches!(one, Statement::Read(_))) {
+    if statements().any(reads_messages) {
         wait(engine, caller, quotas.admit(client, QuotaKind::Read).map_err(refused)?).await;
     }
     if quotas.rate(client, QuotaKind::Write).is_some()
@@ -49,6 +49,13 @@ pub(super) async fn wait(engine: &Engine, caller: &Caller, delay: Duration) {
     }
 }
 
+fn reads_messages(statement: &Statement) -> bool {
+    match statement {
+        Statement::Consume(consume) => matches!(consume.step, ConsumeStep::Batches { .. }),
+        other => matches!(other, Statement::Read(_)),
+    }
+}
+
 /// The approximate bytes of the messages that a statement writes.
 fn written_bytes(statement: &Statement) -> usize {
     fn of_fields(fields: &Object) -> usize {
@@ -63,9 +70,17 @@ fn written_bytes(statement: &Statement) -> usize {
             _ => size_of::<i64>(),
         }
     }
+    fn of_record(record: &ProducedRecord) -> usize {
+        let headers = record.headers.iter().map(|(name, value)| name.len() + of(value));
+        1 + of(&record.key) + of(&record.value) + headers.sum::<usize>()
+    }
     match statement {
         Statement::Append { messages, .. } => messages.iter().map(of_fields).sum(),
-        Statement::Produce(record) => of(&record.key) + of(&record.value) + of_fields(&record.headers),
+        Statement::Produce(produce) => match &produce.records {
+            ProducedRecords::One(record) => of_record(record),
+            ProducedRecords::Many(records) => records.iter().map(of_record).sum(),
+            ProducedRecords::Batches(batches) => batches.iter().map(|(_, batch)| batch.len()).sum(),
+        },
         _ => 0,
     }
 }

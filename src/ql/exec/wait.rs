@@ -21,13 +21,13 @@ use tokio::time::{Instant, sleep};
 /// Pause before a waiting READ with WHERE scans the topic again, so that a busy topic is not scanned at each append.
 const SEARCH_PAUSE: Duration = Duration::from_millis(100);
 
-fn too_many() -> ErrorKind {
+pub(super) fn too_many() -> ErrorKind {
     ErrorKind::Unavailable("too many READs are waiting for messages; try again later".to_owned())
 }
 
 impl ScriptRun<'_> {
     /// Waits for `event`. Returns `false` if the node stops or the client disconnects first.
-    async fn wait_for(&self, event: impl Future<Output = ()>) -> bool {
+    pub(super) async fn wait_for(&self, event: impl Future<Output = ()>) -> bool {
         tokio::select! {
         biased;
         () = self.engine.stopping.cancelled() => false,

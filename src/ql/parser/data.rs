@@ -1,8 +1,6 @@
 //! Parses statements that read or append messages, or that reset a reader's committed offsets.
 
-use super::super::ast::{
-    CopyGroups, Filter, PointInTime, Produce, Read, ReadStart, ResetGroup, ResetTarget, Statement,
-};
+use super::super::ast::{CopyGroups, Filter, PointInTime, Read, ReadStart, ResetGroup, ResetTarget, Statement};
 use super::super::error::{Error, ErrorKind};
 use super::super::value::{Object, Value};
 use super::budget::{ScriptSize, VALUES_PER_OBJECT};
@@ -63,37 +61,6 @@ impl Parser<'_> {
         self.eat("FROM")?;
         let topic = self.topic()?;
         Err(ErrorKind::TopicIsAppendOnly(topic.plain()).at(self.last))
-    }
-
-    pub(super) fn produce(&mut self) -> Result<Statement, Error> {
-        self.expect("INTO")?;
-        let topic = self.topic()?;
-        let start = self.peek()?.1.start;
-        let mut fields = self.fields()?;
-        let span = self.since(start);
-        let mut take = |name: &str| fields.remove(name).unwrap_or_default();
-        let key = take("key");
-        let value = take("value");
-        let headers = match take("headers") {
-            Value::None => Object::new(),
-            Value::Object(headers) => headers,
-            other => return Err(wrong("an object of headers", &(other, span))),
-        };
-        let partition = match take("partition") {
-            Value::None => None,
-            other => Some(whole_number(&(other, span), 0, i32::MAX as u64)?),
-        };
-        if let Some(name) = fields.keys().next() {
-            let message = format!("a record has the fields key, value, headers and partition, but not {name}");
-            return Err(ErrorKind::InvalidValue(message).at(span));
-        }
-        Ok(Statement::Produce(Produce {
-            topic,
-            key,
-            value,
-            headers,
-            partition,
-        }))
     }
 
     pub(super) fn read(&mut self) -> Result<Statement, Error> {
@@ -191,7 +158,7 @@ impl Parser<'_> {
         }
     }
 
-    fn wait(&mut self) -> Result<Duration, Error> {
+    pub(super) fn wait(&mut self) -> Result<Duration, Error> {
         match self.duration()? {
             duration if duration <= MAX_WAIT => Ok(duration),
             _ => Err(self.invalid("WAIT may be at most 30s")),

@@ -78,6 +78,22 @@ fn statements_print_in_their_full_form() {
             "produce into t { value: '120.00', key: 'c-17', headers: { source: 'web' }, partition: 1 }",
             "PRODUCE INTO t { headers: { source: 'web' }, key: 'c-17', partition: 1, value: '120.00' }",
         ),
+        (
+            "produce into t batches [[none,0x01]]",
+            "PRODUCE INTO t BATCHES [[NONE, 0x01]]",
+        ),
+        (
+            "read offsets from t since 1h for group 'g'",
+            "READ OFFSETS FROM t FOR GROUP 'g' SINCE 1h",
+        ),
+        (
+            "read batches from t offsets [[1,2]] wait 1s max bytes 9",
+            "READ BATCHES FROM t OFFSETS [[1, 2]] MAX BYTES 9 WAIT 1s",
+        ),
+        (
+            "commit group 'g' on t offsets [[0,none,2]]",
+            "COMMIT GROUP 'g' ON t OFFSETS [[0, NONE, 2]]",
+        ),
         ("PRODUCE INTO t { key: NONE, headers: {} }", "PRODUCE INTO t {}"),
         (
             "copy group 'a' to 'b','c' to 'd' replace",
@@ -370,7 +386,7 @@ fn refusals_say_what_and_where() {
         ),
         (
             "PRODUCE INTO t { kee: 1 }",
-            "a record has the fields key, value, headers and partition, but not kee (at 15..25)",
+            "a record has the fields key, value, headers, timestamp and partition, but not kee (at 15..25)",
         ),
         (
             "PRODUCE INTO t { partition: -1 }",

@@ -176,15 +176,27 @@ fn point_in_time() -> impl Strategy<Value = PointInTime> {
 }
 
 fn produce() -> impl Strategy<Value = Statement> {
-    (topic(), value(), value(), object(), partition()).prop_map(|(topic, key, value, headers, partition)| {
-        Statement::Produce(Produce {
-            topic,
+    let record = || {
+        let fields = (
+            value(),
+            value(),
+            vec((text(), value()), 0..3),
+            of(any::<i64>()),
+            partition(),
+        );
+        fields.prop_map(|(key, value, headers, timestamp, partition)| ProducedRecord {
             key,
             value,
             headers,
+            timestamp,
             partition,
         })
-    })
+    };
+    let records = prop_oneof![
+        record().prop_map(ProducedRecords::One).boxed(),
+        vec(record(), 0..3).prop_map(ProducedRecords::Many).boxed()
+    ];
+    (topic(), records).prop_map(|(topic, records)| Statement::Produce(Produce { topic, records }))
 }
 
 fn read() -> impl Strategy<Value = Statement> {

@@ -200,7 +200,7 @@ pub(crate) fn declare(port: u16) {
             return;
         }
         assert!(
-            response.contains("\"retry\"") && start.elapsed() < TIMEOUT,
+            (response.contains("\"retry\"") || response.contains("\"unknown\"")) && start.elapsed() < TIMEOUT,
             "{status} {response}"
         );
         std::thread::sleep(Duration::from_millis(100));

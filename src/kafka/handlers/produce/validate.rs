@@ -3,8 +3,7 @@
 use super::ReceivedBatch;
 use super::results::BatchError;
 use crate::call::KafkaCall;
-use crate::topic_configs::MAX_AHEAD_MS;
-use broker::AppendBatch;
+use broker::{AppendBatch, MAX_AHEAD_MS};
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use record::{BatchHeader, BatchLimits, Compression, RecordBatchError, RecordFault, TimestampType, restamp_time};
