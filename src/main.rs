@@ -78,6 +78,8 @@ fn run(config: &Config) -> anyhow::Result<u8> {
         tracing::warn!("{warning}");
     }
     match &config.task {
+        Some(Task::Produce(produce)) => return Ok(produce.arguments.run(remote(&produce.node)?)),
+        Some(Task::Consume(consume)) => return Ok(consume.arguments.run(remote(&consume.node)?)),
         Some(Task::Topic(topic)) => return Ok(topic.arguments.run(shell_on(remote(&topic.node)?)) as u8),
         Some(Task::Group(group)) => return Ok(group.arguments.run(shell_on(remote(&group.node)?)) as u8),
         Some(Task::Certs(certs)) => {

@@ -125,29 +125,36 @@ impl Admin {
     }
 }
 
-impl Shell {
-    /// Resolves a topic's name from the command line. With plain names, a name of three or more parts is a full name
-    /// only if it begins with a namespace. Backticks around a name always make it a plain name.
-    pub(crate) fn resolve_topic(&self, text: &str) -> Result<TopicName, StoreError> {
-        let quoted = text.strip_prefix('`').and_then(|rest| rest.strip_suffix('`'));
-        let mut database = None;
-        let mut name = quoted.unwrap_or(text);
-        if quoted.is_none()
-            && let [first, second, rest] = text.splitn(3, '.').collect::<Vec<_>>()[..]
-        {
-            let store = self.info("INFO FOR STORE")?;
-            let is_namespace = store.field("namespaces").items().contains(&first.into());
-            let plain = store.field("kafka_plain_names").as_str();
-            if is_namespace || plain.is_none_or(|plain| plain == format!("{first}.{second}")) {
-                database = Some((
-                    checked(ObjectKind::Namespace, first)?,
-                    checked(ObjectKind::Database, second)?,
-                ));
-                name = rest.trim_matches('`');
-            }
+/// Resolves a topic's name from the command line. With plain names, a name of three or more parts is a full name
+/// only if it begins with a namespace. Backticks around a name always make it a plain name.
+pub(crate) fn resolve_topic(
+    text: &str,
+    store_info: impl FnOnce() -> Result<Value, StoreError>,
+) -> Result<TopicName, StoreError> {
+    let quoted = text.strip_prefix('`').and_then(|rest| rest.strip_suffix('`'));
+    let mut database = None;
+    let mut name = quoted.unwrap_or(text);
+    if quoted.is_none()
+        && let [first, second, rest] = text.splitn(3, '.').collect::<Vec<_>>()[..]
+    {
+        let store = store_info()?;
+        let is_namespace = store.field("namespaces").items().contains(&first.into());
+        let plain = store.field("kafka_plain_names").as_str();
+        if is_namespace || plain.is_none_or(|plain| plain == format!("{first}.{second}")) {
+            database = Some((
+                checked(ObjectKind::Namespace, first)?,
+                checked(ObjectKind::Database, second)?,
+            ));
+            name = rest.trim_matches('`');
         }
-        let name = checked(ObjectKind::Topic, name)?;
-        Ok(TopicName { database, name })
+    }
+    let name = checked(ObjectKind::Topic, name)?;
+    Ok(TopicName { database, name })
+}
+
+impl Shell {
+    fn resolve_topic(&self, text: &str) -> Result<TopicName, StoreError> {
+        resolve_topic(text, || self.info("INFO FOR STORE"))
     }
 }
 
@@ -190,7 +197,7 @@ fn use_offsets(value: &mut Value) {
     }
 }
 
-fn point_in_time(text: &str) -> Result<PointInTime, &'static str> {
+pub(crate) fn point_in_time(text: &str) -> Result<PointInTime, &'static str> {
     let ago = parse_duration(text).map(PointInTime::Ago);
     ago.or_else(|| parse_rfc3339(text).map(PointInTime::At))
         .ok_or("give an age such as 90m or 7d, or a time such as 2026-10-22T11:45:00Z")

@@ -73,7 +73,10 @@ pub(super) fn run_within<T: Send + 'static>(time: Duration, work: impl FnOnce() 
 
 /// Runs `work` on another thread. Returns `None` if `given_up` becomes true first. `work` then continues, but its
 /// result is discarded.
-fn run_unless<T: Send + 'static>(given_up: impl Fn() -> bool, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+pub(super) fn run_unless<T: Send + 'static>(
+    given_up: impl Fn() -> bool,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
     let (sender, receiver) = channel();
     thread::spawn(move || sender.send(work()));
     loop {

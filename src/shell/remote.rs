@@ -1,5 +1,9 @@
 //! A node at an HTTP address.
 
+mod attempt;
+
+pub(crate) use attempt::Failure;
+
 use super::store::{ParameterSources, StoreError};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -209,15 +213,19 @@ impl Remote {
         if response.status == 200 {
             return Ok(response.text);
         }
-        Err(match (response.field("error"), response.field("code").as_deref()) {
+        Err(self.refusal(&response))
+    }
+
+    fn refusal(&self, response: &NodeResponse) -> StoreError {
+        match (response.field("error"), response.field("code").as_deref()) {
             (Some(error), Some("unauthenticated")) if self.user().is_none() => StoreError::NotAuthenticated(format!(
                 "{error} (--user NAME, with the password in TESSARIDB_PASSWORD)"
             )),
             (Some(error), Some("unauthenticated")) => StoreError::NotAuthenticated(error),
-            (Some(error), Some("retry" | "unavailable")) => StoreError::Temporary(error),
+            (Some(error), Some("retry" | "unknown" | "unavailable")) => StoreError::Temporary(error),
             (Some(error), _) => StoreError::Failed(error),
             (None, _) => self.unusable(format_args!("not a tessaridb node ({})", response.status)),
-        })
+        }
     }
 
     fn url(&self, path: &str) -> String {
@@ -225,10 +233,14 @@ impl Remote {
     }
 
     fn send(&self, path: &str, body: &str, accept: &str) -> Result<NodeResponse, StoreError> {
+        self.read(self.post(path, "application/json", accept).send(body))
+    }
+
+    fn post(&self, path: &str, content_type: &str, accept: &str) -> ureq::RequestBuilder<ureq::typestate::WithBody> {
         let mut request = self
             .agent
             .post(self.url(path))
-            .header("Content-Type", "application/json")
+            .header("Content-Type", content_type)
             .header("Accept", accept);
         let authorization = {
             let user = self.user.lock();
@@ -237,7 +249,7 @@ impl Remote {
         if let Some(authorization) = &authorization {
             request = request.header("Authorization", authorization.as_str());
         }
-        self.read(request.send(body))
+        request
     }
 
     fn read(

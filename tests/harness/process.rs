@@ -122,6 +122,14 @@ impl Process {
         process
     }
 
+    /// Turns on TLS for the next start.
+    pub fn add_tls(&mut self, certificates: &Certificates) {
+        for (flag, file) in [("--tls-cert", "node.pem"), ("--tls-key", "node.key")] {
+            self.arguments.extend([flag.to_owned(), certificates.path(file)]);
+        }
+        self.certificates = Some(certificates.clone());
+    }
+
     /// Adds a flag without a value to the next start.
     pub fn add_argument(&mut self, flag: &str) {
         self.arguments.push(flag.to_owned());

@@ -12,6 +12,7 @@ mod migration_route;
 mod node;
 mod panics;
 mod paused_log;
+mod pipe;
 mod proto_formats;
 mod shell;
 mod slow;

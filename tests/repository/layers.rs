@@ -80,6 +80,7 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("src/log/logs.rs", 1, "the checkpoint that joins the threads"),
     ("src/log_queue/lib.rs", 1, "the count of dropped lines"),
     ("src/shell/interrupt.rs", 1, "the shell"),
+    ("src/shell/pipe/input.rs", 1, "the user of the command"),
     ("src/shell/store.rs", 1, "the shell"),
 ];
 

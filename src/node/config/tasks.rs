@@ -9,6 +9,8 @@ use std::path::PathBuf;
 /// Subcommands. If a data directory is named like a subcommand, write ./ before its name.
 #[derive(Clone, Debug, Subcommand)]
 pub enum Task {
+    Produce(ProduceTask),
+    Consume(ConsumeTask),
     Topic(Box<TopicTask>),
     Group(GroupTask),
     Certs(Certs),
@@ -36,6 +38,35 @@ pub struct Connect {
     /// Arguments of tessaridb-connect; --help lists them.
     #[arg(value_name = "ARGUMENTS", trailing_var_arg = true, allow_hyphen_values = true)]
     pub arguments: Vec<OsString>,
+}
+
+/// Store each line of standard input as a record of a topic.
+///
+/// Exits with status 0 only if every record was acknowledged. Otherwise it reports which lines were stored. It never
+/// stores a line twice.
+#[derive(Clone, Debug, Args)]
+pub struct ProduceTask {
+    /// What to write.
+    #[command(flatten)]
+    pub arguments: shell::Produce,
+
+    /// The node to ask.
+    #[command(flatten)]
+    pub node: NodeAccess,
+}
+
+/// Print the records of a topic, one on each line.
+///
+/// By default, it waits for new records until Ctrl-C, and prints their values.
+#[derive(Clone, Debug, Args)]
+pub struct ConsumeTask {
+    /// What to read.
+    #[command(flatten)]
+    pub arguments: shell::Consume,
+
+    /// The node to ask.
+    #[command(flatten)]
+    pub node: NodeAccess,
 }
 
 /// List, describe, create, alter, trim (empty) and delete topics.

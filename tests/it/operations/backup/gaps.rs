@@ -73,6 +73,11 @@ fn readers_on_all_ports_pass_a_gap_at_the_end() {
     assert_eq!(offsets(&node, "paid"), [0, 5]);
     assert_eq!(consume_all(&node, "paid"), [0, 1, 2]);
 
+    let at = format!("--at=127.0.0.1:{}", node.http);
+    let (status, printed, _) = run(&["consume", "paid", "--group=cli", "--until-end", &at], &node.data());
+    assert_eq!((status, printed.lines().count()), (Some(0), 3));
+    assert_says(&node, "INFO FOR GROUP 'cli'", "position: 5");
+
     assert_says(&node, "READ FROM paid LAST 1", "n: 3");
     assert_says(&node, "READ FROM paid FOR CONSUMER 'kafka:g'", "n: 3");
     assert_says(&node, "INFO FOR GROUP 'g'", "position: 5");

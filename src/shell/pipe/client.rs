@@ -1,0 +1,189 @@
+//! Sends statements, and repeats them where that is safe.
+
+use super::report;
+use crate::StoreError;
+use crate::admin::resolve_topic;
+use crate::interrupt::run_unless;
+use crate::remote::{Failure, Remote};
+use bytes::Bytes;
+use ql::ast::TopicName;
+use ql::json::Document;
+use ql::parts;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::flag;
+use std::cell::OnceCell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+/// The bounds on the bytes of records in one request or response.
+pub(super) const MIN_WINDOW: usize = 64 << 10;
+const MAX_WINDOW: usize = 4 << 20;
+/// A node closes a connection after 10 idle seconds. A request at that moment would have an unknown outcome.
+const MAX_IDLE: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// How long work may continue after a signal.
+const GRACE_PERIOD: Duration = Duration::from_secs(5);
+/// How long a read lets the node wait for records.
+pub(super) const WAIT: Duration = Duration::from_secs(1);
+
+/// Tells whether the process got SIGINT or SIGTERM.
+#[derive(Clone, Default)]
+pub(super) struct StopSignal(Arc<AtomicBool>);
+
+impl StopSignal {
+    /// The exit status of a command that a signal kept from finishing.
+    pub(super) const STATUS: u8 = 130;
+
+    fn catch() -> Self {
+        let stop = Self::default();
+        for signal in [SIGINT, SIGTERM] {
+            // If a handler can't be registered, the signal simply ends the process.
+            let _ = flag::register(signal, stop.0.clone());
+        }
+        stop
+    }
+
+    pub(super) fn is_set(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    /// Runs `work`. Returns `None` if it has not ended a few seconds after a signal.
+    pub(super) fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+        let noticed = OnceCell::new();
+        run_unless(
+            || self.is_set() && noticed.get_or_init(Instant::now).elapsed() > GRACE_PERIOD,
+            work,
+        )
+    }
+}
+
+/// After which failures a statement is sent again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Repeat {
+    IfNotDone,
+    /// Also after an unknown outcome, because running the statement twice does no harm.
+    UnlessRefused,
+}
+
+/// The result of a statement.
+pub(super) struct Response {
+    json: Bytes,
+    pub(super) parts: Vec<Bytes>,
+}
+
+impl Response {
+    pub(super) fn value<T: DeserializeOwned>(&self) -> Result<T, Failure> {
+        #[derive(serde::Deserialize)]
+        struct Body<T> {
+            results: [Outcome<T>; 1],
+        }
+        #[derive(serde::Deserialize)]
+        struct Outcome<T> {
+            value: T,
+        }
+        let Body { results: [outcome] } = serde_json::from_slice::<Body<T>>(&self.json).map_err(|_| malformed())?;
+        Ok(outcome.value)
+    }
+}
+
+pub(super) fn malformed() -> Failure {
+    Failure::Unknown("the response is malformed; is --at the address of a tessaridb node?".to_owned())
+}
+
+pub(super) struct Client {
+    remote: Arc<Remote>,
+    /// Limits the wait for one response, and the time for which a statement is repeated.
+    timeout: Duration,
+    pub(super) stop: StopSignal,
+    /// How many bytes of records the next request should move. It stays small on a slow link or under a quota, where a
+    /// large request would time out.
+    pub(super) window: usize,
+    /// Whether an attempt at the last statement had an unknown outcome.
+    pub(super) had_unknown_outcome: bool,
+}
+
+impl Client {
+    pub(super) fn new(remote: Remote, timeout_seconds: u32) -> Self {
+        Self {
+            remote: Arc::new(remote),
+            timeout: Duration::from_secs(timeout_seconds.into()),
+            stop: StopSignal::catch(),
+            window: MIN_WINDOW,
+            had_unknown_outcome: false,
+        }
+    }
+
+    /// Resolves a topic's name from the command line.
+    pub(super) fn topic(&mut self, name: &str) -> Result<TopicName, Failure> {
+        let store_info = || {
+            let response = self.run("INFO FOR STORE", &[], Repeat::UnlessRefused);
+            match response.and_then(|response| response.value::<Box<RawValue>>()) {
+                Ok(json) => Ok(Document::decode(json.get().as_bytes(), None).unwrap_or_default()),
+                Err(failure) => Err(StoreError::Failed(failure.to_string())),
+            }
+        };
+        resolve_topic(name, store_info).map_err(|error| Failure::Refused(error.to_string()))
+    }
+
+    /// Runs one statement. Does not repeat it if the node has never responded, because the address is probably wrong.
+    pub(super) fn run(&mut self, statement: &str, parts: &[Bytes], repeat: Repeat) -> Result<Response, Failure> {
+        let body = Bytes::from(parts::encode(statement.as_bytes(), parts));
+        let deadline = Instant::now() + self.timeout;
+        let mut max_idle = MAX_IDLE;
+        self.had_unknown_outcome = false;
+        loop {
+            let failure = match self.attempt(body.clone(), max_idle) {
+                Ok(response) => return Ok(response),
+                Err(failure) => failure,
+            };
+            let is_safe = match failure {
+                Failure::NotDone(_) => true,
+                Failure::Refused(_) => false,
+                Failure::Unknown(_) => {
+                    self.had_unknown_outcome = true;
+                    repeat == Repeat::UnlessRefused
+                }
+            };
+            let is_first = max_idle == MAX_IDLE;
+            let is_late = !is_first && Instant::now() >= deadline;
+            if !is_safe || is_late || self.stop.is_set() || !self.remote.has_responded() {
+                return Err(failure);
+            }
+            if is_first {
+                report(&format!("retrying for up to {} s: {failure}", self.timeout.as_secs()));
+            }
+            // Connect again: a member that was cut off refuses its old connections, and a load balancer may choose
+            // another member.
+            max_idle = Duration::ZERO;
+            std::thread::sleep(RETRY_DELAY);
+        }
+    }
+
+    fn attempt(&mut self, body: Bytes, max_idle: Duration) -> Result<Response, Failure> {
+        let remote = self.remote.clone();
+        let timeout = self.timeout + WAIT;
+        let sent = body.len();
+        let begun = Instant::now();
+        let response = self.stop.run(move || remote.attempt(&body, max_idle, timeout));
+        let response = response.ok_or_else(|| Failure::Unknown("stopped waiting for the response".to_owned()))??;
+        if begun.elapsed() > 2 * WAIT {
+            self.window = MIN_WINDOW.max(self.window / 2);
+        } else {
+            self.window = (2 * (sent + response.len())).clamp(self.window, MAX_WINDOW);
+        }
+        let (json, parts) = parts::decode(response).ok_or_else(malformed)?;
+        Ok(Response { json, parts })
+    }
+
+    /// The exit status after a failure.
+    pub(super) fn failure_status(&self) -> u8 {
+        match (self.stop.is_set(), self.remote.has_responded()) {
+            (true, _) => StopSignal::STATUS,
+            (false, true) => 1,
+            (false, false) => 2,
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! The flags and the exit status of `tessaridb consume`.
+
+use super::client::{Client, StopSignal};
+use super::consumer::{ConsumeError, Consumer};
+use super::{LineFormat, report};
+use crate::admin::point_in_time;
+use crate::remote::Remote;
+use ql::ast::PointInTime;
+use std::io::ErrorKind;
+
+const EXAMPLES: &str = "Examples:
+  tessaridb consume shop.orders.payments
+  tessaridb consume payments --from-beginning --until-end --format json > payments.jsonl
+  tessaridb consume payments --since 2h --until 1h | grep c-17
+  tessaridb consume payments --group export --until-end >> payments.txt";
+
+/// The flags of `tessaridb consume`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Consume {
+    /// The topic: namespace.database.topic, or a name in your default database.
+    #[arg(value_name = "TOPIC")]
+    pub(super) topic: String,
+
+    /// What a line contains. `tessaridb produce` reads json without loss.
+    #[arg(long, value_enum, default_value = "raw")]
+    pub(super) format: LineFormat,
+
+    /// Begin with the oldest record, instead of the next new one.
+    #[arg(long)]
+    from_beginning: bool,
+
+    /// Stop at the end that the topic has now, instead of waiting for new records.
+    #[arg(long)]
+    pub(super) until_end: bool,
+
+    /// Stop after this many records.
+    #[arg(long, short = 'n', value_name = "NUMBER")]
+    pub(super) count: Option<u64>,
+
+    /// Begin with the records that the store received at this time, such as 2026-10-22T13:00:00Z, or 2h for two hours
+    /// ago. The records' own timestamps do not count.
+    #[arg(long, value_name = "TIME", value_parser = point_in_time, conflicts_with_all = ["from_beginning", "group"])]
+    pub(super) since: Option<PointInTime>,
+
+    /// Stop before the records that the store received at this time. Without --since, implies --from-beginning.
+    #[arg(long, value_name = "TIME", value_parser = point_in_time)]
+    pub(super) until: Option<PointInTime>,
+
+    /// Read only this partition. The first is 0.
+    #[arg(long, short, value_name = "NUMBER")]
+    pub(super) partition: Option<u32>,
+
+    /// Continue at the offsets of this Kafka group, and commit what was written out. A new group begins with the oldest
+    /// record. The group must have no members.
+    #[arg(long, short, value_name = "NAME")]
+    pub(super) group: Option<String>,
+
+    /// How long to wait for a response, and to retry while the store is unavailable.
+    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+    timeout_seconds: u32,
+}
+
+impl Consume {
+    /// Prints records to standard output. Returns the process's exit status.
+    pub fn run(&self, node: Remote) -> u8 {
+        if self.until_end && self.begins_at_end() {
+            report("--until-end alone begins and stops at the end; add --from-beginning, --since or --group");
+        }
+        let flags = self.clone();
+        let mut client = Client::new(node, self.timeout_seconds);
+        let stop = client.stop.clone();
+        // Use another thread, so that a signal also ends a write to a pipe that is not read.
+        let status = stop.run(
+            move || match Consumer::start(&flags, &mut client).and_then(Consumer::run) {
+                Ok(()) => 0,
+                Err(ConsumeError::Output(error)) if error.kind() == ErrorKind::BrokenPipe => 0,
+                Err(error) => {
+                    report(&error.to_string());
+                    client.failure_status()
+                }
+            },
+        );
+        status.unwrap_or(StopSignal::STATUS)
+    }
+
+    pub(super) fn begins_at_end(&self) -> bool {
+        !self.from_beginning && self.since.is_none() && self.until.is_none() && self.group.is_none()
+    }
+
+    /// Whether the command ends without a signal.
+    pub(super) fn is_bounded(&self) -> bool {
+        self.until_end || self.until.is_some() || self.count.is_some()
+    }
+}

@@ -1,0 +1,322 @@
+//! The work of `tessaridb consume`: read batches, write their records, and only then commit their offsets.
+
+use super::client::{Client, Repeat, Response, WAIT, malformed};
+use super::output::Output;
+use super::{Consume, report};
+use crate::remote::Failure;
+use bytes::Bytes;
+use ql::ast::{self, ConsumeStep, OffsetMove, PointInTime};
+use record::{BatchDecodeError, BatchLimits, RecordReader, batch_crc, split_batches};
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+use uuid::Uuid;
+
+const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after an empty response. A node that is stopping responds without waiting for records.
+const IDLE_PAUSE: Duration = Duration::from_millis(10);
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ConsumeError {
+    #[error(transparent)]
+    Store(#[from] Failure),
+    #[error("can't write to standard output: {0}")]
+    Output(#[from] std::io::Error),
+    #[error("can't decode a batch: {0}")]
+    Decode(#[from] BatchDecodeError),
+    #[error("the batch at offset {offset} of partition {partition} has a wrong checksum")]
+    Checksum { partition: u32, offset: i64 },
+    #[error("--since is in the future by the store's clock; give an earlier time")]
+    FutureStart,
+    #[error("the output is incomplete, because records were deleted before they were read")]
+    Overtaken,
+    #[error("interrupted")]
+    Interrupted,
+}
+
+type Result<T> = std::result::Result<T, ConsumeError>;
+
+/// The result of READ OFFSETS.
+#[derive(Deserialize)]
+struct TopicOffsets {
+    id: Uuid,
+    each: Vec<OffsetRow>,
+}
+
+#[derive(Deserialize)]
+struct OffsetRow {
+    partition: u32,
+    start: i64,
+    end: i64,
+    committed: Option<i64>,
+    since: Option<i64>,
+}
+
+/// The result of READ BATCHES.
+#[derive(Deserialize)]
+struct TopicBatches {
+    partitions: u32,
+    each: Vec<BatchRow>,
+}
+
+#[derive(Deserialize)]
+struct BatchRow {
+    partition: u32,
+    from: i64,
+    /// The number of a part of the response.
+    batches: usize,
+}
+
+/// The progress in one partition.
+#[derive(Clone, Copy)]
+struct Cursor {
+    /// The offset after the records that were written out.
+    next: i64,
+    /// The offset at which to stop.
+    end: i64,
+    committed: Option<i64>,
+    /// When the partition last had records. The one that has waited longest is read first.
+    served: Option<Instant>,
+}
+
+impl Cursor {
+    const NEW_PARTITION: Self = Self {
+        next: 0,
+        end: i64::MAX,
+        committed: None,
+        served: None,
+    };
+}
+
+pub(super) struct Consumer<'c> {
+    flags: &'c Consume,
+    client: &'c mut Client,
+    output: Output,
+    topic: ast::TopicName,
+    topic_id: Option<Uuid>,
+    cursors: BTreeMap<u32, Cursor>,
+    /// The time of `--until`, while it is in the future.
+    until: Option<PointInTime>,
+    /// How many more records may be printed.
+    left: u64,
+    has_uncommitted: bool,
+    was_overtaken: bool,
+}
+
+impl<'c> Consumer<'c> {
+    /// Finds where to begin and where to stop.
+    pub(super) fn start(flags: &'c Consume, client: &'c mut Client) -> Result<Self> {
+        let mut consumer = Self {
+            flags,
+            topic: client.topic(&flags.topic)?,
+            client,
+            output: Output::open(flags.format)?,
+            topic_id: None,
+            cursors: BTreeMap::new(),
+            until: flags.until,
+            left: flags.count.unwrap_or(u64::MAX),
+            has_uncommitted: false,
+            was_overtaken: false,
+        };
+        for row in consumer.offsets(flags.since)? {
+            let next = match flags.since {
+                Some(_) => row.since.ok_or(ConsumeError::FutureStart)?,
+                None if flags.begins_at_end() => row.end,
+                None => row.committed.unwrap_or(row.start),
+            };
+            // An offset beyond the end is read all the same, so that the node reports it.
+            let has_end = flags.until_end && (next <= row.end || row.committed.is_none());
+            let end = if has_end { row.end } else { i64::MAX };
+            consumer.cursors.insert(
+                row.partition,
+                Cursor {
+                    next,
+                    end,
+                    committed: row.committed,
+                    served: None,
+                },
+            );
+        }
+        consumer.resolve_until()?;
+        Ok(consumer)
+    }
+
+    pub(super) fn run(mut self) -> Result<()> {
+        let mut committed_at = Instant::now();
+        while !self.is_done() && !self.client.stop.is_set() {
+            self.read()?;
+            if committed_at.elapsed() >= COMMIT_INTERVAL {
+                self.commit()?;
+                committed_at = Instant::now();
+            }
+        }
+        self.commit()?;
+        if self.was_overtaken {
+            return Err(ConsumeError::Overtaken);
+        }
+        if self.flags.is_bounded() && !self.is_done() {
+            return Err(ConsumeError::Interrupted);
+        }
+        Ok(())
+    }
+
+    fn is_done(&self) -> bool {
+        self.left == 0 || self.cursors.values().all(|cursor| cursor.next >= cursor.end)
+    }
+
+    fn send(&mut self, step: ConsumeStep) -> Result<Response> {
+        let statement = ast::Consume {
+            topic: self.topic.clone(),
+            id: self.topic_id,
+            step,
+        };
+        Ok(self.client.run(&statement.to_string(), &[], Repeat::UnlessRefused)?)
+    }
+
+    fn offsets(&mut self, since: Option<PointInTime>) -> Result<Vec<OffsetRow>> {
+        let partition = self.flags.partition;
+        let group = self.flags.group.clone();
+        let offsets: TopicOffsets = self
+            .send(ConsumeStep::Offsets {
+                partition,
+                group,
+                since,
+            })?
+            .value()?;
+        self.topic_id = Some(offsets.id);
+        Ok(offsets.each)
+    }
+
+    /// Turns the time of `--until` into offsets, once it has passed.
+    fn resolve_until(&mut self) -> Result<()> {
+        if self.until.is_none() {
+            return Ok(());
+        }
+        let rows = self.offsets(self.until)?;
+        self.add_partitions(rows.len() as u32);
+        for row in rows {
+            if let Some((cursor, end)) = self.cursors.get_mut(&row.partition).zip(row.since) {
+                cursor.end = cursor.end.min(end);
+                self.until = None;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads new partitions, too, unless all their records are beyond the end of the command.
+    fn add_partitions(&mut self, count: u32) {
+        let has_end = self.flags.until_end || (self.flags.until.is_some() && self.until.is_none());
+        if self.flags.partition.is_none() && !has_end {
+            let added = self.cursors.len() as u32..count;
+            self.cursors
+                .extend(added.map(|partition| (partition, Cursor::NEW_PARTITION)));
+        }
+    }
+
+    /// Writes out the records of one response.
+    fn read(&mut self) -> Result<()> {
+        let mut unfinished: Vec<_> = self
+            .cursors
+            .iter()
+            .filter(|(_, cursor)| cursor.next < cursor.end)
+            .collect();
+        unfinished.sort_by_key(|(_, cursor)| cursor.served);
+        let offsets = unfinished
+            .iter()
+            .map(|(index, cursor)| (**index, cursor.next))
+            .collect();
+        let response = self.send(ConsumeStep::Batches {
+            offsets,
+            max_bytes: Some(self.client.window),
+            wait: Some(WAIT),
+        })?;
+        let result: TopicBatches = response.value()?;
+        self.add_partitions(result.partitions);
+        // The time may have passed during the read.
+        self.resolve_until()?;
+        for row in &result.each {
+            if self.left > 0 {
+                self.write(row, response.parts.get(row.batches).ok_or_else(malformed)?)?;
+            }
+        }
+        if result.each.is_empty() {
+            std::thread::sleep(IDLE_PAUSE);
+        }
+        Ok(self.output.flush()?)
+    }
+
+    fn write(&mut self, row: &BatchRow, batches: &Bytes) -> Result<()> {
+        let partition = row.partition;
+        let cursor = self.cursors.get_mut(&partition).ok_or_else(malformed)?;
+        cursor.served = Some(Instant::now());
+        self.has_uncommitted = true;
+        let from = row.from.min(cursor.end);
+        if from > cursor.next {
+            report(&format!(
+                "offsets {} to {} of partition {partition} were deleted before they were read",
+                cursor.next,
+                from - 1
+            ));
+            self.was_overtaken = true;
+            cursor.next = from;
+        }
+        for batch in split_batches(batches.clone()) {
+            let (header, batch) = batch.map_err(BatchDecodeError::from)?;
+            let offset = header.base_offset.0;
+            if header.crc != batch_crc(&batch) {
+                return Err(ConsumeError::Checksum { partition, offset });
+            }
+            let mut records = RecordReader::new(&batch, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES)?;
+            while let Some(record) = records.next()? {
+                if self.left == 0 || self.client.stop.is_set() {
+                    return Ok(());
+                }
+                if (cursor.next..cursor.end).contains(&record.offset.0) && !header.is_control() {
+                    self.output.write(partition, &record)?;
+                    self.left -= 1;
+                    cursor.next = record.offset.0 + 1;
+                }
+            }
+            // A batch may end with offsets whose records are gone, for example after compaction.
+            cursor.next = cursor.next.max(cursor.end.min(offset + header.offset_count()));
+        }
+        Ok(())
+    }
+
+    /// Commits the cursors. The output must have been flushed.
+    fn commit(&mut self) -> Result<()> {
+        let Some(group) = self.flags.group.clone().filter(|_| self.has_uncommitted) else {
+            return Ok(());
+        };
+        self.output.sync()?;
+        // Include the partitions without new records, so that their offsets do not expire.
+        let moves = self
+            .cursors
+            .iter()
+            .map(|(&partition, cursor)| OffsetMove {
+                partition,
+                from: cursor.committed,
+                to: cursor.next,
+            })
+            .collect();
+        match self.send(ConsumeStep::Commit { group, moves }) {
+            Ok(_) => {}
+            // A repeated commit is refused if its first attempt has succeeded.
+            Err(ConsumeError::Store(Failure::Refused(_)))
+                if self.client.had_unknown_outcome && self.is_committed()? => {}
+            Err(error) => return Err(error),
+        }
+        for cursor in self.cursors.values_mut() {
+            cursor.committed = Some(cursor.next);
+        }
+        self.has_uncommitted = false;
+        Ok(())
+    }
+
+    fn is_committed(&mut self) -> Result<bool> {
+        let rows = self.offsets(None)?;
+        Ok(rows
+            .iter()
+            .all(|row| row.committed == self.cursors.get(&row.partition).map(|cursor| cursor.next)))
+    }
+}
