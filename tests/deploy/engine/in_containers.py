@@ -159,7 +159,7 @@ def test_compose_keeps_records_through_the_documented_tasks(release, setup, monk
         return run(f"docker-compose --project-name {NAME} {arguments}", release)
 
     def up():
-        compose("up --detach")
+        compose("up --build --detach")
         for service in ["one", "two", "three", "haproxy"]:
             wait_for_health(compose(f"ps --quiet {service}"))
 
@@ -171,7 +171,7 @@ def test_compose_keeps_records_through_the_documented_tasks(release, setup, monk
             settings = LOCAL | {
                 "security.protocol": "SASL_SSL",
                 "ssl.ca.location": str(release / "ca.pem"),
-                "sasl.mechanism": "SCRAM-SHA-256",
+                "sasl.mechanism": "PLAIN",
                 "sasl.username": "root",
                 "sasl.password": PASSWORD,
             }
@@ -183,6 +183,12 @@ def test_compose_keeps_records_through_the_documented_tasks(release, setup, monk
         # Now a majority needs the member with the new volume.
         compose("stop one")
         produce(settings, range(200, 300))
+        renewal = "tessaridb certs /etc/tessaridb/authority --renew --node one two three --also haproxy"
+        certificate = "exec -T two cat /etc/tessaridb/pki/two.pem"
+        before = compose(certificate)
+        compose(f"run --rm certificates '{renewal}'")
+        compose("run --rm certificates")
+        assert compose(certificate) != before
         compose("down")
         up()
         assert_stored(settings, range(300))

@@ -33,7 +33,7 @@ fn python_with_engine() -> Command {
     if docker.is_ok_and(|docker| docker.status.success()) {
         return Command::new(python());
     }
-    let packages = "--include=ca-certificates,haproxy,busybox,git";
+    let packages = "--include=ca-certificates,haproxy,busybox,netcat-traditional,git";
     let debian = install::installed("debian", packages, |root| {
         let mut bootstrap = Command::new("unshare");
         bootstrap.args(["--mount", "debootstrap", "--variant=minbase", packages, "bookworm"]);
