@@ -5,6 +5,7 @@ use super::error_span::split_span;
 use super::output::Output;
 use super::paging::Page;
 use super::response::JsonResponse;
+use super::script::reworded;
 use super::store::JSON;
 use super::{ScriptTarget, Shell, StoreError};
 use ql::{SourceWord, SourceWordKind, source_words};
@@ -156,8 +157,17 @@ impl Shell {
                 return Ok(());
             }
             let next = follow.continued_at(&positions);
-            for script in std::iter::once(&next).chain(&follow.take) {
-                response = self.retry_read(script, output)?;
+            response = self.retry_read(&next, output)?;
+            if let Some(take) = &follow.take {
+                // A second attempt could skip the messages that the first one has taken.
+                response = self
+                    .within_quota(|| self.ask(JSON, &format!("{}{take}", self.selected.prefix())))
+                    .map_err(|error| {
+                        reworded(error, |message| {
+                            let what = split_span(message).map_or(message, |(what, _)| what);
+                            format!("{what}; check whether the reader's position has moved")
+                        })
+                    })?;
             }
         }
     }

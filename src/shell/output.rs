@@ -28,6 +28,8 @@ pub(super) struct Output<'w> {
     pub(super) is_following: bool,
     /// Whether the reader of a pipe has closed it. Further output is discarded.
     pub(super) is_closed: bool,
+    /// Whether a note has said that messages or their values are missing.
+    pub(super) lacks_messages: bool,
 }
 
 impl<'w> Output<'w> {
@@ -42,6 +44,7 @@ impl<'w> Output<'w> {
             shows_progress: false,
             is_following: false,
             is_closed: false,
+            lacks_messages: false,
         }
     }
 
@@ -102,6 +105,7 @@ impl<'w> Output<'w> {
     /// sees the results.
     fn note(&mut self, line: &str) -> Result<(), StoreError> {
         self.end_result()?;
+        self.lacks_messages |= line.starts_with("-- lapsed: ") || line.starts_with("-- too large: ");
         // Scripts count the lines of an ordinary read, so the reminder of the default limit is never among them.
         let is_comment =
             matches!(self.view.format, Format::Table | Format::Tessariql) && !line.starts_with("-- limited: ");

@@ -8,9 +8,8 @@ use super::follow::RETRY_PAUSE;
 use super::interrupt::{Interrupts, run_within};
 use super::output::Output;
 use super::script::reworded;
-use super::store::{ParameterSources, TEXT};
+use super::store::{ParameterSources, TEXT, is_above_quota};
 use super::{ScriptTarget, Shell, StoreError};
-use auth::AboveQuota;
 use ql::ast::{Read, ReadStart, Statement};
 use ql::exec::{DEFAULT_LIMIT, Note};
 use ql::{MessagePosition, Parameters};
@@ -19,6 +18,8 @@ use std::time::{Duration, Instant};
 
 /// How many bytes of pages a read with LAST keeps.
 const KEPT_BYTES: usize = 8 << 20;
+/// A response with less text is not full, even if its messages are tiny.
+const MIN_FULL_BYTES: usize = 512 << 10;
 /// How long a page is retried after its first transient error. That covers a failover.
 const RETRY_TIME: Duration = Duration::from_secs(15);
 /// How long the shell waits for a page, including the delay of a quota and the transfer over a slow link.
@@ -93,20 +94,36 @@ fn messages_left(rest: &Read) -> u64 {
 impl Shell {
     /// Shows `response`, which is the first page of `read`, and all further pages.
     pub(super) fn read_to_end(&self, read: &Read, response: String, output: &mut Output<'_>) -> Result<(), StoreError> {
-        self.complete(read, Page::parse(response), output)
-            .map_err(|error| match error {
-                StoreError::Interrupted => StoreError::Failed("stopped; the result is incomplete".to_owned()),
-                // Remove the error's span. It refers to a statement that the user has never seen.
-                error => reworded(error, |message| {
-                    let what = split_span(message).map_or(message, |(what, _)| what);
-                    format!("{what}; the result is incomplete")
-                }),
-            })
+        output.lacks_messages = false;
+        let mut result = self.complete(read, Page::parse(response), output);
+        if result.is_ok() && output.lacks_messages {
+            result = Err(StoreError::Failed(
+                "messages were deleted during the read, or are too large".to_owned(),
+            ));
+        }
+        result.map_err(|error| match error {
+            StoreError::Interrupted => StoreError::Failed("stopped; the result is incomplete".to_owned()),
+            // Remove the error's span. It refers to a statement that the user has never seen.
+            error => reworded(error, |message| {
+                let what = split_span(message).map_or(message, |(what, _)| what);
+                format!("{what}; the result is incomplete")
+            }),
+        })
     }
 
     fn complete(&self, read: &Read, first: Page, output: &mut Output<'_>) -> Result<(), StoreError> {
         let Some(rest) = first.rest.clone() else {
-            return self.show_pages(first, output).map(drop);
+            let may_be_full = first.text.len() >= MIN_FULL_BYTES;
+            let count = self.show_pages(first, output)?;
+            if may_be_full
+                && count < read.last.or(read.limit).unwrap_or(DEFAULT_LIMIT)
+                && matches!(&self.store, ScriptTarget::Remote(remote) if remote.is_old_release())
+            {
+                output.warn(
+                    "this node runs 0.1.0, which cuts a result at 16 MiB without a note: messages may be missing",
+                );
+            }
+            return Ok(());
         };
         let ends = if read.last.is_some() {
             Some(first.next.clone())
@@ -227,12 +244,23 @@ impl Shell {
                 Ok(text) => return Ok(Page::parse(text)),
                 Err(error @ (StoreError::Failed(_) | StoreError::NotAuthenticated(_))) => return Err(error),
                 // One page can exceed a small quota by minutes. The refusals end once that time has passed.
-                Err(error) if error.to_string().contains(&AboveQuota.to_string()) => failed_at = None,
+                Err(error) if is_above_quota(&error.to_string()) => failed_at = None,
                 Err(error) => {
                     if failed_at.get_or_insert_with(Instant::now).elapsed() >= RETRY_TIME {
                         return Err(error);
                     }
                 }
+            }
+            self.interruptible(|| thread::sleep(RETRY_PAUSE))?;
+        }
+    }
+
+    /// Repeats `request` while a quota refuses it. The refusals end once the quota covers the earlier responses.
+    pub(super) fn within_quota(&self, request: impl Fn() -> Result<String, StoreError>) -> Result<String, StoreError> {
+        loop {
+            match request() {
+                Err(StoreError::Temporary(message)) if is_above_quota(&message) => {}
+                response => return response,
             }
             self.interruptible(|| thread::sleep(RETRY_PAUSE))?;
         }

@@ -1,5 +1,5 @@
 //! Runs a script in steps. Each READ is a request of its own, so that it is read to its end before the next statement
-//! runs. No step is ever repeated. A READ can't stand between BEGIN and COMMIT, so such a block stays in one step.
+//! runs. No step ever runs twice. A READ can't stand between BEGIN and COMMIT, so such a block stays in one step.
 
 use super::error_span::split_span;
 use super::output::Output;
@@ -10,6 +10,13 @@ use ql::ast::{LocatedStatement, Statement};
 
 fn is_read(located: &LocatedStatement) -> bool {
     matches!(located.statement, Statement::Read(_))
+}
+
+fn is_change(statement: &Statement) -> bool {
+    !matches!(
+        statement,
+        Statement::Read(_) | Statement::Info(..) | Statement::Use { .. }
+    )
 }
 
 /// Whether a step that begins with this statement depends on an earlier `USE`.
@@ -32,9 +39,16 @@ impl Shell {
         // Within a script, only USE changes the selection. It outlasts a DROP, as it does in the store.
         let mut selected = self.selected.clone();
         for (index, step) in statements.chunk_by(|a, b| !is_read(a) && !is_read(b)).enumerate() {
-            // After the pipe has closed, only changes still run. A read could move a position past unseen messages.
-            if output.is_closed && is_read(&step[0]) {
-                continue;
+            // After the pipe has closed, a read could move a position past unseen messages, and a change
+            // could delete them.
+            if output.is_closed {
+                let Some(change) = step.iter().find(|located| is_change(&located.statement)) else {
+                    continue;
+                };
+                return Err(StoreError::Failed(format!(
+                    "the output was closed, so this and all later statements did not run (at {}..{})",
+                    change.span.start, change.span.end
+                )));
             }
             if let (2, ScriptTarget::Remote(remote)) = (index, &self.store) {
                 remote.open_session();
@@ -73,7 +87,8 @@ impl Shell {
             String::new()
         };
         let in_script = |at: usize| first.start + at - prefix.len();
-        let response = self.ask(TEXT, &format!("{prefix}{source}")).map_err(|error| {
+        let request = || self.ask(TEXT, &format!("{prefix}{source}"));
+        let response = self.within_quota(request).map_err(|error| {
             reworded(error, |message| match split_span(message) {
                 Some((what, at)) if at.start >= prefix.len() => {
                     format!("{what} (at {}..{})", in_script(at.start), in_script(at.end))

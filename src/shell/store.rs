@@ -56,6 +56,11 @@ impl From<ql::Error> for StoreError {
     }
 }
 
+/// Whether a temporary error says that a quota has refused a script, which happens before any statement runs.
+pub(crate) fn is_above_quota(message: &str) -> bool {
+    message.contains(&auth::AboveQuota.to_string())
+}
+
 /// Parameter values as TessariQL literals, by name.
 pub(super) type ParameterSources = BTreeMap<String, String>;
 

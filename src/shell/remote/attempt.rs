@@ -1,6 +1,6 @@
 //! Requests with binary parts, whose errors say whether the statement may have run.
 
-use super::{MAX_RESPONSE_BYTES, Remote};
+use super::{CONTROL_TIMEOUT, MAX_RESPONSE_BYTES, Remote};
 use bytes::Bytes;
 use ql::parts;
 use std::io::{ErrorKind, Read};
@@ -30,6 +30,14 @@ impl Remote {
     /// Whether any request has got a response.
     pub(crate) fn has_responded(&self) -> bool {
         self.responded.load(Ordering::Relaxed)
+    }
+
+    /// Asks the node whether it runs release 0.1.0. False if it does not respond.
+    pub(crate) fn is_old_release(&self) -> bool {
+        let request = self.post("script", parts::MEDIA_TYPE, "application/json").config();
+        let request = request.timeout_global(Some(CONTROL_TIMEOUT)).build();
+        let response = self.read(request.send(&[parts::MARK][..]));
+        response.is_ok_and(|response| response.field("error").as_deref() == Some(OLD_NODE))
     }
 
     /// Sends a script of one statement, once. The request and the response are [`parts`]. A connection that has been

@@ -146,6 +146,15 @@ fn a_read_outlasts_growth_and_a_restart_but_not_its_topic() {
 
 #[test]
 #[ignore = "slow"]
+fn a_read_fails_if_its_later_pages_are_deleted() {
+    let trimmed = read_during(&mut node_with(40), |node| {
+        node.script(&format!("TRIM TOPIC {BIG} TO POSITION 39"));
+    });
+    assert_ends(&trimmed, 1, "the result is incomplete");
+}
+
+#[test]
+#[ignore = "slow"]
 fn reads_that_move_a_position_or_take_jobs_run_once_and_say_so() {
     let node = node_with(40);
     node.script(&format!(
@@ -163,7 +172,7 @@ fn reads_that_move_a_position_or_take_jobs_run_once_and_say_so() {
 }
 
 #[test]
-fn a_full_disk_is_an_error_and_a_closed_pipe_is_not() {
+fn nothing_changes_after_output_that_could_not_be_written() {
     let node = node_with(1);
     let script = format!("READ FROM {BIG}; READ FROM {BIG} FOR CONSUMER 'r'; CREATE shop.orders.log = {{}}");
     let full = File::options().write(true).open("/dev/full").unwrap();
@@ -174,8 +183,11 @@ fn a_full_disk_is_an_error_and_a_closed_pipe_is_not() {
     );
     let mut child = command(&node, &script).spawn().unwrap();
     drop(child.stdout.take());
-    assert_ends(&child.wait_with_output().unwrap(), 0, "");
-    assert_eq!(read(&node, "READ FROM shop.orders.log"), [1]);
+    assert_ends(&child.wait_with_output().unwrap(), 1, "did not run");
+    assert!(read(&node, "READ FROM shop.orders.log").is_empty());
+    let (_, closed) = std::io::pipe().unwrap();
+    let reads = format!("READ FROM {BIG}; INFO FOR STORE");
+    assert_ends(&command(&node, &reads).stdout(closed).output().unwrap(), 0, "");
     assert_eq!(read(&node, &format!("READ FROM {BIG} FOR CONSUMER 'r'")), [1]);
 }
 
