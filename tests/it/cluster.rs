@@ -16,7 +16,7 @@ mod forwarding;
 mod growth;
 mod inherited_sessions;
 #[cfg(target_os = "linux")]
-mod late;
+pub(crate) mod late;
 mod leader_discovery;
 #[cfg(target_os = "linux")]
 mod links;

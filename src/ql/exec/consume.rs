@@ -92,12 +92,9 @@ impl ScriptRun<'_> {
         let mut committed = BTreeMap::new();
         if let Some(name) = group {
             let group = self.idle_group(name, topic, permissions).boxed().await?;
-            let stored = broker
-                .committed_offsets
-                .of_reader(group.scope.key(), &group.reader)
-                .await?;
-            let in_topic = stored.into_iter().filter(|(id, _)| id.topic == topic.id);
-            committed.extend(in_topic.map(|(id, stored)| (id.index, stored.offset)));
+            committed = self.stored_offsets(&group, topic).await?;
+            // A Kafka client may commit -1, which means "no offset".
+            committed.retain(|_, offset| *offset >= 0);
         }
         let since_ms = since.map(|time| epoch_ms(broker, time));
         let is_past = since_ms.is_some_and(|time| time <= broker.now_ms());
@@ -134,11 +131,17 @@ impl ScriptRun<'_> {
         let broker = &self.engine.broker;
         let topic = consume.find_topic(permissions)?;
         let group = self.idle_group(name, topic, permissions).boxed().await?;
+        let mut negative = BTreeMap::new();
+        if moves.iter().any(|one| one.from.is_none()) {
+            negative = self.stored_offsets(&group, topic).await?;
+            negative.retain(|_, offset| *offset < 0);
+        }
         let mut changes = Vec::new();
         for one in moves {
             let id = PartitionId::new(topic.id.0, partitions(topic, Some(one.partition))?.start);
             let committed = committed_offset_at(Offset(one.to), broker.now_ms());
-            changes.push(ReaderChange::SetIf(id, one.from.map(Offset), committed));
+            let from = one.from.or_else(|| negative.get(&one.partition).copied());
+            changes.push(ReaderChange::SetIf(id, from.map(Offset), committed));
         }
         if !changes.is_empty() {
             changes.push(ReaderChange::ChargeTo(permissions.access.account()));
@@ -154,6 +157,14 @@ impl ScriptRun<'_> {
             }
         });
         audited([entry], committed.boxed()).await
+    }
+
+    /// The group's committed offset in each partition of the topic.
+    async fn stored_offsets(&self, group: &IdleGroup, topic: &Topic) -> Result<BTreeMap<u32, i64>, ErrorKind> {
+        let store = &self.engine.broker.committed_offsets;
+        let stored = store.of_reader(group.scope.key(), &group.reader).await?;
+        let in_topic = stored.into_iter().filter(|(id, _)| id.topic == topic.id);
+        Ok(in_topic.map(|(id, stored)| (id.index, stored.offset)).collect())
     }
 
     async fn idle_group(

@@ -5,6 +5,7 @@ use crate::StoreError;
 use crate::admin::resolve_topic;
 use crate::interrupt::run_unless;
 use crate::remote::{Failure, Remote};
+use crate::store::is_above_quota;
 use bytes::Bytes;
 use ql::ast::TopicName;
 use ql::json::Document;
@@ -131,7 +132,7 @@ impl Client {
     /// Runs one statement. Does not repeat it if the node has never responded, because the address is probably wrong.
     pub(super) fn run(&mut self, statement: &str, parts: &[Bytes], repeat: Repeat) -> Result<Response, Failure> {
         let body = Bytes::from(parts::encode(statement.as_bytes(), parts));
-        let deadline = Instant::now() + self.timeout;
+        let mut deadline = Instant::now() + self.timeout;
         let mut max_idle = MAX_IDLE;
         self.had_unknown_outcome = false;
         loop {
@@ -139,6 +140,10 @@ impl Client {
                 Ok(response) => return Ok(response),
                 Err(failure) => failure,
             };
+            // One large batch can exceed a small quota by minutes. The refusals end once that time has passed.
+            if repeat == Repeat::UnlessRefused && is_above_quota(&failure.to_string()) {
+                deadline = Instant::now() + self.timeout;
+            }
             let is_safe = match failure {
                 Failure::NotDone(_) => true,
                 Failure::Refused(_) => false,

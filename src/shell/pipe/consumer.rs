@@ -13,8 +13,10 @@ use std::time::{Duration, Instant};
 use uuid::Uuid;
 
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause after an empty response. A node that is stopping responds without waiting for records.
-const IDLE_PAUSE: Duration = Duration::from_millis(10);
+/// How often unchanged offsets are committed, so that they do not expire. The shortest retention is a minute.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
+/// The least time that an empty read takes. A node does not wait for records while it stops, or for a large statement.
+const IDLE_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ConsumeError {
@@ -115,7 +117,7 @@ impl<'c> Consumer<'c> {
             cursors: BTreeMap::new(),
             until: flags.until,
             left: flags.count.unwrap_or(u64::MAX),
-            has_uncommitted: false,
+            has_uncommitted: true,
             was_overtaken: false,
         };
         for row in consumer.offsets(flags.since)? {
@@ -145,7 +147,8 @@ impl<'c> Consumer<'c> {
         let mut committed_at = Instant::now();
         while !self.is_done() && !self.client.stop.is_set() {
             self.read()?;
-            if committed_at.elapsed() >= COMMIT_INTERVAL {
+            self.has_uncommitted |= committed_at.elapsed() >= REFRESH_INTERVAL;
+            if self.has_uncommitted && committed_at.elapsed() >= COMMIT_INTERVAL {
                 self.commit()?;
                 committed_at = Instant::now();
             }
@@ -225,6 +228,7 @@ impl<'c> Consumer<'c> {
             .iter()
             .map(|(index, cursor)| (**index, cursor.next))
             .collect();
+        let begun = Instant::now();
         let response = self.send(ConsumeStep::Batches {
             offsets,
             max_bytes: Some(self.client.window),
@@ -240,7 +244,7 @@ impl<'c> Consumer<'c> {
             }
         }
         if result.each.is_empty() {
-            std::thread::sleep(IDLE_PAUSE);
+            std::thread::sleep(IDLE_INTERVAL.saturating_sub(begun.elapsed()));
         }
         Ok(self.output.flush()?)
     }

@@ -18,7 +18,7 @@ use record::{BatchBuilder, NewRecord};
 use std::time::UNIX_EPOCH;
 
 pub const TOPIC: &str = "shop.orders.late";
-const GROUP: &str = "billing";
+pub const GROUP: &str = "billing";
 /// The resource type of a topic's settings.
 const TOPIC_RESOURCE: i8 = 2;
 /// Kafka's numbers for the ends of a partition.

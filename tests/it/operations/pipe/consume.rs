@@ -1,6 +1,8 @@
 //! Where `consume` begins and ends, and what it commits.
 
 use super::{command, fail, node, run, succeed};
+use crate::cluster::late::client::{GROUP, TOPIC, commit, committed};
+use harness::process::Process;
 use harness::program::Program;
 use harness::wait::{until, until_some};
 use rdkafka::ClientConfig;
@@ -98,4 +100,13 @@ fn a_closed_pipe_ends_an_idle_consumer_quietly() {
     until("the consumer ends", || child.try_wait().unwrap().is_some());
     let output = child.wait_with_output().unwrap();
     assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
+}
+
+#[test]
+fn a_negative_offset_counts_as_none_and_is_replaced_even_without_records() {
+    let node = Process::with_database();
+    node.script(&format!("DEFINE TOPIC {TOPIC}"));
+    commit(&node, -1);
+    succeed(node.http, &format!("consume {TOPIC} -g {GROUP} --until-end"), "");
+    assert_eq!(committed(&node), 0);
 }
