@@ -443,8 +443,13 @@ impl ScriptRun<'_> {
             }
             Statement::Info(info) => {
                 let before = permissions.memory.bytes();
+                // Only a script's first result may go uncounted, so the limit on running scripts bounds that memory.
+                let is_exempt = self.budget.left == self.budget.size && info::is_urgent(&info, &permissions);
                 let value = info::info(engine, info, &permissions).boxed().await?;
-                permissions.memory.try_resize(before + value_memory(&value))?;
+                match permissions.memory.try_resize(before + value_memory(&value)) {
+                    Err(NoMemory::Busy) if is_exempt => {}
+                    resized => resized?,
+                }
                 self.budget.take(value.to_string().len())?;
                 return Ok(Outcome::Value(value));
             }

@@ -36,6 +36,8 @@ pub const MAX_VALUES: usize = 1_000_000;
 
 /// Maximum number of statements in a script.
 pub const MAX_STATEMENTS: usize = 100_000;
+/// Maximum number of statements in a script that ask all members for a report. Their cost does not show in their size.
+const MAX_REPORTS: usize = 10;
 
 /// The longest time that a WAIT clause may give. It also limits the total wait of all statements in a script.
 pub const MAX_WAIT: Duration = Duration::from_secs(30);
@@ -75,6 +77,7 @@ pub(crate) fn parse_measured(script: &[u8], parameters: &Parameters) -> Result<(
     }
     let mut statements = Vec::new();
     let mut group = None;
+    let mut reports = 0;
     loop {
         while parser.eat_mark(';')? {}
         if parser.peek()?.0 == Token::End {
@@ -99,6 +102,16 @@ pub(crate) fn parse_measured(script: &[u8], parameters: &Parameters) -> Result<(
         }
         if statements.len() == MAX_STATEMENTS {
             return Err(ErrorKind::TooManyStatements(MAX_STATEMENTS).at(span));
+        }
+        if matches!(
+            statement,
+            Statement::Info(Info::Clients(_) | Info::Load | Info::Diagnostics)
+        ) {
+            reports += 1;
+            if reports > MAX_REPORTS {
+                let why = format!("a script may have at most {MAX_REPORTS} of INFO FOR CLIENTS, LOAD and DIAGNOSTICS");
+                return Err(ErrorKind::InvalidValue(why).at(span));
+            }
         }
         statements.push(LocatedStatement { span, statement });
         if parser.peek()?.0 != Token::End && !parser.eat_mark(';')? {

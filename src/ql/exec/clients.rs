@@ -41,7 +41,14 @@ pub(super) async fn info_clients(
     let mut missing = Vec::new();
     let mut total = 0_u64;
     let mut throttled = 0_u64;
-    for MemberReport { member, report } in &collected {
+    let is_operator = matches!(filter, ClientFilter::Scope(Scope::Store));
+    for MemberReport {
+        member,
+        public_name,
+        report,
+    } in &collected
+    {
+        let member = if is_operator { member } else { public_name };
         match report {
             Ok(report) => {
                 total += report.total;
@@ -50,7 +57,6 @@ pub(super) async fn info_clients(
             }
             Err(why) => {
                 // The reason may quote the addresses of members, which tenants do not see.
-                let is_operator = matches!(filter, ClientFilter::Scope(Scope::Store));
                 let why = if is_operator { why.as_str() } else { "it sent no report" };
                 missing.push(Value::object([("member", member.as_str().into()), ("why", why.into())]));
             }

@@ -1,8 +1,8 @@
 //! INFO FOR DIAGNOSTICS: the parts of a support bundle that no other statement has. It needs no majority.
 
-use super::Engine;
 use super::permissions::StatementPermissions;
 use super::topics::RangeReplicas;
+use super::{Engine, OBJECT_BYTES};
 use crate::error::ErrorKind;
 use crate::value::Value;
 use auth::{AccessTarget, Action};
@@ -44,7 +44,10 @@ pub(super) async fn info_diagnostics(
     }
     let count = permissions.state.members().count().max(1);
     let max_bytes = MAX_MEMBER_BYTES.min(MAX_TOTAL_BYTES / count);
-    permissions.memory.reserve(count * max_bytes).await?;
+    let objects = permissions.state.ranges().count() + permissions.state.topics().count() / 2;
+    // The metrics count twice: as values, and as printed text.
+    let bytes = 2 * count * max_bytes + OBJECT_BYTES * objects;
+    permissions.memory.reserve(bytes).await?;
     let responses = engine
         .reports
         .collect::<DiagnosticsReport>(DiagnosticsReport::KIND, &max_bytes);

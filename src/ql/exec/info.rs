@@ -59,7 +59,8 @@ fn declared_objects(info: &Info, permissions: &StatementPermissions<'_>) -> usiz
         Info::Node | Info::Health => state.members().count(),
         // Each member reports its clients, and its links to all others.
         Info::Load => state.members().count() * (rows_per_member(None) + state.members().count()),
-        Info::Diagnostics => state.ranges().count() + topics().count() / 2,
+        // It reserves all its memory itself, because only a script's first reservation can wait.
+        Info::Diagnostics => 0,
         Info::Quotas => state.quotas().count(),
         Info::Clients(limit) => state.members().count() * rows_per_member(*limit),
         Info::Users => state
@@ -70,6 +71,16 @@ fn declared_objects(info: &Info, permissions: &StatementPermissions<'_>) -> usiz
         Info::User(name) => permissions.own_user(name).map_or(0, of_user),
         Info::Backup(_) | Info::Groups | Info::Group(_) | Info::Queues => 0,
     }
+}
+
+/// Whether `info` is a short report that finds the cause of a flood. It must not queue for memory behind that flood.
+pub(super) fn is_urgent(info: &Info, permissions: &StatementPermissions<'_>) -> bool {
+    let is_short = match info {
+        Info::Load => true,
+        Info::Clients(limit) => rows_per_member(*limit) <= rows_per_member(None),
+        _ => false,
+    };
+    is_short && permissions.sees(AccessTarget::Store)
 }
 
 /// Runs an INFO FOR statement. The result has only what the caller may see.
@@ -85,10 +96,10 @@ pub(super) async fn info(
         members,
         ..
     } = engine;
-    permissions
-        .memory
-        .reserve(OBJECT_BYTES * declared_objects(&info, permissions))
-        .await?;
+    if !is_urgent(&info, permissions) {
+        let bytes = OBJECT_BYTES * declared_objects(&info, permissions);
+        permissions.memory.reserve(bytes).await?;
+    }
     Ok(match info {
         Info::Store => {
             let plain = permissions.own_names().plain_database().cloned();

@@ -31,6 +31,8 @@ type Handler = Arc<dyn Fn(&[u8]) -> BoxFuture<'static, serde_json::Result<Vec<u8
 pub struct MemberReport<R> {
     /// The member's name, or else its peer address, or else its broker id.
     pub member: String,
+    /// The member's name, or else its broker id. Tenants must not see peer addresses.
+    pub public_name: String,
     /// The report, or why it is missing.
     pub report: Result<R, String>,
 }
@@ -82,6 +84,8 @@ impl Reports {
 
     /// Asks all members at once, and waits for at most `Timing::response`. The caller must check the permissions.
     pub async fn collect<R: DeserializeOwned>(&self, kind: &str, query: &impl Serialize) -> Vec<MemberReport<R>> {
+        // A single node builds its report without ever waiting, so let other tasks run first.
+        tokio::task::yield_now().await;
         let query = ReportQuery {
             kind: kind.to_owned(),
             query: serde_json::to_vec(query).unwrap_or_default().into(),
@@ -94,6 +98,7 @@ impl Reports {
             member: member
                 .label()
                 .map_or_else(|| member.broker.0.to_string(), str::to_owned),
+            public_name: member.name.clone().unwrap_or_else(|| member.broker.0.to_string()),
             report: response.and_then(decode),
         });
         reports.collect()

@@ -616,3 +616,11 @@ fn a_script_is_complete_at_its_last_semicolon() {
         assert!(!is_complete(open), "{open}");
     }
 }
+
+#[test]
+fn a_script_asks_the_members_for_at_most_ten_reports() {
+    let ten = "INFO FOR CLIENTS LIMIT 0; INFO FOR LOAD;".repeat(5);
+    assert_eq!(parse(&ten, &Parameters::new()).unwrap().len(), 10);
+    let error = refusal(&format!("{ten} INFO FOR DIAGNOSTICS")).to_string();
+    assert!(error.contains("at most 10 of"), "{error}");
+}
