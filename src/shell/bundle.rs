@@ -73,19 +73,25 @@ impl Shell {
     }
 
     fn collect_bundle(&self) -> Result<Json, StoreError> {
-        let mut bundle = self.bundle_part("diagnostics").map_err(|error| match error {
-            StoreError::Failed(why) => StoreError::Failed(format!(
-                "{why}; a bundle needs an owner of the whole store, and a member newer than 0.1.0 at --at"
-            )),
-            error => error,
-        })?;
+        let mut left_out = Map::new();
+        let mut bundle = match self.bundle_part("diagnostics") {
+            Ok(part) => part,
+            Err(StoreError::Temporary(why) | StoreError::Unusable(why)) => {
+                left_out.insert("diagnostics".to_owned(), why.into());
+                json!({ "members": [], "missing": [] })
+            }
+            Err(StoreError::Failed(why)) => {
+                let needs = "a bundle needs an owner of the whole store, and a member newer than 0.1.0 at --at";
+                return Err(StoreError::Failed(format!("{why}; {needs}")));
+            }
+            Err(error) => return Err(error),
+        };
         let members = bundle.get_mut("members").and_then(Json::as_array_mut);
         let members = members.ok_or_else(|| self.unreadable_part())?;
         for metrics in members.iter_mut().filter_map(|member| member.get_mut("metrics")) {
             // With one series on each line of the file, grep finds a metric.
             *metrics = metrics.as_str().unwrap_or_default().lines().collect();
         }
-        let mut left_out = Map::new();
         for name in LOCAL_PARTS.into_iter().chain(LEADER_PARTS) {
             if LEADER_PARTS.contains(&name) && bundle["health"]["state"] == "down" {
                 left_out.insert(name.to_owned(), "there is no majority".into());
@@ -127,7 +133,10 @@ fn summary(bundle: &Json, path: &Path, format: ReportFormat) -> String {
         return format!("{summary}\n");
     }
     let all = members.len() + list("missing").count();
-    let mut out = format!("wrote {file}, with {} of {all} members\n", members.len());
+    let mut out = match all {
+        0 => format!("wrote {file}\n"),
+        _ => format!("wrote {file}, with {} of {all} members\n", members.len()),
+    };
     for member in list("missing") {
         out += &format!("without member {}: {}\n", text(&member["member"]), text(&member["why"]));
     }

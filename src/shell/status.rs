@@ -36,7 +36,10 @@ impl Shell {
         // Contact the store before `HEALTH_TIMEOUT` starts, because the user may have to type a password first.
         let health = self.contact().and_then(|()| {
             let late = || StoreError::Unusable(format!("no response within {} seconds", HEALTH_TIMEOUT.as_secs()));
-            run_within(HEALTH_TIMEOUT, move || self.health()).ok_or_else(late)?
+            let request = move || self.health_and_node().map(|parts| (self, parts));
+            let (shell, [health, node]) = run_within(HEALTH_TIMEOUT, request).ok_or_else(late)??;
+            // The load has its own time limit, so that it can't make the health late.
+            Ok(shell.screen(&health, &node, &shell.load()))
         });
         match health {
             Ok(health) => {
@@ -55,11 +58,16 @@ impl Shell {
     }
 
     pub(super) fn health(&self) -> Result<Health, StoreError> {
+        let [health, node] = self.health_and_node()?;
+        Ok(self.screen(&health, &node, &self.load()))
+    }
+
+    fn health_and_node(&self) -> Result<[Value; 2], StoreError> {
         let health = self.info("INFO FOR HEALTH")?;
         // If `INFO FOR NODE` fails, show the health without the list of members. Only users whose scope is the whole
         // store may run that statement.
         let node = self.info("INFO FOR NODE");
-        Ok(self.screen(&health, &node.unwrap_or_default(), &self.load()))
+        Ok([health, node.unwrap_or_default()])
     }
 
     /// The result of `INFO FOR LOAD`, or an object with the field `error`.
