@@ -6,7 +6,7 @@
 use crate::config::Config;
 use anyhow::{Context, ensure};
 use std::ffi::{OsStr, OsString};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::Duration;
@@ -31,7 +31,9 @@ pub fn health_check() -> anyhow::Result<()> {
         .find(|config| config.task.is_none() && config.is_node());
     match node {
         Some(node) => {
-            let address = node.listen.serve.as_deref().unwrap_or(DEFAULT_ADDRESS);
+            let Some(address) = node.listen.serve.as_deref() else {
+                return connect(&node);
+            };
             let scheme = if node.tls.tls_cert.is_some() { "https" } else { "http" };
             probe(scheme, &without_wildcard(address))
         }
@@ -66,6 +68,17 @@ fn without_wildcard(address: &str) -> String {
         Ok(SocketAddr::V6(at)) if at.ip().is_unspecified() => format!("[{}]:{}", Ipv6Addr::LOCALHOST, at.port()),
         _ => address.to_owned(),
     }
+}
+
+/// Checks a node without an HTTP port, which can only show that it listens. The engine's timeout ends the wait.
+fn connect(node: &Config) -> anyhow::Result<()> {
+    let kafka = node.listen.kafka.first().map(|listener| &listener.value);
+    let address = kafka
+        .or(node.listen.resp.as_ref())
+        .or(node.cluster.cluster_address.as_ref());
+    let address = without_wildcard(address.context("the node has no port")?);
+    TcpStream::connect(&address).with_context(|| format!("can't connect to {address}"))?;
+    Ok(())
 }
 
 fn probe(scheme: &str, address: &str) -> anyhow::Result<()> {

@@ -18,17 +18,19 @@ pub(super) fn missing(defaults: &str, matches: &ArgMatches, config: &Config) -> 
         return Vec::new();
     }
     let command = Config::command();
-    let typed: Vec<&str> = command
-        .get_arguments()
-        .filter(|flag| matches.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine))
-        .filter_map(|flag| flag.get_long())
-        .collect();
+    let flags_from = |source: ValueSource| {
+        let flags = command.get_arguments();
+        let found = flags.filter(|flag| matches.value_source(flag.get_id().as_str()) == Some(source));
+        Vec::from_iter(found.filter_map(|flag| flag.get_long()))
+    };
+    let typed = flags_from(ValueSource::CommandLine);
     if !are_for_a_node(&typed, config) {
         return Vec::new();
     }
+    let given = [typed, flags_from(ValueSource::EnvVariable)].concat();
     let is_replaced = |word: &str| match word.split_once('=').unwrap_or((word, "")) {
-        ("--kafka", address) => typed.contains(&"kafka") && replaces_listener(config, address),
-        (flag, _) => flag.strip_prefix("--").is_some_and(|name| typed.contains(&name)),
+        ("--kafka", address) => replaces_listener(config, address),
+        (flag, _) => flag.strip_prefix("--").is_some_and(|name| given.contains(&name)),
     };
     let kept = defaults.split_whitespace().filter(|word| !is_replaced(word));
     kept.map(OsString::from).collect()
@@ -76,6 +78,22 @@ mod tests {
         ] {
             assert_eq!(added(line), expected, "{line}");
         }
+    }
+
+    #[test]
+    fn a_variable_replaces_its_default() {
+        // A test can't safely set a variable, so the flag reads one that is always set.
+        let command = Config::command().mut_arg("serve", |flag| {
+            flag.env("PATH").value_parser(clap::value_parser!(String))
+        });
+        let matches = command
+            .try_get_matches_from(["tessaridb", "--kafka-partitions=3"])
+            .unwrap();
+        let config = Config::from_arg_matches(&matches).unwrap();
+        assert_eq!(
+            missing(DEFAULTS, &matches, &config),
+            ["/data", "--kafka=h:2", "--kafka-auto-create"]
+        );
     }
 
     #[test]
