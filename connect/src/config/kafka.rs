@@ -148,6 +148,9 @@ impl KafkaProperties {
         {
             not_literal(&format!("kafka.{name}"), value)?;
         }
+        if let Some(mechanism) = self.given.remove("sasl.mechanisms") {
+            self.given.entry("sasl.mechanism".to_owned()).or_insert(mechanism);
+        }
         let mut registry = None;
         if let Some(path) = self.given.remove("properties") {
             let path = match path {
@@ -158,6 +161,18 @@ impl KafkaProperties {
                 JavaProperties::read(&path, |prefix| self.given.keys().any(|name| name.starts_with(prefix)))?;
             registry = file.take_registry();
             for (name, value) in file.values {
+                if !self.given.contains_key(&name)
+                    && let Some(fixed) = required_instead(&name, &value)
+                {
+                    let hint = match name.as_str() {
+                        "auto.offset.reset" => ". source.from says where a new group begins",
+                        _ => "",
+                    };
+                    return Err(invalid(format!(
+                        "{}: the connector needs another {name}. Set {name} = \"{fixed}\" in [kafka]{hint}",
+                        path.display()
+                    )));
+                }
                 self.given.entry(name).or_insert(Secret::Literal(value));
             }
         }
@@ -171,11 +186,8 @@ impl KafkaProperties {
                 "kafka.bootstrap.servers is missing: give HOST:PORT of one or more brokers",
             ));
         }
-        for (name, fixed) in FIXED_PROPERTIES {
-            if self
-                .get(name)
-                .is_some_and(|given| given != fixed && !(name == "acks" && given == "-1"))
-            {
+        for name in self.given.keys() {
+            if let Some(fixed) = self.get(name).and_then(|given| required_instead(name, given)) {
                 return Err(invalid(format!(
                     "kafka.{name} is always {fixed}: remove it from the file"
                 )));
@@ -263,6 +275,12 @@ impl KafkaProperties {
         }
         Ok(())
     }
+}
+
+/// The fixed value of a property, if `given` differs from it.
+fn required_instead(name: &str, given: &str) -> Option<&'static str> {
+    let (_, fixed) = FIXED_PROPERTIES.into_iter().find(|(known, _)| *known == name)?;
+    (given != fixed && !(name == "acks" && given == "-1")).then_some(fixed)
 }
 
 /// Whether a property configures the connection to the cluster or the authentication.

@@ -97,3 +97,19 @@ fn resolved_properties_are_not_shown() {
     config.kafka.resolve().unwrap();
     assert!(!format!("{config:?}").contains("s3cret"));
 }
+
+#[test]
+fn a_conflict_names_the_java_file_and_the_connector_file_overrides_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("app.properties");
+    std::fs::write(&path, "auto.offset.reset=latest\nsasl.mechanism=GSSAPI").unwrap();
+    let text = SMALLEST.replace("[kafka]", &format!("[kafka]\nproperties = '{}'", path.display()));
+    let error = refusal(&text);
+    assert!(
+        error.contains("app.properties") && error.contains("source.from"),
+        "{error}"
+    );
+    let overrides = "[kafka]\nauto.offset.reset = 'earliest'\nsasl.mechanisms = 'PLAIN'";
+    let config = ConnectorConfig::parse(&text.replace("[kafka]", overrides), Path::new("t")).unwrap();
+    assert_eq!(config.kafka.get("sasl.mechanism"), Some("PLAIN"));
+}

@@ -35,6 +35,15 @@ pub(super) fn properties(text: &str) -> Result<BTreeMap<String, String>, String>
                 "line {number}: \\u needs four hex digits. Write \\\\ for a backslash"
             ));
         };
+        // Later errors quote the name, so it must not be a secret that was wrapped onto its own line.
+        let is_name = name
+            .chars()
+            .all(|c| matches!(c, 'a'..='z' | '0'..='9' | '.' | '_' | '-'));
+        if !is_name || (value.is_empty() && !name.contains('.')) {
+            return Err(format!(
+                "line {number}: expected a property's name. To continue a value, end the line before with \\"
+            ));
+        }
         found.insert(name, value.trim().to_owned());
     }
     Ok(found)
@@ -122,13 +131,21 @@ mod tests {
     #[test]
     fn properties_follow_javas_rules() {
         let text =
-            "# no continuation \\\na=1\r\n ! c\n b : x\\\n   y \nc d=e\nk\\=\\ =\\u00e9\\ud83d\\ude00\\\\\nf\na=2";
-        let expected = [("a", "2"), ("b", "xy"), ("c", "d=e"), ("k= ", "é😀\\"), ("f", "")];
+            "# no continuation \\\na=1\r\n ! c\n b : x\\\n   y \nc d=e\nk\\.l=\\u00e9\\ud83d\\ude00\\\\\nf.g\na=2";
+        let expected = [("a", "2"), ("b", "xy"), ("c", "d=e"), ("k.l", "é😀\\"), ("f.g", "")];
         assert_eq!(
             properties(text),
             Ok(expected.map(|(name, value)| (name.into(), value.into())).into())
         );
         assert!(properties("\npath=C:\\users").unwrap_err().starts_with("line 2"));
+    }
+
+    #[test]
+    fn a_wrapped_secret_is_refused_by_its_line_number() {
+        for secret in ["hunter2", "X+hunter2==", "\"hunter2\";"] {
+            let error = properties(&format!("sasl.password=\n{secret}")).unwrap_err();
+            assert!(error.starts_with("line 2") && !error.contains("hunter2"), "{error}");
+        }
     }
 
     #[test]
