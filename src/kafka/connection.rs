@@ -184,7 +184,13 @@ async fn read<R: AsyncRead + Unpin>(
         let limit = shared.frame_limit(peer);
         let frame = match frames.next(source, limit, &arriving, &memory, activity).await {
             Ok(frame) => frame,
-            Err(error) => return error,
+            Err(error) => {
+                if matches!(error, FrameError::Length { .. } | FrameError::Cut) {
+                    peer.meter.count_request(0, false);
+                    peer.meter.count_error(&error.to_string());
+                }
+                return error;
+            }
         };
         activity.request_arrived();
         // `budget` limits the total bytes of the connection's requests that have no response yet. Count a larger frame

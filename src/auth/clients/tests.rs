@@ -44,6 +44,18 @@ fn overlapping_delays_count_once_and_keep_the_client_listed() {
     assert_eq!(delays, [Some(51_000), Some(6000), None]);
 }
 
+#[test]
+fn a_sum_keeps_the_delay_of_an_evicted_client() {
+    let [mut sum, mut evicted] = [TrafficWindow::default(); 2];
+    evicted.add(Traffic {
+        throttled_ms: 50_000,
+        ..request(1)
+    });
+    sum.merge(evicted);
+    sum.advance(45_000);
+    assert_eq!(sum.rates().map(|rates| rates.throttled_ms), Some(5000));
+}
+
 #[tokio::test(start_paused = true)]
 async fn many_ids_addresses_or_users_do_not_evict_another_tenant() {
     for (users, addresses) in [(1, 1), (1, u32::MAX), (u32::MAX, 1)] {

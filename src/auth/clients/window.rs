@@ -93,6 +93,7 @@ impl TrafficWindow {
         self.advance(other.now_ms);
         other.advance(self.now_ms);
         self.since_ms = self.since_ms.min(other.since_ms);
+        self.throttled_until_ms = self.throttled_until_ms.max(other.throttled_until_ms);
         for (slot, more) in self.slots.iter_mut().zip(other.slots) {
             *slot = slot.plus(more);
         }
