@@ -178,6 +178,10 @@ function watchHealth() {
   watching.every(5000, async () => {
     await api.health(watching.signal);
   });
+  // The load has its own view, so that it can't clear the banner. A member of an older version may refuse it.
+  const load = new View({}, () => view.draw());
+  watching.signal.addEventListener("abort", () => load.end());
+  load.every(5000, () => api.load(load.signal).catch(() => delete api.last.load));
   // For the addresses of the other members, if this one stops.
   api.node().catch(() => {});
 }

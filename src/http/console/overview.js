@@ -62,10 +62,6 @@ export function overview(view) {
       hidden = true;
     }
   });
-  // Only this view keeps the load current. Behind a load balancer, a member of an older version may refuse it.
-  const forgetLoad = () => delete api.last.load;
-  view.every(4000, () => api.load(view.signal).catch(forgetLoad));
-  view.signal.addEventListener("abort", forgetLoad);
   view.every(10_000, () => topics.refresh(async () => {
     const drawn = mostInteresting(await api.topics(view.signal));
     // Their names can be shown before it is known where their copies are.
