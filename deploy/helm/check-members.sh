@@ -1,6 +1,6 @@
 # Fails if a StatefulSet of COUNT pods would leave a member of the store without its pod.
 #
-#   sh check-members.sh RELEASE COUNT
+#   DEPLOYED_MEMBERS=PREVIOUS_COUNT sh check-members.sh RELEASE COUNT
 release=$1
 count=$2
 
@@ -18,6 +18,6 @@ if members=$(timeout 30 tessaridb -e 'INFO FOR NODE'); then
         fi
     done
 # An upgrade may be the fix for a store that is down, so it may go on if it removes no pod.
-elif getent hosts "$release-$count.$release-peers" >/dev/null; then
+elif [ "${DEPLOYED_MEMBERS:-0}" -gt "$count" ] || getent hosts "$release-$count.$release-peers" >/dev/null; then
     refuse "pod $release-$count may still be a member. Fix the error above, or keep the pod."
 fi

@@ -26,12 +26,16 @@ storage:
 # TLS for clients. Members always use TLS among themselves.
 tls:
   enabled: false
+  # Allows an upgrade to turn TLS off.
+  allowDisabling: false
   # A Secret with tls.crt, tls.key and ca.crt. The default is each member's certificate from peersSecret.
   secret: ""
 
 # Creates the store's first user, as whom the chart's Jobs authenticate.
 auth:
   enabled: false
+  # Allows an upgrade to turn this off. The store keeps its users.
+  allowDisabling: false
   user: root
   # A Secret with the key `password`. The default is RELEASE-owner.
   secret: ""

@@ -2,7 +2,7 @@
 
 use super::{HttpContext, response};
 use axum::extract::{Query, RawQuery, State};
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use cluster::catalog::MemberPhase;
 use std::sync::Arc;
@@ -37,16 +37,21 @@ pub(super) async fn ready(State(shared): State<Arc<HttpContext>>, RawQuery(query
 }
 
 /// `GET /formed?NAME=HOST:PORT&..`: confirms that the listed members have joined the store with these peer addresses.
-/// They need not be running.
+/// They need not be running. With the header `Tessaridb-Ignore-Dropped`, only one of them must still be a member. It is
+/// a header because 0.1.0 would take another parameter for a member.
 pub(super) async fn formed(
     State(shared): State<Arc<HttpContext>>,
-    Query(members): Query<Vec<(String, String)>>,
+    Query(mut members): Query<Vec<(String, String)>>,
+    headers: HeaderMap,
 ) -> Response {
     let catalog = shared.auth.view();
     let phase = |(name, at): &(String, String)| {
         let member = catalog.members().find(|member| member.name.as_ref() == Some(name))?;
         (member.at.as_ref() == Some(at) && member.phase != MemberPhase::Leaving).then_some(member.phase)
     };
+    if headers.contains_key("tessaridb-ignore-dropped") && members.iter().any(|member| phase(member).is_some()) {
+        members.retain(|member| phase(member).is_some());
+    }
     match members.iter().map(phase).collect::<Option<Vec<_>>>().as_deref() {
         None => response::invalid(StatusCode::CONFLICT, "not all of these members are declared"),
         Some([]) => response::invalid(StatusCode::BAD_REQUEST, "name the members: /formed?NAME=HOST:PORT&.."),

@@ -50,6 +50,8 @@ class Pod(Container):
                     value = self.metadata.get(field.removeprefix("metadata."), "")
                 case {"secretKeyRef": {"name": name, "key": key}}:
                     value = secret(name)[key]
+                case {"configMapKeyRef": {"name": name, "key": key}}:
+                    value = objects("configmaps").get(name, {}).get("data", {}).get(key, "")
                 case _:
                     value = expand(variable["value"], variables)
             variables[variable["name"]] = value

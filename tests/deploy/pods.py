@@ -142,10 +142,12 @@ def grow_and_shrink():
     run("kubectl wait pod/tessaridb-3 --for=condition=Ready=false")
     refused(f"{UPGRADE} --set members=3")
     assert run("cat tessaridb-check-members-*.log").count("Run DROP REPLICA tessaridb_3") == 2
-    # With TLS, the hook can't reach this store.
+    # With TLS, the hook can't reach this store. A pending pod has no DNS name either.
+    kubelet.unschedulable = ("tessaridb-3",)
+    run("kubectl delete pod tessaridb-3")
     refused(f"{UPGRADE} --set members=3,tls.enabled=true")
     assert "may still be a member" in run("cat tessaridb-check-members-*.log")
-    run("kubectl delete pod tessaridb-3")
+    kubelet.unschedulable = ()
     until_ready("tessaridb-3")
 
     follow("Remove a pod")
@@ -260,6 +262,14 @@ def operators():
     follow("Monitor the store")
     kinds = "podmonitors,prometheusrules,scaledobjects,triggerauthentications"
     assert len(run(f"kubectl get {kinds} -o name").split()) == 5
+
+    # Only an explicit value turns TLS or the owner off.
+    assert "tls.allowDisabling" in refused("helm upgrade tessaridb deploy/helm --set image.tag=later")
+    assert "auth.allowDisabling" in refused("helm upgrade tessaridb deploy/helm --set tls.allowDisabling=true")
+    run("helm upgrade tessaridb deploy/helm --dry-run=server --set tls.allowDisabling=true,auth.allowDisabling=true")
+    # The store is down, so it can't say whether a pod may go.
+    refused(f"{UPGRADE} --set members=1")
+    assert "may still be a member" in run("cat tessaridb-check-members-*.log")
 
     # An upgrade leaves the number of pods to KEDA. It also works while the store is down.
     run("kubectl scale deployment/tessaridb-connect-orders --replicas=5")

@@ -82,8 +82,8 @@
   {{- end }}
 
   {{- /* A takeover of the manifests of 0.1.0 must lose no setting. */}}
+  {{- $container := first .spec.template.spec.containers }}
   {{- if $.Release.IsInstall }}
-    {{- $container := first .spec.template.spec.containers }}
     {{- $arguments := include "tessaridb.args" $ | fromYamlArray }}
     {{- range $container.args }}
       {{- if not (or (has . $arguments) (hasPrefix "--cluster-members=" .)) }}
@@ -91,11 +91,18 @@
           "set its value, such as outside.host, or add it to extraArgs") }}
       {{- end }}
     {{- end }}
-    {{- range $container.env }}
-      {{- $section := get (dict "TESSARIDB_TLS_CERT" "tls" "TESSARIDB_INITIAL_USER" "auth") .name }}
-      {{- if and $section (not (index $.Values $section "enabled")) }}
-        {{- include "tessaridb.refuse" (list "the running members have " .name ": set " $section ".enabled") }}
-      {{- end }}
+  {{- end }}
+
+  {{- /* An upgrade forgets the earlier values by default, which must not turn TLS off. */}}
+  {{- $sections := dict "TESSARIDB_TLS_CERT" "tls" "TESSARIDB_INITIAL_USER" "auth" }}
+  {{- range $.Values.env }}
+    {{- $sections = omit $sections .name }}
+  {{- end }}
+  {{- range $container.env }}
+    {{- $section := get $sections .name }}
+    {{- if and $section (not (index $.Values $section "enabled")) (not (index $.Values $section "allowDisabling")) }}
+      {{- include "tessaridb.refuse" (list "the running members have " .name ": set " $section ".enabled, "
+        "or upgrade with --reset-then-reuse-values. To turn it off, set " $section ".allowDisabling") }}
     {{- end }}
   {{- end }}
 {{- end }}

@@ -19,6 +19,11 @@ spec:
         limits: { memory: 256Mi }
       env:
         - { name: TESSARIDB_AT, value: "{{ .host }}:9080" }
+        {{- if eq .name "check-members" }}
+        - name: DEPLOYED_MEMBERS
+          valueFrom:
+            configMapKeyRef: { name: {{ .context.Release.Name }}-members, key: count, optional: true }
+        {{- end }}
         {{- if $values.auth.enabled }}
         - { name: TESSARIDB_USER, value: {{ quote $values.auth.user }} }
         - name: TESSARIDB_PASSWORD
@@ -36,6 +41,14 @@ spec:
 
 {{- if .Values.members }}
 {{- $job := dict "context" . "host" (include "tessaridb.service" .) }}
+# The hook below runs before this changes, so it learns the number of pods even while the store is down.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "tessaridb.metadata" (list . "-members") | nindent 2 }}
+data:
+  count: {{ quote .Values.members }}
+---
 # Refuses to remove a member's pod. Unlike checks.yaml, a hook also runs for `helm rollback` and under Argo CD.
 apiVersion: batch/v1
 kind: Job

@@ -107,7 +107,11 @@ spec:
               {{- $seeds = append $seeds (printf "tessaridb_%d=%s:9180" . (include "tessaridb.host" (list $ .))) }}
             {{- end }}
             # Keeps the pod out of the Services until it has joined. After a client's write, it could no longer join.
-            httpGet: { port: http, scheme: {{ $scheme }}, path: "/formed?{{ join "&" $seeds }}" }
+            httpGet:
+              port: http
+              scheme: {{ $scheme }}
+              path: "/formed?{{ join "&" $seeds }}"
+              httpHeaders: [{ name: Tessaridb-Ignore-Dropped, value: "true" }]
             {{- else }}
             httpGet: { path: /health, port: http, scheme: {{ $scheme }} }
             {{- end }}
