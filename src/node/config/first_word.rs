@@ -4,6 +4,7 @@
 use super::Config;
 use crate::data_dir::is_store;
 use clap::CommandFactory;
+use clap::error::{ContextKind, ErrorKind};
 use std::ffi::OsString;
 use std::path::Path;
 use storage::fs::Disk;
@@ -75,6 +76,10 @@ pub(crate) fn command_advice(word: &str) -> String {
 fn with_advice(error: clap::Error, advice: &str) -> clap::Error {
     if !error.use_stderr() {
         return error;
+    }
+    // Clap calls any word after PATH a subcommand, which would only mislead.
+    if error.get(ContextKind::InvalidSubcommand).is_some() && error.kind() == ErrorKind::ArgumentConflict {
+        return clap::Error::raw(error.kind(), advice);
     }
     let text = error.to_string();
     let text = text.trim_start_matches("error: ");

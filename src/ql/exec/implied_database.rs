@@ -19,16 +19,18 @@ pub(super) struct ImpliedDatabase {
 
 impl ImpliedDatabase {
     /// Returns a copy of the catalog with the default database added, so that `statement` can run before that database
-    /// is declared. `None` if plain names are off, if the database exists, or if the statement is an INFO FOR that must
-    /// show the real catalog.
+    /// is declared. `None` if plain names are off, if the database exists, or if the statement needs the real
+    /// catalog.
     pub(super) fn of(statement: &Statement, actual: &CatalogState, names: &TopicNames) -> Option<Self> {
         let (namespace, database) = names.plain_database()?;
         let commands = actual.commands_to_define(namespace, database);
-        let describes_store = match statement {
+        let needs_real_catalog = match statement {
             Statement::Info(info) => !matches!(info, Info::Namespace | Info::Database | Info::Topic(_)),
+            // An implied database has no coordinator to ask.
+            Statement::DropGroup(_) => true,
             _ => false,
         };
-        if commands.is_empty() || describes_store {
+        if commands.is_empty() || needs_real_catalog {
             return None;
         }
         let mut state = actual.clone();

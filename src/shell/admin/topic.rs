@@ -73,6 +73,10 @@ struct CreateArgs {
     #[arg(long)]
     if_not_exists: bool,
 
+    /// Exists only to tell the users of other tools where this setting is.
+    #[arg(long, short, alias = "replicas", hide = true)]
+    replication_factor: Option<u8>,
+
     #[command(flatten)]
     settings: TopicFlags,
 }
@@ -170,6 +174,12 @@ fn list(admin: &Admin) -> Result<AdminResult, StoreError> {
 }
 
 fn create(admin: &Admin, arguments: &CreateArgs) -> Result<AdminResult, StoreError> {
+    if let Some(factor) = arguments.replication_factor {
+        return Err(StoreError::Unusable(format!(
+            "a topic has the replication factor of its namespace, by default up to 3; leave the flag out. ALTER \
+             NAMESPACE name REPLICATION FACTOR {factor} changes it"
+        )));
+    }
     let topic = admin.shell.resolve_topic(&arguments.topic)?;
     let mut clauses = arguments.settings.clauses();
     if clauses.iter().any(|clause| clause.ends_with(" NONE")) {

@@ -70,6 +70,8 @@ fn a_fresh_node_gets_a_topic_with_one_command() {
 #[test]
 fn each_listed_name_means_its_own_topic() {
     let node = Process::start(&["--kafka-plain-names"]);
+    assert_refused(&node, "group delete g", "does not exist");
+    assert_refused(&node, "topic create x -r 3", "ALTER NAMESPACE");
     for name in ["x", "com.example.orders", "`main.main.x`", "2026.a.b.c", "from"] {
         result(&node, &format!("topic create {name}"));
     }
