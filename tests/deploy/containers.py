@@ -86,12 +86,13 @@ class Container:
         """Runs TessariQL until it succeeds."""
         return until(script[:80], lambda: [run(self.inside(["tessaridb", "--at=localhost:9080"]), input=script)])[0]
 
-    def passes(self, path, port=9080, scheme="http"):
+    def passes(self, path, port=9080, scheme="http", headers=()):
         """Whether an HTTP probe succeeds. Like the kubelet, it verifies no certificate."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        request = urllib.request.Request(f"{scheme}://{self.host}:{port}{path}", headers=dict(headers))
         try:
-            with urllib.request.urlopen(f"{scheme}://{self.host}:{port}{path}", timeout=30, context=context):
+            with urllib.request.urlopen(request, timeout=30, context=context):
                 return True
         except OSError:
             return False

@@ -75,6 +75,12 @@ def added_flags():
     own = container("own", "./own-data --kafka 0.0.0.0:9093")
     until("the node serves", lambda: advertised("own", 9093))
     assert not own.passes("/ready"), "a PATH gets no defaults"
+    until("a node without HTTP is healthy", lambda: own.execute(image("HEALTHCHECK")))
+
+    variables["TESSARIDB_SERVE"] = "127.0.0.1:9080"
+    local = container("local", "--kafka-partitions 3")
+    until("the node is healthy", lambda: local.execute(image("HEALTHCHECK")))
+    assert not local.passes("/health"), "the default has replaced the variable"
 
 
 main(globals())

@@ -90,7 +90,8 @@ class Pod(Container):
             return True
         get = self.container[kind]["httpGet"]
         (port,) = [port["containerPort"] for port in self.container["ports"] if port["name"] == get["port"]]
-        return self.passes(get["path"], port, get["scheme"].lower())
+        headers = {header["name"]: header["value"] for header in get.get("httpHeaders", [])}
+        return self.passes(get["path"], port, get["scheme"].lower(), headers)
 
     def report(self, exit_code):
         """Runs the probes, and updates the pod's status if it has changed."""

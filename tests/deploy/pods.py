@@ -159,6 +159,11 @@ def grow_and_shrink():
     assert "kept" in script("READ FROM events", "tessaridb-3")
     assert first_pods == [pods[name] for name in MEMBERS], "a pod has restarted"
 
+    run("kubectl delete job -l app.kubernetes.io/component=form --cascade=foreground")
+    script("DROP REPLICA tessaridb_1")
+    until_voting(3)
+    assert pods["tessaridb-0"].probe("startupProbe"), "a dropped member keeps the others from starting"
+
 
 def grow_from_one():
     """Also has a separate CA for clients, and a size that Kubernetes rewrites."""
