@@ -10,10 +10,13 @@ use std::collections::BTreeMap;
 const MIN_SECONDS: u64 = 5;
 const SLOW_SYNC_MICROS: u64 = 20_000;
 const SLOW_ROUND_TRIP_MICROS: u64 = 20_000;
-/// The threshold instead of [`SLOW_ROUND_TRIP_MICROS`] if probes may queue behind other work at either end.
+/// The threshold for weaker evidence: only some probes are slow, or an end of the link lacks CPU time.
 const VERY_SLOW_ROUND_TRIP_MICROS: u64 = 100_000;
 /// About how often a member waits for a core during one sync or probe.
 const WAKE_UPS: u64 = 4;
+/// Probes run together with a member's other periodic work, and queue behind it. Each percent of the time that the
+/// member waits for a core delays them by about this much.
+const QUEUE_MICROS_PER_PERCENT: u64 = 500;
 const PAUSED_PERCENT: u64 = 20;
 
 /// The reports of the members that responded, by name.
@@ -45,6 +48,8 @@ fn cpu(name: &str, load: &CpuLoad) -> Option<Bottleneck> {
         paused_percent: paused,
         ..
     } = *load;
+    // Short waits for a core do not explain why most wake-ups are late.
+    let is_stopped = paused >= 50 && load.wake_up_micros < 20_000;
     // The more specific causes come first, because they also make threads wait and wake up late.
     let (what, advice) = if throttled >= 20 {
         (
@@ -64,7 +69,7 @@ fn cpu(name: &str, load: &CpuLoad) -> Option<Bottleneck> {
             format!("is starved of CPU: the hypervisor steals {stolen} % of its machine's time"),
             "Check the CPU credits of the virtual machine, or move to one with dedicated cores.",
         )
-    } else if waiting >= used.max(paused).max(40) {
+    } else if waiting >= used.max(paused).max(40) && !is_stopped {
         (
             format!(
                 "is starved of CPU: in each second, its threads run for {} ms and wait {} ms for a core",
@@ -118,13 +123,15 @@ fn disk(name: &str, report: &LoadReport) -> Option<Bottleneck> {
 
 fn is_slow_link(from: &LoadReport, link: &LinkLoad, reports: &LoadReports) -> bool {
     let ends = || reports.get(&link.to).into_iter().chain([from]).map(|end| &end.cpu);
-    let waits: u64 = ends().map(|end| WAKE_UPS * end.wake_up_micros).sum();
+    let wait = |end: &CpuLoad| WAKE_UPS * end.wake_up_micros + QUEUE_MICROS_PER_PERCENT * end.waiting_percent;
+    let waits: u64 = ends().map(wait).sum();
     if ends().any(|end| end.paused_percent >= PAUSED_PERCENT) {
         false
     } else if ends().any(|end| cpu("", end).is_some()) {
         link.shortest_micros >= VERY_SLOW_ROUND_TRIP_MICROS + waits
     } else {
-        link.round_trip_micros >= SLOW_ROUND_TRIP_MICROS + waits
+        link.shortest_micros >= SLOW_ROUND_TRIP_MICROS + waits
+            || link.round_trip_micros >= VERY_SLOW_ROUND_TRIP_MICROS + waits
     }
 }
 
@@ -202,6 +209,11 @@ mod tests {
         assert!(found(|a| a.disk = syncs(3, 1, 300)).is_empty(), "an outlier");
         assert!(found(|a| a.links = round_trips(3)).is_empty(), "three zones");
         assert!(found(|a| a.cpu.used_percent = 140).is_empty());
+        let jitter = found(|a| {
+            a.links = round_trips(5);
+            a.links[0].round_trip_micros = 40_000;
+        });
+        assert!(jitter.is_empty());
     }
 
     #[test]
