@@ -57,6 +57,7 @@ fn the_manifests_are_those_that_are_known_and_follow_their_schemas() {
     assert_eq!(
         all,
         [
+            "ConfigMap tessaridb-members",
             "Job tessaridb-check-members",
             "PodDisruptionBudget tessaridb",
             "Service tessaridb",
