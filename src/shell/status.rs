@@ -114,6 +114,12 @@ impl Shell {
         if *health.field("backup_lag") != Value::None {
             out += &format!("last backup {} ago\n", escape_for_terminal(&text(health, "backup_lag")));
         }
+        if *health.field("not_checked") != Value::None {
+            out += &format!(
+                "not fully checked: {}\n",
+                escape_for_terminal(&text(health, "not_checked"))
+            );
+        }
         out += &load::tables(load, self.view.layout());
         for problem in problems {
             let part = |name| escape_for_terminal(&text(problem, name)).into_owned();
