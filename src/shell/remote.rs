@@ -4,6 +4,7 @@ mod attempt;
 
 pub(crate) use attempt::Failure;
 
+use super::error_span::split_span;
 use super::store::{ParameterSources, StoreError};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -66,6 +67,11 @@ struct NodeResponse {
 }
 
 impl NodeResponse {
+    /// Whether an authentication error names a statement. Earlier statements have then run, and must not be repeated.
+    fn has_run(&self) -> bool {
+        self.field("error").is_some_and(|error| split_span(&error).is_some())
+    }
+
     /// Returns the string in the field `name`, if the body is a JSON object with such a field.
     fn field(&self, name: &str) -> Option<String> {
         let object = json_tree::parse(&self.text).ok()?;
@@ -206,7 +212,7 @@ impl Remote {
     ) -> Result<String, StoreError> {
         let body = serde_json::json!({ "script": script, "parameters": parameters }).to_string();
         let mut response = self.send("script", &body, accept)?;
-        if response.status == 401 && self.user.lock().session.take().is_some() {
+        if response.status == 401 && !response.has_run() && self.user.lock().session.take().is_some() {
             // The session has ended, so the script did not run. Send it again with the password.
             response = self.send("script", &body, accept)?;
         }
@@ -218,6 +224,7 @@ impl Remote {
 
     fn refusal(&self, response: &NodeResponse) -> StoreError {
         match (response.field("error"), response.field("code").as_deref()) {
+            (Some(error), Some("unauthenticated")) if response.has_run() => StoreError::Failed(error),
             (Some(error), Some("unauthenticated")) if self.user().is_none() => StoreError::NotAuthenticated(format!(
                 "{error} (--user NAME, with the password in TESSARIDB_PASSWORD)"
             )),

@@ -1,7 +1,7 @@
 //! Results that do not fit into one response, and the formats for pipes.
 
 use super::terminal::{CTRL_C, Terminal};
-use super::{address, shell};
+use super::{PASSWORD, address, shell};
 use harness::process::{Process, run};
 use harness::wait::TIMEOUT;
 use harness::{install, paths};
@@ -189,6 +189,15 @@ fn nothing_changes_after_output_that_could_not_be_written() {
     let reads = format!("READ FROM {BIG}; INFO FOR STORE");
     assert_ends(&command(&node, &reads).stdout(closed).output().unwrap(), 0, "");
     assert_eq!(read(&node, &format!("READ FROM {BIG} FOR CONSUMER 'r'")), [1]);
+}
+
+#[test]
+fn a_script_that_loses_its_access_midway_is_not_sent_again() {
+    let node = node_with(0);
+    let script = format!("CREATE {BIG} = {{}}; DEFINE USER ada ROLE owner PASSWORD '{PASSWORD}'; INFO FOR STORE");
+    let mut terminal = Terminal::start(&["--at", &address(node.http), "-e", &script]);
+    terminal.see("authentication required");
+    assert_eq!(terminal.ended(), Some(1), "it asks for no password");
 }
 
 #[test]
