@@ -67,6 +67,8 @@ pub(super) enum Repeat {
     IfNotDone,
     /// Also after an unknown outcome, because running the statement twice does no harm.
     UnlessRefused,
+    /// Like `UnlessRefused`, but a signal ends the wait at once. That leaves time to commit after a slow read.
+    UntilStopped,
 }
 
 /// The result of a statement.
@@ -136,12 +138,12 @@ impl Client {
         let mut max_idle = MAX_IDLE;
         self.had_unknown_outcome = false;
         loop {
-            let failure = match self.attempt(body.clone(), max_idle) {
+            let failure = match self.attempt(body.clone(), max_idle, repeat) {
                 Ok(response) => return Ok(response),
                 Err(failure) => failure,
             };
             // One large batch can exceed a small quota by minutes. The refusals end once that time has passed.
-            if repeat == Repeat::UnlessRefused && is_above_quota(&failure.to_string()) {
+            if repeat != Repeat::IfNotDone && is_above_quota(&failure.to_string()) {
                 deadline = Instant::now() + self.timeout;
             }
             let is_safe = match failure {
@@ -149,7 +151,7 @@ impl Client {
                 Failure::Refused(_) => false,
                 Failure::Unknown(_) => {
                     self.had_unknown_outcome = true;
-                    repeat == Repeat::UnlessRefused
+                    repeat != Repeat::IfNotDone
                 }
             };
             let is_first = max_idle == MAX_IDLE;
@@ -167,12 +169,16 @@ impl Client {
         }
     }
 
-    fn attempt(&mut self, body: Bytes, max_idle: Duration) -> Result<Response, Failure> {
+    fn attempt(&mut self, body: Bytes, max_idle: Duration, repeat: Repeat) -> Result<Response, Failure> {
         let remote = self.remote.clone();
         let timeout = self.timeout + WAIT;
         let sent = body.len();
         let begun = Instant::now();
-        let response = self.stop.run(move || remote.attempt(&body, max_idle, timeout));
+        let request = move || remote.attempt(&body, max_idle, timeout);
+        let response = match repeat {
+            Repeat::UntilStopped => run_unless(|| self.stop.is_set(), request),
+            _ => self.stop.run(request),
+        };
         let response = response.ok_or_else(|| Failure::Unknown("stopped waiting for the response".to_owned()))??;
         if begun.elapsed() > 2 * WAIT {
             self.window = MIN_WINDOW.max(self.window / 2);

@@ -28,7 +28,7 @@ pub struct Consume {
 
     /// Begin with the oldest record, instead of the next new one.
     #[arg(long)]
-    from_beginning: bool,
+    pub(super) from_beginning: bool,
 
     /// Stop at the end that the topic has now, instead of waiting for new records.
     #[arg(long)]
@@ -81,6 +81,9 @@ impl Consume {
                 }
             },
         );
+        if status.is_none() && self.group.is_some() {
+            report("stopped before the last commit; the group may get its last records again");
+        }
         status.unwrap_or(StopSignal::STATUS)
     }
 

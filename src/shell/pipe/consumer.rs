@@ -139,6 +139,9 @@ impl<'c> Consumer<'c> {
                 },
             );
         }
+        if flags.from_beginning && consumer.cursors.values().any(|cursor| cursor.committed.is_some()) {
+            report("the group continues at its offsets; to begin again, run `tessaridb group reset`");
+        }
         consumer.resolve_until()?;
         Ok(consumer)
     }
@@ -146,7 +149,10 @@ impl<'c> Consumer<'c> {
     pub(super) fn run(mut self) -> Result<()> {
         let mut committed_at = Instant::now();
         while !self.is_done() && !self.client.stop.is_set() {
-            self.read()?;
+            match self.read() {
+                Err(ConsumeError::Store(_)) if self.client.stop.is_set() => break,
+                result => result?,
+            }
             self.has_uncommitted |= committed_at.elapsed() >= REFRESH_INTERVAL;
             if self.has_uncommitted && committed_at.elapsed() >= COMMIT_INTERVAL {
                 self.commit()?;
@@ -168,12 +174,16 @@ impl<'c> Consumer<'c> {
     }
 
     fn send(&mut self, step: ConsumeStep) -> Result<Response> {
+        let repeat = match step {
+            ConsumeStep::Batches { .. } => Repeat::UntilStopped,
+            _ => Repeat::UnlessRefused,
+        };
         let statement = ast::Consume {
             topic: self.topic.clone(),
             id: self.topic_id,
             step,
         };
-        Ok(self.client.run(&statement.to_string(), &[], Repeat::UnlessRefused)?)
+        Ok(self.client.run(&statement.to_string(), &[], repeat)?)
     }
 
     fn offsets(&mut self, since: Option<PointInTime>) -> Result<Vec<OffsetRow>> {

@@ -90,6 +90,9 @@ impl Remote {
             ureq::Error::HostNotFound | ureq::Error::Timeout(Timeout::Resolve | Timeout::Connect) => {
                 Failure::NotDone(message)
             }
+            ureq::Error::Timeout(_) => {
+                Failure::Unknown(format!("{message}; under a low quota, raise --timeout-seconds"))
+            }
             _ => Failure::Unknown(message),
         }
     }
