@@ -32,9 +32,11 @@ struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run the connector that a file describes.
+    #[command(after_help = EXAMPLE_FILE)]
     Run(File),
 
     /// Check that the connector can do its work, and name the permissions that are missing.
+    #[command(after_help = EXAMPLE_FILE)]
     Check(File),
 
     /// Publish records from standard input: one JSON object per line, {"key": .., "value": .., "headers": [..]}.
@@ -71,6 +73,15 @@ enum Command {
         file: PathBuf,
     },
 }
+
+const EXAMPLE_FILE: &str = r#"A connector file:
+  [kafka]
+  bootstrap.servers = "127.0.0.1:9092"    # or: properties = "client.properties"
+  group.id = "fraud"
+  [source]
+  topics = ["payments"]
+  [deliver]
+  url = "http://127.0.0.1:8080/checks""#;
 
 #[derive(Debug, Args)]
 struct File {

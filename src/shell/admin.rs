@@ -68,7 +68,13 @@ impl Admin {
         // The user has not seen the script, so a byte range in it means nothing.
         let text = error.to_string();
         let message = text.rsplit_once(" (at ").map_or(&*text, |(message, _)| message);
-        let _ = writeln!(io::stderr(), "tessaridb: {}", escape_for_terminal(message));
+        let advice = match &self.shell.store {
+            ScriptTarget::Remote(remote) if message.starts_with("expected ") && remote.is_old_release() => {
+                ". The node runs tessaridb 0.1.0; upgrade it, or choose another member with --at"
+            }
+            _ => "",
+        };
+        let _ = writeln!(io::stderr(), "tessaridb: {}{advice}", escape_for_terminal(message));
         match error {
             StoreError::Unusable(_) => ShellOutcome::Unusable,
             _ => ShellOutcome::Failed,

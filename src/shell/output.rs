@@ -24,6 +24,8 @@ pub(super) struct Output<'w> {
     /// The number of rows of the current result, in all its tables.
     row_count: usize,
     shows_progress: bool,
+    /// Whether the user has yet to learn that the pipe or file gets hexadecimal bytes.
+    needs_format_advice: bool,
     /// Whether each message gets a line in place of a table's row, because the result has no end.
     pub(super) is_following: bool,
     /// Whether the reader of a pipe has closed it. Further output is discarded.
@@ -42,6 +44,7 @@ impl<'w> Output<'w> {
             rows: Vec::new(),
             row_count: 0,
             shows_progress: false,
+            needs_format_advice: view.errors_on_terminal && !view.terminal && view.format == Format::Tessariql,
             is_following: false,
             is_closed: false,
             lacks_messages: false,
@@ -61,6 +64,10 @@ impl<'w> Output<'w> {
         }
         if line.starts_with("-- ") {
             return self.note(line);
+        }
+        if self.needs_format_advice && line.contains("value: 0x") {
+            self.needs_format_advice = false;
+            self.warn("keys and values are printed in hexadecimal; for text, add --format raw or --format json");
         }
         match self.view.format {
             Format::Tessariql => self.push(line.as_bytes()),

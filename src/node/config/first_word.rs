@@ -46,7 +46,13 @@ pub(super) fn read(arguments: &[OsString]) -> Result<Config, clap::Error> {
                 let advice = format!("for a data directory named {first}, write ./{first}");
                 parsed.map_err(|error| with_advice(error, &advice))
             }
-            _ => parsed,
+            _ => match words[..] {
+                // rpk has these commands under `topic`.
+                ["topic", command @ ("produce" | "consume"), ..] => {
+                    parsed.map_err(|error| with_advice(error, &format!("write tessaridb {command} TOPIC")))
+                }
+                _ => parsed,
+            },
         };
     }
     parsed.map_err(|error| {

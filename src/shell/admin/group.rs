@@ -90,7 +90,11 @@ impl GroupArgs {
     /// Runs the command on the store of `shell`, and prints the result.
     pub fn run(&self, shell: Shell) -> ShellOutcome {
         let flags = self.flags;
-        Admin { shell, flags }.run(|admin| match &self.action {
+        Admin { shell, flags }.run(|admin| self.execute(admin).map_err(|error| with_queue_advice(admin, error)))
+    }
+
+    fn execute(&self, admin: &Admin) -> Result<AdminResult, StoreError> {
+        match &self.action {
             GroupAction::List { queues: false } => {
                 let groups = admin.execute("INFO FOR GROUPS")?;
                 Ok(admin.narrow(groups, &["name", "state", "members", "lag", "topics"]))
@@ -105,8 +109,31 @@ impl GroupArgs {
                 reset(admin, arguments, is_new)
             }
             GroupAction::Delete { group, topic } => delete(admin, group, topic.as_deref()),
-        })
+        }
     }
+}
+
+/// Replaces the error that a group does not exist, if a queue has that name.
+fn with_queue_advice(admin: &Admin, error: StoreError) -> StoreError {
+    let text = error.to_string();
+    let Some((name, _)) = text
+        .strip_prefix("the group ")
+        .and_then(|rest| rest.split_once(" does not exist"))
+    else {
+        return error;
+    };
+    let queues = admin.execute("INFO FOR QUEUES").unwrap_or_default();
+    if !queues
+        .items()
+        .iter()
+        .any(|queue| queue.field("name").as_str() == Some(name))
+    {
+        return error;
+    }
+    StoreError::Failed(format!(
+        "{name} is a queue, and not a consumer group. `group list --queues` shows it. `group delete` deletes a share \
+         group, and the statement DROP GROUP '{name}' ON TOPIC .. deletes any other queue"
+    ))
 }
 
 fn target(text: &str) -> Result<ResetTarget, &'static str> {

@@ -46,7 +46,7 @@ enum TopicAction {
     #[command(after_help = "Example: tessaridb topic alter payments --retain none --retain-bytes 10GB")]
     Alter(AlterArgs),
     /// Empty a topic, or delete its oldest records.
-    #[command(after_help = "Example: tessaridb topic trim payments --before 7d")]
+    #[command(alias = "purge", after_help = "Example: tessaridb topic trim payments --before 7d")]
     Trim(TrimArgs),
     /// Delete a topic with all its records.
     #[command(alias = "drop")]

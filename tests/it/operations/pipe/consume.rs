@@ -110,3 +110,30 @@ fn a_negative_offset_counts_as_none_and_is_replaced_even_without_records() {
     succeed(node.http, &format!("consume {TOPIC} -g {GROUP} --until-end"), "");
     assert_eq!(committed(&node), 0);
 }
+
+#[test]
+fn a_signal_commits_while_a_quota_delays_the_read() {
+    let node = node();
+    succeed(node.http, "produce one", &format!("{:500}\n", "line").repeat(1000));
+    node.script("DEFINE USER root ROLE owner PASSWORD 'a long password'");
+    let as_root = |arguments| {
+        let mut command = command(node.http, arguments);
+        command
+            .env("TESSARIDB_USER", "root")
+            .env("TESSARIDB_PASSWORD", "a long password");
+        command
+    };
+    assert!(
+        as_root("--format=json")
+            .args(["-e", "ALTER QUOTA FOR USER root READ 2000"])
+            .status()
+            .unwrap()
+            .success()
+    );
+    let mut follower = Program::start(&mut as_root("consume one -g g"));
+    follower.until("line");
+    let interrupt = format!("kill {}", follower.child.id());
+    Command::new("sh").args(["-c", &interrupt]).status().unwrap();
+    assert!(follower.ended().success());
+    assert!(as_root("group describe g").output().unwrap().status.success());
+}
