@@ -135,6 +135,7 @@ impl Worker<'_> {
                 self.node
                     .script(&read)
                     .lines()
+                    .filter(|line| !line.starts_with("-- unfinished: "))
                     .map(|line| position(line).expect(line))
                     .collect()
             }
