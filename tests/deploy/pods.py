@@ -134,6 +134,8 @@ def grow_and_shrink():
     follow("Add a pod")
     until_voting(4)
 
+    # The template refuses only for a ready pod. For any other, the hook does.
+    run("kubectl wait pod/tessaridb-3 --for=condition=Ready --timeout=120s")
     for count in [0, 3]:
         assert "is still a member" in refused(f"{UPGRADE} --set members={count}")
     refused("helm rollback tessaridb 1")
