@@ -41,7 +41,7 @@ mod tests;
 pub use admin::{GroupArgs, TopicArgs};
 pub use bundle::BundleArgs;
 pub use grammar::forms as statement_forms;
-pub use pipe::{Consume, Produce};
+pub use pipe::{ConsumeArgs, ProduceArgs};
 pub use prompt::{ask_password, can_ask};
 pub use remote::Remote;
 pub use store::{ScriptTarget, StoreError};

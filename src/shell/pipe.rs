@@ -12,8 +12,8 @@ mod json;
 mod output;
 mod produce;
 
-pub use consume::Consume;
-pub use produce::Produce;
+pub use consume::ConsumeArgs;
+pub use produce::ProduceArgs;
 
 use crate::text::escape_for_terminal;
 use std::io::Write;

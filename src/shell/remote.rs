@@ -2,7 +2,7 @@
 
 mod attempt;
 
-pub(crate) use attempt::Failure;
+pub(crate) use attempt::AttemptError;
 
 use super::error_span::split_span;
 use super::store::{ParameterSources, StoreError};

@@ -48,7 +48,7 @@ pub struct Connect {
 pub struct ProduceTask {
     /// What to write.
     #[command(flatten)]
-    pub arguments: shell::Produce,
+    pub arguments: shell::ProduceArgs,
 
     /// The node to ask.
     #[command(flatten)]
@@ -62,7 +62,7 @@ pub struct ProduceTask {
 pub struct ConsumeTask {
     /// What to read.
     #[command(flatten)]
-    pub arguments: shell::Consume,
+    pub arguments: shell::ConsumeArgs,
 
     /// The node to ask.
     #[command(flatten)]

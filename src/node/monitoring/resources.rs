@@ -59,7 +59,7 @@ fn links(peers: &Peers, catalog: &Catalog) -> Vec<LinkLoad> {
 
 fn measure(times: &WalTimes, latest: &Weak<Mutex<LoadReport>>) {
     let mut ticks = Ticks::default();
-    let mut samples = VecDeque::from([Sample::take(times, ticks)]);
+    let mut samples = VecDeque::from([ResourceSample::take(times, ticks)]);
     let mut due = Instant::now() + TICK;
     loop {
         while ticks.all < samples[0].ticks.all + TICKS_PER_SAMPLE {
@@ -71,7 +71,7 @@ fn measure(times: &WalTimes, latest: &Weak<Mutex<LoadReport>>) {
             }
         }
         samples.truncate(SAMPLES - 1);
-        samples.push_front(Sample::take(times, ticks));
+        samples.push_front(ResourceSample::take(times, ticks));
         let Some(latest) = latest.upgrade() else { return };
         let report = samples[0].since(&samples[samples.len() - 1]);
         *latest.lock() = report;
@@ -86,7 +86,7 @@ struct Ticks {
 }
 
 /// All running totals at one instant.
-struct Sample {
+struct ResourceSample {
     at: Instant,
     ticks: Ticks,
     kernel: KernelCounters,
@@ -96,7 +96,7 @@ struct Sample {
     disk_seconds: f64,
 }
 
-impl Sample {
+impl ResourceSample {
     fn take(times: &WalTimes, ticks: Ticks) -> Self {
         // A direct write waits for the device, and leaves little to its sync. So either of the two may be the slow one.
         let buckets = times.writes.buckets().into_iter().chain(times.syncs.buckets());

@@ -55,7 +55,7 @@ pub(super) async fn produce(
 ) -> Result<Outcome, ErrorKind> {
     check_writable(&engine.broker)?;
     let now_ms = engine.broker.confirmed_now_ms().await;
-    let batcher = Batcher {
+    let batcher = ProduceBatcher {
         writer: engine.writer.clone(),
         topic: topic.clone(),
         memory: memory.clone(),
@@ -102,7 +102,7 @@ fn positions(batches: &[AppendBatch], appended: &[Appended]) -> Value {
 }
 
 /// Checks the records of one statement, and sorts them into batches that their topic accepts.
-struct Batcher {
+struct ProduceBatcher {
     writer: Arc<MessageWriter>,
     topic: Arc<Topic>,
     memory: Arc<ResponseReservation>,
@@ -116,7 +116,7 @@ struct Batcher {
     count: usize,
 }
 
-impl Batcher {
+impl ProduceBatcher {
     fn build(mut self, records: &ProducedRecords) -> Result<Vec<AppendBatch>, ErrorKind> {
         let added = match records {
             ProducedRecords::One(record) => self.add_literal(record),

@@ -4,7 +4,7 @@ use super::report;
 use crate::StoreError;
 use crate::admin::resolve_topic;
 use crate::interrupt::run_unless;
-use crate::remote::{Failure, Remote};
+use crate::remote::{AttemptError, Remote};
 use crate::store::is_above_quota;
 use bytes::Bytes;
 use ql::ast::TopicName;
@@ -78,7 +78,7 @@ pub(super) struct Response {
 }
 
 impl Response {
-    pub(super) fn value<T: DeserializeOwned>(&self) -> Result<T, Failure> {
+    pub(super) fn value<T: DeserializeOwned>(&self) -> Result<T, AttemptError> {
         #[derive(serde::Deserialize)]
         struct Body<T> {
             results: [Outcome<T>; 1],
@@ -92,11 +92,11 @@ impl Response {
     }
 }
 
-pub(super) fn malformed() -> Failure {
-    Failure::Unknown("the response is malformed; is --at the address of a tessaridb node?".to_owned())
+pub(super) fn malformed() -> AttemptError {
+    AttemptError::Unknown("the response is malformed; is --at the address of a tessaridb node?".to_owned())
 }
 
-pub(super) struct Client {
+pub(super) struct StatementClient {
     remote: Arc<Remote>,
     /// Limits the wait for one response, and the time for which a statement is repeated.
     timeout: Duration,
@@ -108,7 +108,7 @@ pub(super) struct Client {
     pub(super) had_unknown_outcome: bool,
 }
 
-impl Client {
+impl StatementClient {
     pub(super) fn new(remote: Remote, timeout_seconds: u32) -> Self {
         Self {
             remote: Arc::new(remote),
@@ -120,7 +120,7 @@ impl Client {
     }
 
     /// Resolves a topic's name from the command line.
-    pub(super) fn topic(&mut self, name: &str) -> Result<TopicName, Failure> {
+    pub(super) fn topic(&mut self, name: &str) -> Result<TopicName, AttemptError> {
         let store_info = || {
             let response = self.run("INFO FOR STORE", &[], Repeat::UnlessRefused);
             match response.and_then(|response| response.value::<Box<RawValue>>()) {
@@ -128,11 +128,11 @@ impl Client {
                 Err(failure) => Err(StoreError::Failed(failure.to_string())),
             }
         };
-        resolve_topic(name, store_info).map_err(|error| Failure::Refused(error.to_string()))
+        resolve_topic(name, store_info).map_err(|error| AttemptError::Refused(error.to_string()))
     }
 
     /// Runs one statement. Does not repeat it if the node has never responded, because the address is probably wrong.
-    pub(super) fn run(&mut self, statement: &str, parts: &[Bytes], repeat: Repeat) -> Result<Response, Failure> {
+    pub(super) fn run(&mut self, statement: &str, parts: &[Bytes], repeat: Repeat) -> Result<Response, AttemptError> {
         let body = Bytes::from(parts::encode(statement.as_bytes(), parts));
         let mut deadline = Instant::now() + self.timeout;
         let mut max_idle = MAX_IDLE;
@@ -147,9 +147,9 @@ impl Client {
                 deadline = Instant::now() + self.timeout;
             }
             let is_safe = match failure {
-                Failure::NotDone(_) => true,
-                Failure::Refused(_) => false,
-                Failure::Unknown(_) => {
+                AttemptError::NotDone(_) => true,
+                AttemptError::Refused(_) => false,
+                AttemptError::Unknown(_) => {
                     self.had_unknown_outcome = true;
                     repeat != Repeat::IfNotDone
                 }
@@ -169,7 +169,7 @@ impl Client {
         }
     }
 
-    fn attempt(&mut self, body: Bytes, max_idle: Duration, repeat: Repeat) -> Result<Response, Failure> {
+    fn attempt(&mut self, body: Bytes, max_idle: Duration, repeat: Repeat) -> Result<Response, AttemptError> {
         let remote = self.remote.clone();
         let timeout = self.timeout + WAIT;
         let sent = body.len();
@@ -179,7 +179,8 @@ impl Client {
             Repeat::UntilStopped => run_unless(|| self.stop.is_set(), request),
             _ => self.stop.run(request),
         };
-        let response = response.ok_or_else(|| Failure::Unknown("stopped waiting for the response".to_owned()))??;
+        let response =
+            response.ok_or_else(|| AttemptError::Unknown("stopped waiting for the response".to_owned()))??;
         if begun.elapsed() > 2 * WAIT {
             self.window = MIN_WINDOW.max(self.window / 2);
         } else {

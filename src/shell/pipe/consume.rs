@@ -1,6 +1,6 @@
 //! The flags and the exit status of `tessaridb consume`.
 
-use super::client::{Client, StopSignal};
+use super::client::{StatementClient, StopSignal};
 use super::consumer::{ConsumeError, Consumer};
 use super::{LineFormat, report};
 use crate::admin::point_in_time;
@@ -17,7 +17,7 @@ const EXAMPLES: &str = "Examples:
 /// The flags of `tessaridb consume`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
-pub struct Consume {
+pub struct ConsumeArgs {
     /// The topic: namespace.database.topic, or a name in your default database.
     #[arg(value_name = "TOPIC")]
     pub(super) topic: String,
@@ -61,14 +61,14 @@ pub struct Consume {
     timeout_seconds: u32,
 }
 
-impl Consume {
+impl ConsumeArgs {
     /// Prints records to standard output. Returns the process's exit status.
     pub fn run(&self, node: Remote) -> u8 {
         if self.until_end && self.begins_at_end() {
             report("--until-end alone begins and stops at the end; add --from-beginning, --since or --group");
         }
         let flags = self.clone();
-        let mut client = Client::new(node, self.timeout_seconds);
+        let mut client = StatementClient::new(node, self.timeout_seconds);
         let stop = client.stop.clone();
         // Use another thread, so that a signal also ends a write to a pipe that is not read.
         let status = stop.run(

@@ -1,9 +1,9 @@
 //! The work of `tessaridb consume`: read batches, write their records, and only then commit their offsets.
 
-use super::client::{Client, Repeat, Response, WAIT, malformed};
-use super::output::Output;
-use super::{Consume, report};
-use crate::remote::Failure;
+use super::client::{Repeat, Response, StatementClient, WAIT, malformed};
+use super::output::LineOutput;
+use super::{ConsumeArgs, report};
+use crate::remote::AttemptError;
 use bytes::Bytes;
 use ql::ast::{self, ConsumeStep, OffsetMove, PointInTime};
 use record::{BatchDecodeError, BatchLimits, RecordReader, batch_crc, split_batches};
@@ -21,7 +21,7 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ConsumeError {
     #[error(transparent)]
-    Store(#[from] Failure),
+    Store(#[from] AttemptError),
     #[error("can't write to standard output: {0}")]
     Output(#[from] std::io::Error),
     #[error("can't decode a batch: {0}")]
@@ -71,7 +71,7 @@ struct BatchRow {
 
 /// The progress in one partition.
 #[derive(Clone, Copy)]
-struct Cursor {
+struct ConsumeCursor {
     /// The offset after the records that were written out.
     next: i64,
     /// The offset at which to stop.
@@ -81,7 +81,7 @@ struct Cursor {
     served: Option<Instant>,
 }
 
-impl Cursor {
+impl ConsumeCursor {
     const NEW_PARTITION: Self = Self {
         next: 0,
         end: i64::MAX,
@@ -91,12 +91,12 @@ impl Cursor {
 }
 
 pub(super) struct Consumer<'c> {
-    flags: &'c Consume,
-    client: &'c mut Client,
-    output: Output,
+    flags: &'c ConsumeArgs,
+    client: &'c mut StatementClient,
+    output: LineOutput,
     topic: ast::TopicName,
     topic_id: Option<Uuid>,
-    cursors: BTreeMap<u32, Cursor>,
+    cursors: BTreeMap<u32, ConsumeCursor>,
     /// The time of `--until`, while it is in the future.
     until: Option<PointInTime>,
     /// How many more records may be printed.
@@ -107,12 +107,12 @@ pub(super) struct Consumer<'c> {
 
 impl<'c> Consumer<'c> {
     /// Finds where to begin and where to stop.
-    pub(super) fn start(flags: &'c Consume, client: &'c mut Client) -> Result<Self> {
+    pub(super) fn start(flags: &'c ConsumeArgs, client: &'c mut StatementClient) -> Result<Self> {
         let mut consumer = Self {
             flags,
             topic: client.topic(&flags.topic)?,
             client,
-            output: Output::open(flags.format)?,
+            output: LineOutput::open(flags.format)?,
             topic_id: None,
             cursors: BTreeMap::new(),
             until: flags.until,
@@ -131,7 +131,7 @@ impl<'c> Consumer<'c> {
             let end = if has_end { row.end } else { i64::MAX };
             consumer.cursors.insert(
                 row.partition,
-                Cursor {
+                ConsumeCursor {
                     next,
                     end,
                     committed: row.committed,
@@ -222,7 +222,7 @@ impl<'c> Consumer<'c> {
         if self.flags.partition.is_none() && !has_end {
             let added = self.cursors.len() as u32..count;
             self.cursors
-                .extend(added.map(|partition| (partition, Cursor::NEW_PARTITION)));
+                .extend(added.map(|partition| (partition, ConsumeCursor::NEW_PARTITION)));
         }
     }
 
@@ -316,7 +316,7 @@ impl<'c> Consumer<'c> {
         match self.send(ConsumeStep::Commit { group, moves }) {
             Ok(_) => {}
             // A repeated commit is refused if its first attempt has succeeded.
-            Err(ConsumeError::Store(Failure::Refused(_)))
+            Err(ConsumeError::Store(AttemptError::Refused(_)))
                 if self.client.had_unknown_outcome && self.is_committed()? => {}
             Err(error) => return Err(error),
         }

@@ -2,7 +2,7 @@
 
 use super::client::{MIN_WINDOW, StopSignal};
 use super::json::JsonRecord;
-use super::{LineFormat, Produce};
+use super::{LineFormat, ProduceArgs};
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 use record::{Compression, CopiedBatch, CopiedRecord, Offset, RecordReader, TimestampType};
@@ -76,7 +76,7 @@ impl OpenBatch {
 
 /// The batches of one request.
 #[derive(Default)]
-pub(super) struct Chunk {
+pub(super) struct RequestLines {
     pub(super) batches: Vec<LineBatch>,
     /// Set if no batches follow. An error says what is wrong with the line after these batches.
     pub(super) end: Option<Result<(), String>>,
@@ -85,7 +85,7 @@ pub(super) struct Chunk {
     max_bytes: usize,
 }
 
-impl Chunk {
+impl RequestLines {
     fn has_capacity(&self, batch: &LineBatch) -> bool {
         self.batches.is_empty()
             || (self.batches.len() < ql::parts::MAX_PARTS
@@ -96,13 +96,13 @@ impl Chunk {
 
 /// The lines that were read, but not sent yet. They never exceed one request.
 #[derive(Default)]
-pub(super) struct Input {
-    next: Mutex<Chunk>,
+pub(super) struct LineInput {
+    next: Mutex<RequestLines>,
     changed: Condvar,
 }
 
-impl Input {
-    pub(super) fn start(flags: Produce) -> Arc<Self> {
+impl LineInput {
+    pub(super) fn start(flags: ProduceArgs) -> Arc<Self> {
         let input = Arc::new(Self::default());
         let shared = input.clone();
         std::thread::spawn(move || {
@@ -117,7 +117,7 @@ impl Input {
 
     /// Waits for lines, or for the end of the input. `max_bytes` limits the chunk after this one. `None` after a
     /// signal, which may also have stopped the input's writer in the middle of a line.
-    pub(super) fn take(&self, max_bytes: usize, stop: &StopSignal) -> Option<Chunk> {
+    pub(super) fn take(&self, max_bytes: usize, stop: &StopSignal) -> Option<RequestLines> {
         let mut next = self.next.lock();
         while next.batches.is_empty() && next.end.is_none() && !stop.is_set() {
             self.changed.wait_for(&mut next, Duration::from_millis(50));
@@ -138,7 +138,7 @@ impl Input {
         self.changed.notify_all();
     }
 
-    fn read(&self, flags: &Produce, open: &mut OpenBatch) -> Result<(), String> {
+    fn read(&self, flags: &ProduceArgs, open: &mut OpenBatch) -> Result<(), String> {
         let too_large = || "the record is too large: the limit is just under 16 MiB; use a Kafka client".to_owned();
         let mut input = BufReader::with_capacity(1 << 20, io::stdin().lock());
         let mut line = Vec::new();

@@ -12,10 +12,10 @@ use std::io::{self, Write};
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct JsonRecord {
-    key: Option<Data>,
+    key: Option<JsonBytes>,
     /// Required, so that a forgotten value does not delete a key.
     #[serde(deserialize_with = "Option::deserialize")]
-    value: Option<Data>,
+    value: Option<JsonBytes>,
     #[serde(default)]
     headers: Vec<JsonHeader>,
     timestamp: Option<i64>,
@@ -27,13 +27,13 @@ pub(super) struct JsonRecord {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct JsonHeader {
-    key: Data,
-    value: Option<Data>,
+    key: JsonBytes,
+    value: Option<JsonBytes>,
 }
 
-struct Data(Vec<u8>);
+struct JsonBytes(Vec<u8>);
 
-impl<'de> Deserialize<'de> for Data {
+impl<'de> Deserialize<'de> for JsonBytes {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
         #[serde(untagged, deny_unknown_fields)]
@@ -67,7 +67,7 @@ impl JsonRecord {
 
     /// The record, with what the line does not say taken from `defaults`.
     pub(super) fn record<'a>(&'a self, defaults: CopiedRecord<'a>) -> CopiedRecord<'a> {
-        let bytes = |data: &'a Option<Data>| data.as_ref().map(|data| &data.0[..]);
+        let bytes = |data: &'a Option<JsonBytes>| data.as_ref().map(|data| &data.0[..]);
         let headers = self.headers.iter().map(|header| HeaderView {
             key: &header.key.0,
             value: bytes(&header.value),

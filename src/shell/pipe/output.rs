@@ -7,14 +7,14 @@ use std::fs::File;
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::os::fd::{AsFd, AsRawFd};
 
-pub(super) struct Output {
+pub(super) struct LineOutput {
     /// Not `io::Stdout`, which searches everything for line feeds.
     out: BufWriter<File>,
     format: LineFormat,
     is_terminal: bool,
 }
 
-impl Output {
+impl LineOutput {
     pub(super) fn open(format: LineFormat) -> io::Result<Self> {
         let file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
         Ok(Self {

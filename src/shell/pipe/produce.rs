@@ -1,9 +1,9 @@
 //! `tessaridb produce`. Only one request is in flight, so the stored lines are always the first ones of the input.
 
-use super::client::{Client, Repeat};
-use super::input::{Input, LineBatch};
+use super::client::{Repeat, StatementClient};
+use super::input::{LineBatch, LineInput};
 use super::{LineFormat, report};
-use crate::remote::{Failure, Remote};
+use crate::remote::{AttemptError, Remote};
 use ql::Value;
 use ql::ast::TopicName;
 use ql::exec::refused_record;
@@ -22,7 +22,7 @@ A JSON line needs only "value". This one has all fields:
 /// The flags of `tessaridb produce`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
-pub struct Produce {
+pub struct ProduceArgs {
     /// An existing topic: namespace.database.topic, or a name in your default database.
     #[arg(value_name = "TOPIC")]
     topic: String,
@@ -45,12 +45,12 @@ pub struct Produce {
     timeout_seconds: u32,
 }
 
-impl Produce {
+impl ProduceArgs {
     /// Stores the lines of standard input. Returns the process's exit status.
     pub fn run(&self, node: Remote) -> u8 {
-        let mut producer = Producer {
+        let mut producer = LineProducer {
             flags: self,
-            client: Client::new(node, self.timeout_seconds),
+            client: StatementClient::new(node, self.timeout_seconds),
             stored: 0,
             unknown: 0,
         };
@@ -75,16 +75,16 @@ fn lines(before: usize, count: usize) -> String {
     }
 }
 
-struct Producer<'f> {
-    flags: &'f Produce,
-    client: Client,
+struct LineProducer<'f> {
+    flags: &'f ProduceArgs,
+    client: StatementClient,
     /// The number of acknowledged lines.
     stored: usize,
     /// The number of lines after those whose outcome is unknown.
     unknown: usize,
 }
 
-impl Producer<'_> {
+impl LineProducer<'_> {
     fn run(&mut self) -> Result<(), String> {
         // Check the topic and the permission before waiting for input.
         let topic = self
@@ -95,7 +95,7 @@ impl Producer<'_> {
         if io::stdin().is_terminal() {
             report("type one record on each line; Ctrl-D ends the input");
         }
-        let input = Input::start(self.flags.clone());
+        let input = LineInput::start(self.flags.clone());
         loop {
             let chunk = input.take(self.client.window, &self.client.stop).ok_or("interrupted")?;
             self.store(&topic, chunk.batches)?;
@@ -115,11 +115,11 @@ impl Producer<'_> {
                     self.stored += count;
                     break;
                 }
-                Err(Failure::Unknown(why)) => {
+                Err(AttemptError::Unknown(why)) => {
                     self.unknown = count;
                     return Err(why);
                 }
-                Err(Failure::NotDone(why) | Failure::Refused(why)) => why,
+                Err(AttemptError::NotDone(why) | AttemptError::Refused(why)) => why,
             };
             let Some((number, why)) = refused_record(&error).filter(|(number, _)| (1..=count).contains(number)) else {
                 return Err(error);
@@ -137,7 +137,7 @@ impl Producer<'_> {
         result
     }
 
-    fn send(&mut self, topic: &TopicName, batches: &[LineBatch]) -> Result<(), Failure> {
+    fn send(&mut self, topic: &TopicName, batches: &[LineBatch]) -> Result<(), AttemptError> {
         let row = |(number, batch): (usize, &LineBatch)| format!("[{}, $part{number}]", Value::from(batch.partition));
         let rows: Vec<_> = batches.iter().enumerate().map(row).collect();
         let statement = format!("PRODUCE INTO {topic} BATCHES [{}]", rows.join(", "));

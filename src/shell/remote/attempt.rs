@@ -14,7 +14,7 @@ const OLD_NODE: &str = "a script must be UTF-8 (at 0..1)";
 
 /// Why a statement failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
+pub(crate) enum AttemptError {
     /// It was certainly not done, and may succeed later.
     #[error("{0}")]
     NotDone(String),
@@ -42,7 +42,7 @@ impl Remote {
 
     /// Sends a script of one statement, once. The request and the response are [`parts`]. A connection that has been
     /// idle for `max_idle` is not used again.
-    pub(crate) fn attempt(&self, body: &[u8], max_idle: Duration, timeout: Duration) -> Result<Bytes, Failure> {
+    pub(crate) fn attempt(&self, body: &[u8], max_idle: Duration, timeout: Duration) -> Result<Bytes, AttemptError> {
         let request = self.post("script", parts::MEDIA_TYPE, parts::MEDIA_TYPE).config();
         let request = request
             .max_idle_age(max_idle)
@@ -56,13 +56,13 @@ impl Remote {
             let mut reader = response.body_mut().with_config().limit(MAX_RESPONSE_BYTES).reader();
             return match reader.read_to_end(&mut bytes) {
                 Ok(_) => Ok(bytes.into()),
-                Err(error) => Err(Failure::Unknown(self.explain(&error.into()).to_string())),
+                Err(error) => Err(AttemptError::Unknown(self.explain(&error.into()).to_string())),
             };
         }
         let is_first = !self.has_responded();
         let response = self
             .read(Ok(response))
-            .map_err(|error| Failure::Unknown(error.to_string()))?;
+            .map_err(|error| AttemptError::Unknown(error.to_string()))?;
         let error = self.refusal(&response).to_string();
         if error == OLD_NODE {
             let message = format!(
@@ -70,30 +70,34 @@ impl Remote {
                 self.address
             );
             // During an upgrade, a load balancer may choose a newer member again.
-            let failure = if is_first { Failure::Refused } else { Failure::NotDone };
+            let failure = if is_first {
+                AttemptError::Refused
+            } else {
+                AttemptError::NotDone
+            };
             return Err(failure(message));
         }
         // The user has not written the script, so a place in it is of no use.
         let message = error.rsplit_once(" (at ").map_or(&*error, |(text, _)| text).to_owned();
         Err(match (response.field("code").as_deref(), response.status) {
-            (Some("retry" | "unavailable" | "throttled"), _) | (Some("invalid"), 408) => Failure::NotDone(message),
-            (Some("invalid" | "conflict" | "forbidden" | "unauthenticated"), _) => Failure::Refused(message),
-            (None, ..500) if is_first => Failure::Refused(message),
-            _ => Failure::Unknown(message),
+            (Some("retry" | "unavailable" | "throttled"), _) | (Some("invalid"), 408) => AttemptError::NotDone(message),
+            (Some("invalid" | "conflict" | "forbidden" | "unauthenticated"), _) => AttemptError::Refused(message),
+            (None, ..500) if is_first => AttemptError::Refused(message),
+            _ => AttemptError::Unknown(message),
         })
     }
 
-    fn classify(&self, error: &ureq::Error) -> Failure {
+    fn classify(&self, error: &ureq::Error) -> AttemptError {
         let message = self.explain(error).to_string();
         match error {
-            ureq::Error::Io(io) if io.kind() == ErrorKind::ConnectionRefused => Failure::NotDone(message),
+            ureq::Error::Io(io) if io.kind() == ErrorKind::ConnectionRefused => AttemptError::NotDone(message),
             ureq::Error::HostNotFound | ureq::Error::Timeout(Timeout::Resolve | Timeout::Connect) => {
-                Failure::NotDone(message)
+                AttemptError::NotDone(message)
             }
             ureq::Error::Timeout(_) => {
-                Failure::Unknown(format!("{message}; under a low quota, raise --timeout-seconds"))
+                AttemptError::Unknown(format!("{message}; under a low quota, raise --timeout-seconds"))
             }
-            _ => Failure::Unknown(message),
+            _ => AttemptError::Unknown(message),
         }
     }
 }
