@@ -75,10 +75,7 @@ impl Admin {
             _ => "",
         };
         let _ = writeln!(io::stderr(), "tessaridb: {}{advice}", escape_for_terminal(message));
-        match error {
-            StoreError::Unusable(_) => ShellOutcome::Unusable,
-            _ => ShellOutcome::Failed,
-        }
+        error.into()
     }
 
     fn print(&self, result: AdminResult) -> Result<(), StoreError> {

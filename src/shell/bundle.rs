@@ -39,10 +39,7 @@ impl Shell {
             return ShellOutcome::Done;
         };
         let _ = writeln!(io::stderr(), "{}", escape_for_terminal(&error.to_string()));
-        match error {
-            StoreError::Unusable(_) => ShellOutcome::Unusable,
-            _ => ShellOutcome::Failed,
-        }
+        error.into()
     }
 
     fn write_bundle(&self, arguments: &BundleArgs) -> Result<(), StoreError> {

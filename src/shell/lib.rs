@@ -74,6 +74,15 @@ pub enum ShellOutcome {
     Unusable = 2,
 }
 
+impl From<StoreError> for ShellOutcome {
+    fn from(error: StoreError) -> Self {
+        match error {
+            StoreError::Unusable(_) => Self::Unusable,
+            _ => Self::Failed,
+        }
+    }
+}
+
 /// Runs scripts on a store.
 pub struct Shell {
     store: ScriptTarget,
@@ -145,10 +154,7 @@ impl Shell {
             return ShellOutcome::Done;
         };
         let _ = writeln!(errors, "{}", self.view.error(script, &error));
-        match error {
-            StoreError::Unusable(_) => ShellOutcome::Unusable,
-            _ => ShellOutcome::Failed,
-        }
+        error.into()
     }
 
     /// Runs a script in the namespace and database that earlier scripts selected with `USE`.
