@@ -31,7 +31,7 @@ tls:
   # A Secret with tls.crt, tls.key and ca.crt. The default is each member's certificate from peersSecret.
   secret: ""
 
-# Creates the store's first user, as whom the chart's Jobs authenticate.
+# Creates the store's first user. The chart's Jobs authenticate as this user.
 auth:
   enabled: false
   # Allows an upgrade to turn this off. The store keeps its users.

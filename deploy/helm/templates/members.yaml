@@ -26,7 +26,7 @@ spec:
       {{- end }}
     spec:
       {{- include "tessaridb.pod" (list . .Values) | nindent 6 }}
-      # For preStop, and then for SIGTERM: the member hands over leadership (10 s at most), and answers requests.
+      # For preStop, and then for SIGTERM: the member hands over leadership (10 s at most), and finishes requests.
       terminationGracePeriodSeconds: 75
       {{- if .Values.onePerNode }}
       affinity:

@@ -56,7 +56,7 @@ impl ClientMeter {
         }
     }
 
-    /// Sets the user to whom further traffic belongs.
+    /// Counts further traffic under this user.
     pub fn set_subject(&self, subject: &Subject) {
         self.update(|state| {
             if state.subject != *subject {
@@ -66,7 +66,7 @@ impl ClientMeter {
         });
     }
 
-    /// Sets the client id to which further traffic belongs.
+    /// Counts further traffic under this client id.
     pub fn set_client_id(&self, id: &str) {
         // Keep one more character than is shown, so that a report can tell that the id was cut.
         let id = prefix(id, MAX_NAME_BYTES + size_of::<char>());

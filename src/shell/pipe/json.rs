@@ -65,7 +65,7 @@ impl JsonRecord {
         }
     }
 
-    /// The record, with what the line does not say taken from `defaults`.
+    /// Builds the record. A missing timestamp is taken from `defaults`.
     pub(super) fn record<'a>(&'a self, defaults: CopiedRecord<'a>) -> CopiedRecord<'a> {
         let bytes = |data: &'a Option<JsonBytes>| data.as_ref().map(|data| &data.0[..]);
         let headers = self.headers.iter().map(|header| HeaderView {
