@@ -3,7 +3,7 @@
 
 use crate::connect::Run;
 use crate::support::requests::{batch, produce};
-use harness::daemon::{Daemon, free_port};
+use harness::daemon::{Daemon, NO_DISK_WARNINGS, free_port};
 use harness::process::{http_get, run};
 use harness::program::{piped, try_piped};
 use harness::wait::{eventually, until};
@@ -76,6 +76,7 @@ impl Host {
         let line = format!("./data --serve 0.0.0.0:{http} --kafka 0.0.0.0:{kafka} {flags}");
         let mut command = Command::new(paths::broker());
         command.args(line.split_whitespace()).current_dir(&dir);
+        command.envs(NO_DISK_WARNINGS);
         let mut node = Daemon::spawn(&mut command, &dir.path().join("log")).expect("tessaridb starts");
         node.until_ready(|| std::net::TcpStream::connect(("127.0.0.1", kafka)).is_ok())
             .expect("a ready node");
@@ -203,10 +204,9 @@ fn one_statement_turns_two_fresh_nodes_into_a_cluster() {
             CLIENTS AT 'db-2.example:9080' KAFKA AT 'db-2.example:9092'
             NODE '9f2c4e1a70bb43d5a1c6e2f480937d55' ROLES serving, coordinating;",
     ));
-    until("health has no complaint about the new member", || {
-        first
-            .try_script("INFO FOR HEALTH")
-            .is_ok_and(|health| !health.contains("second"))
+    eventually("health has no complaint about the new member", || {
+        let health = first.try_script("INFO FOR HEALTH")?;
+        if health.contains("second") { Err(health) } else { Ok(()) }
     });
     for host in [&first, &second] {
         until("the member is ready", || {
