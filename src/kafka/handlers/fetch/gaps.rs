@@ -9,20 +9,20 @@ use bytes::Bytes;
 use partition_log::{Piece, Slice};
 use record::{BatchHeader, HEADER_LEN, commit_marker};
 
-/// Adds a marker to a read that ends in a gap, if the client needs one to pass the gap. The read must have no filler
-/// beside other batches. The marker may exceed the fetch's byte limits.
+/// Adds a marker to a read that ends in the gap at the end of its partition. The read must have no filler beside other
+/// batches. The marker may exceed the fetch's byte limits.
+///
+/// Other gaps get none. Compaction leaves them in topics that never had a transaction, and some clients would deliver
+/// the marker to their application.
 pub(super) fn mark_gap(fetched: &mut Fetched) {
     let slice = &mut fetched.slice;
-    if !slice.ends_in_gap || slice.bytes == 0 {
+    if !slice.ends_in_gap || slice.bytes == 0 || slice.next < fetched.offsets.high_watermark {
         return;
     }
     let is_lone_filler = slice.bytes == HEADER_LEN;
     if is_lone_filler {
         slice.pieces.clear();
         slice.bytes = 0;
-    } else if slice.next < fetched.offsets.high_watermark {
-        // The next fetch passes the gap. kafka-go would deliver a needless marker to its application.
-        return;
     }
     let marker = commit_marker(slice.next - 1);
     slice.bytes += marker.len();
@@ -166,13 +166,17 @@ mod tests {
     }
 
     #[test]
-    fn no_filler_of_an_older_leader_reaches_a_client() {
+    fn fillers_of_an_older_leader_are_skipped() {
         let filler = |base| empty_batch(Offset(base), 1);
         let sent = [record_at(1), filler(2), record_at(4), filler(5), filler(7)];
         assert_served(&sent, END, &[record_at(1), record_at(4), commit_marker(END - 1)]);
         assert_served(&sent[3..], END, &[commit_marker(END - 1)]);
         assert_served(&sent[1..3], Offset(5), &[record_at(4)]);
-        // Without a marker, the client would repeat this fetch for ever.
-        assert_served(&sent[1..2], Offset(4), &[commit_marker(Offset(3))]);
+    }
+
+    #[test]
+    fn a_gap_before_further_records_gets_no_marker() {
+        let filler = [empty_batch(Offset(2), 1)];
+        assert_served(&filler, Offset(4), &filler);
     }
 }
