@@ -123,14 +123,15 @@ impl CopiedBatch {
         self.plain.len()
     }
 
-    /// Builds the batch. It is compressed with its records' codec, if that makes it smaller.
+    /// Builds the batch. It gets its records' codec even if that makes it larger, because a migration learns the codec
+    /// of an earlier copy from its last batch.
     pub fn build(mut self) -> Bytes {
         let mut batch = self.plain;
         if self.compression != Compression::None {
             let mut compressed = Vec::with_capacity(batch.len() + batch.len() / 1024 + 64);
             compressed.resize(HEADER_LEN, 0);
             let result = compress(self.compression, &batch[HEADER_LEN..], &mut compressed);
-            if result.is_ok() && compressed.len() < batch.len() {
+            if result.is_ok() {
                 self.header.attributes |= self.compression as i16;
                 batch = compressed;
             }
@@ -173,6 +174,16 @@ mod tests {
                 assert_eq!(CopiedRecord::of(reader.next().unwrap().unwrap(), &header), expected);
             }
         }
+    }
+
+    #[test]
+    fn a_batch_that_does_not_shrink_keeps_its_codec() {
+        let tiny = CopiedRecord {
+            value: None,
+            ..record(0, 9, CreateTime)
+        };
+        let header = BatchHeader::parse(&CopiedBatch::new(&tiny).build()).unwrap();
+        assert_eq!(header.compression(), Some(Compression::Gzip));
     }
 
     #[test]
