@@ -8,7 +8,7 @@ from itertools import islice
 from pathlib import Path
 
 from case import MoveCase
-from clients import COMPACTED, TIMEOUT, numbered, until
+from clients import COMPACTED, TIMEOUT, Endpoint, numbered, until
 from kafka import KafkaConsumer
 from segment import ATTRIBUTES, MAGIC, PRODUCER_ID, Segment, split_batches, with_time
 from servers import Store
@@ -37,6 +37,12 @@ class Records(MoveCase):
         self.copied_codecs(compression="lz4")
         self.assert_lines(self.move("copy"), "copied anew, because .* codec")
         self.assertNotIn("anew", self.move("finish"))
+
+    def test_the_largest_fetch_size_is_accepted(self):
+        self.fill("orders")
+        self.source = Endpoint(self.kafka.settings | {"fetch.max.bytes": 2_147_483_135})
+        self.move("finish")
+        self.assert_same(["orders"])
 
     def test_unusual_records_arrive_unchanged(self):
         self.kafka.create("odd", {"retention.ms": -1, "message.timestamp.after.max.ms": 2**63 - 1})

@@ -28,6 +28,9 @@ const MIN_FETCH_BYTES: usize = 256 << 10;
 const MAX_FETCH_BYTES: usize = 8 << 20;
 /// A batch that exceeds a partition's fetch size needs a fetch of its own, so this covers Kafka's default limit.
 const MIN_PARTITION_BYTES: usize = 1025 << 10;
+/// The highest values that librdkafka accepts for one partition's fetch, and for its queue.
+const MAX_PARTITION_BYTES: usize = 1_000_000_000;
+const MAX_QUEUE_KIB: usize = 2_097_151;
 /// The size of a fetch from one partition, if only a few of its records are wanted.
 const SAMPLE_BYTES: usize = 64 << 10;
 /// A read from Kafka fails as stalled if, for this long, it gets no record and receives fewer than [`STALL_BYTES`]
@@ -85,7 +88,7 @@ impl FetchSize {
         let partitions: usize = survey.topics.values().map(|topic| topic.kafka.partitions.len()).sum();
         Self {
             broker_bytes,
-            partition_bytes: (broker_bytes / partitions.max(1)).max(MIN_PARTITION_BYTES),
+            partition_bytes: (broker_bytes / partitions.max(1)).clamp(MIN_PARTITION_BYTES, MAX_PARTITION_BYTES),
         }
     }
 }
@@ -107,6 +110,7 @@ struct ActiveSpan<'c> {
 
 impl SpanReader {
     pub fn new(kafka: &KafkaProperties, names: &[&str], size: FetchSize) -> Result<Self, StepError> {
+        let queue_kib = (2 * size.broker_bytes / 1024).min(MAX_QUEUE_KIB);
         let consumer: BaseConsumer<_> = kafka
             .client(Purpose::Inspect)
             .set("isolation.level", "read_committed")
@@ -123,7 +127,7 @@ impl SpanReader {
             .set("receive.message.max.bytes", "2147483647")
             // Only bytes limit the queue. It holds two fetches, so that it lasts until the next response arrives.
             .set("queued.min.messages", "10000000")
-            .set("queued.max.messages.kbytes", (2 * size.broker_bytes / 1024).to_string())
+            .set("queued.max.messages.kbytes", queue_kib.to_string())
             .set("fetch.queue.backoff.ms", "1")
             // Keep the wait short: a fetch that waits at the end of one partition delays the next partition.
             .set("fetch.wait.max.ms", "2")
