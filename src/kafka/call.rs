@@ -10,6 +10,7 @@ use super::error_counts::{ErrorCounts, ResponseBody};
 use super::errors::AdminError;
 use super::fetch_sessions::FetchSessions;
 use super::listener::Listener;
+use super::old_clients::OldClientLog;
 use super::pool::Pool;
 use super::redirect::{Redirects, Repeatable};
 use super::refused_batches::RefusedBatches;
@@ -54,6 +55,7 @@ pub(crate) struct KafkaContext {
     pub invalid_names_log: RateLimitedLog,
     /// Rate-limited log of missing topics that clients asked for, and that were not created automatically.
     pub missing_topics_log: RateLimitedLog,
+    pub old_clients: OldClientLog,
     /// Remembers the connections that have committed offsets for a group without being a member, so that only the first
     /// such commit is audited.
     pub committers: RepeatFilter<100_000>,

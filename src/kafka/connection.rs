@@ -44,9 +44,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 /// Responses that are ready are combined into one write to the socket, until it has at least this many bytes.
 const WRITE_BATCH: usize = 64 << 10;
 
-/// How many characters of a refused client's id are logged.
-const MAX_LOGGED_CLIENT_ID: usize = 100;
-
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum KafkaEnd {
     /// The input ended, or a frame was invalid.
@@ -329,12 +326,9 @@ fn decode_header(
             }
             key if (0..api.decoded_from).contains(&head.version) => {
                 let (client_id, _) = header_rest(api, head.version, &frame)?;
-                let client_id = String::from_utf8_lossy(&frame[client_id.unwrap_or_default()]);
-                Err(RequestError::OldClient {
-                    client_id: client_id.chars().take(MAX_LOGGED_CLIENT_ID).collect(),
-                    key,
-                    version: head.version,
-                })
+                let client_id = &frame[client_id.unwrap_or_default()];
+                shared.old_clients.refused(client_id, peer.remote, key, head.version);
+                Err(not_served)
             }
             _ => Err(not_served),
         };

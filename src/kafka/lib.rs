@@ -31,6 +31,7 @@ mod guard;
 mod handlers;
 mod listener;
 mod new_topics;
+mod old_clients;
 mod partitions;
 mod plain;
 mod pool;

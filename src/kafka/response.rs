@@ -32,15 +32,6 @@ pub(crate) enum RequestError {
     NoHeader,
     #[error("request {key} version {version} is not supported")]
     NotServed { key: i16, version: i16 },
-    #[error(
-        "client {client_id:?} sent {key:?} version {version}, which is too old. As in Kafka 4, clients from before \
-         Kafka 0.11 are refused. Upgrade the client, or raise the protocol version in its settings"
-    )]
-    OldClient {
-        client_id: String,
-        key: ApiKey,
-        version: i16,
-    },
     #[error(transparent)]
     InvalidFrame(#[from] super::guard::InvalidFrame),
     #[error("invalid request body: {0}")]

@@ -6,6 +6,7 @@ use super::connection::{self, KafkaEnd};
 use super::fetch_sessions::FetchSessions;
 use super::forwarding;
 use super::frame::FrameError;
+use super::old_clients::OldClientLog;
 use super::pool::Pool;
 use super::watch::{self, CatalogWatch};
 use crate::listener::BoundListener;
@@ -53,6 +54,7 @@ impl KafkaServer {
             names: config.names.clone(),
             missing_topics_log: RateLimitedLog::every(NAME_LOG_INTERVAL),
             invalid_names_log: RateLimitedLog::every(NAME_LOG_INTERVAL),
+            old_clients: OldClientLog::default(),
             committers: RepeatFilter::default(),
             buffers: Pool::new(POOL_BYTES.min(limits.budget.arriving.budget())),
             arriving: limits.budget.arriving.clone(),

@@ -17,29 +17,24 @@ fn an_idle_connection_is_closed() {
 }
 
 #[test]
-fn the_log_names_a_client_from_before_kafka_0_11() {
-    for (key, version) in [(ApiKey::Produce, 2), (ApiKey::Fetch, 3)] {
-        let node = Process::start(&[]);
-        let mut frame = vec![0, key as u8, 0, version, 0, 0, 0, 1, 0, 8];
-        frame.extend_from_slice(b"old\nshop");
-        let mut refusals = 0;
-        let named = format!(r#"client "old\nshop" sent {key:?} version {version}"#);
-        harness::wait::until("the client is named twice", || {
-            for _ in 0..10 {
-                let mut wire = Wire::connect(node.kafka);
-                wire.frame(&frame);
-                assert!(wire.is_closed());
-                refusals += 1;
-            }
-            node.log().matches(&named).count() >= 2
-        });
-        let log = node.log();
-        assert!(log.matches(&named).count() < refusals / 2, "{log}");
-        let line = log.lines().find(|line| line.contains(&named)).expect("a line");
-        assert!(
-            line.contains("127.0.0.1:") && line.contains("before Kafka 0.11"),
-            "{line}"
-        );
+fn the_log_names_each_client_from_before_kafka_0_11_once() {
+    let node = Process::start(&[]);
+    let clients = [("old\nshop", ApiKey::Produce, 2), ("older", ApiKey::Fetch, 3)];
+    let named = clients.map(|(id, key, version)| format!("client {id:?} sent {key:?} version {version}"));
+    harness::wait::until("both clients are named", || {
+        for (id, key, version) in clients {
+            let header = [0, key as u8, 0, version, 0, 0, 0, 1, 0, id.len() as u8];
+            let mut wire = Wire::connect(node.kafka);
+            wire.frame(&[&header, id.as_bytes()].concat());
+            assert!(wire.is_closed());
+        }
+        named.iter().all(|text| node.log().contains(text))
+    });
+    let log = node.log();
+    for text in named {
+        let lines = Vec::from_iter(log.lines().filter(|line| line.contains(&text)));
+        assert_eq!(lines.len(), 1, "{log}");
+        assert!(lines[0].contains("127.0.0.1:") && lines[0].contains("before Kafka 0.11"));
     }
 }
 
