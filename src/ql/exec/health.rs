@@ -271,8 +271,8 @@ fn member_problems(ObservedMember { member, observed, load }: &ObservedMember, n
     let why = |why: &Option<String>| why.as_ref().map_or_else(String::new, |why| format!(": {why}"));
     match observed.as_ref().map(|observed| &observed.state) {
         Some(MemberState::Unreachable(reason)) => {
-            let advice = "Look at its log, then start it. If it is running, check the links to it: firewalls, MTU \
-                          and certificates.";
+            let advice = "Look at its log, then start it. If it is running, check that it gets CPU time, and check the \
+                          links to it: firewalls, MTU and certificates.";
             report(CRITICAL, format!("{name} does not respond{}", why(reason)), advice);
         }
         Some(MemberState::Joining(reason)) => {

@@ -4,6 +4,7 @@
 //! blamed only for delays that the CPU does not explain.
 
 use super::report::{CpuLoad, LinkLoad, LoadReport};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 /// A shorter period shows only the work of the member's start.
@@ -16,7 +17,7 @@ const VERY_SLOW_ROUND_TRIP_MICROS: u64 = 100_000;
 const WAKE_UPS: u64 = 4;
 /// Probes run together with a member's other periodic work, and queue behind it. Each percent of the time that the
 /// member waits for a core delays them by about this much.
-const QUEUE_MICROS_PER_PERCENT: u64 = 500;
+const QUEUE_MICROS_PER_PERCENT: u64 = 2_000;
 const PAUSED_PERCENT: u64 = 20;
 
 /// The reports of the members that responded, by name.
@@ -34,7 +35,12 @@ pub(super) struct Bottleneck {
 
 pub(super) fn find(reports: &LoadReports) -> Vec<Bottleneck> {
     let measured = reports.iter().filter(|(_, report)| report.seconds >= MIN_SECONDS);
-    let of_members = measured.flat_map(|(name, report)| [cpu(name, &report.cpu), disk(name, report)]);
+    let mut measured = Vec::from_iter(measured);
+    // Members that share a machine are all starved. The operator should see the worst one first.
+    measured.sort_by_key(|(_, report)| Reverse(report.cpu.waiting_percent));
+    let of_members = measured
+        .into_iter()
+        .flat_map(|(name, report)| [cpu(name, &report.cpu), disk(name, report)]);
     of_members.flatten().chain(links(reports)).collect()
 }
 
@@ -223,6 +229,32 @@ mod tests {
         assert_eq!(found(|a| a.links = round_trips(30)), ["link a"]);
         assert_eq!(found(|a| a.cpu.used_percent = 180), ["cpu a"]);
         assert_eq!(found(|a| a.cpu.stolen_percent = 30), ["cpu a"]);
+    }
+
+    /// The reports of members whose threads wait so many percent of the time.
+    fn waiting(percents: [u64; 3]) -> LoadReports {
+        let report = |waiting_percent| LoadReport {
+            seconds: 10,
+            cpu: CpuLoad {
+                waiting_percent,
+                ..CpuLoad::default()
+            },
+            ..LoadReport::default()
+        };
+        let names = ["a", "b", "c"].map(str::to_owned);
+        names.into_iter().zip(percents.map(report)).collect()
+    }
+
+    #[test]
+    fn members_that_queue_for_shared_cores_have_no_slow_link() {
+        let mut reports = waiting([29, 27, 32]);
+        reports.get_mut("a").unwrap().links = round_trips(110);
+        assert!(find(&reports).is_empty());
+    }
+
+    #[test]
+    fn the_most_starved_member_comes_first() {
+        assert_eq!(find(&waiting([73, 364, 73]))[0].member.as_deref(), Some("b"));
     }
 
     #[test]
