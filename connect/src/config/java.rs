@@ -68,7 +68,8 @@ impl JavaProperties {
         };
         for (java, native) in RENAMED {
             if let Some(value) = file.values.remove(java) {
-                file.set(native, value);
+                let is_joined_pem = native.ends_with(".pem") && !value.contains('\n');
+                file.set(native, if is_joined_pem { with_line_breaks(&value) } else { value });
             }
         }
         for name in JAVA_ONLY {
@@ -213,6 +214,21 @@ impl JavaProperties {
     }
 }
 
+/// Restores the line breaks of PEM. A value that is continued over several lines loses them, and OpenSSL needs them.
+fn with_line_breaks(pem: &str) -> String {
+    const LINE_CHARS: usize = 64;
+    let mut lines = Vec::new();
+    for part in pem.split("-----") {
+        if part.starts_with("BEGIN ") || part.starts_with("END ") {
+            lines.push(format!("-----{part}-----\n"));
+        } else {
+            let base64 = Vec::from_iter(part.chars().filter(|char| !char.is_whitespace()));
+            lines.extend(base64.chunks(LINE_CHARS).map(|line| String::from_iter(line) + "\n"));
+        }
+    }
+    lines.concat()
+}
+
 /// The part after the last dot.
 fn simple_name(name: &str) -> &str {
     name.rsplit_once('.').map_or(name, |(_, last)| last)
@@ -247,6 +263,17 @@ mod tests {
                 .unwrap()
                 .ends_with("=OAUTHBEARER .aws.region=eu-west-1 .method=aws-msk-iam")
         );
+    }
+
+    #[test]
+    fn continued_lines_of_pem_get_their_line_breaks_back() {
+        let body = "A".repeat(64);
+        let pem = format!("-----BEGIN CERTIFICATE-----\n{body}\nQQ==\n-----END CERTIFICATE-----\n").repeat(2);
+        for continuation in [" \\\n", "\\\n"] {
+            let value = pem.trim().replace('\n', continuation);
+            let text = format!("ssl.truststore.certificates={value}");
+            assert_eq!(translated(&text).unwrap(), format!("ssl.ca.pem={pem}"));
+        }
     }
 
     #[test]
