@@ -7,6 +7,7 @@ mod settings;
 mod topic;
 
 pub use group::GroupArgs;
+pub(crate) use group::statement_name;
 pub use topic::TopicArgs;
 
 use crate::store::{JSON, ScriptTarget, StoreError};

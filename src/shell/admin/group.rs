@@ -148,7 +148,7 @@ fn target(text: &str) -> Result<ResetTarget, &'static str> {
 }
 
 /// The group's name in a statement. Statements remove one prefix `kafka:`, so an id that has it needs another.
-fn statement_name(group: &str) -> String {
+pub(crate) fn statement_name(group: &str) -> String {
     let prefix = if group.starts_with("kafka:") { "kafka:" } else { "" };
     format!("{prefix}{group}")
 }

@@ -3,6 +3,7 @@
 use super::client::{Repeat, Response, StatementClient, WAIT, malformed};
 use super::output::LineOutput;
 use super::{ConsumeArgs, report};
+use crate::admin::statement_name;
 use crate::remote::AttemptError;
 use bytes::Bytes;
 use ql::ast::{self, ConsumeStep, OffsetMove, PointInTime};
@@ -169,6 +170,11 @@ impl<'c> Consumer<'c> {
         Ok(())
     }
 
+    /// The group's name in a statement.
+    fn group(&self) -> Option<String> {
+        self.flags.group.as_deref().map(statement_name)
+    }
+
     fn is_done(&self) -> bool {
         self.left == 0 || self.cursors.values().all(|cursor| cursor.next >= cursor.end)
     }
@@ -188,7 +194,7 @@ impl<'c> Consumer<'c> {
 
     fn offsets(&mut self, since: Option<PointInTime>) -> Result<Vec<OffsetRow>> {
         let partition = self.flags.partition;
-        let group = self.flags.group.clone();
+        let group = self.group();
         let offsets: TopicOffsets = self
             .send(ConsumeStep::Offsets {
                 partition,
@@ -299,7 +305,7 @@ impl<'c> Consumer<'c> {
 
     /// Commits the cursors. The output must have been flushed.
     fn commit(&mut self) -> Result<()> {
-        let Some(group) = self.flags.group.clone().filter(|_| self.has_uncommitted) else {
+        let Some(group) = self.group().filter(|_| self.has_uncommitted) else {
             return Ok(());
         };
         self.output.sync()?;

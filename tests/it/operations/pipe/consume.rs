@@ -46,6 +46,16 @@ fn times_partitions_and_counts_select_records() {
 }
 
 #[test]
+fn a_group_whose_id_begins_with_kafka_has_its_own_offsets() {
+    let node = node();
+    succeed(node.http, "produce one", "a\n");
+    for group in ["kafka:billing", "billing"] {
+        let command = format!("consume one --group {group} --until-end");
+        assert_eq!(succeed(node.http, &command, ""), "a\n", "{group}");
+    }
+}
+
+#[test]
 fn a_group_continues_after_what_was_written_out() {
     let node = node();
     succeed(node.http, "produce one", "a\nb\nc\nd\n");
