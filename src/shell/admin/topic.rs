@@ -189,11 +189,8 @@ fn create(admin: &Admin, arguments: &CreateArgs) -> Result<AdminResult, StoreErr
     if let Some(field) = &arguments.by {
         clauses.insert(0, format!("BY {}", Value::from(field.as_str())));
     }
-    let (condition, status) = if arguments.if_not_exists {
-        ("IF NOT EXISTS ", "exists")
-    } else {
-        ("", "created")
-    };
+    let condition = if arguments.if_not_exists { "IF NOT EXISTS " } else { "" };
+    let exists = arguments.if_not_exists && admin.execute(format!("INFO FOR TOPIC {topic}")).is_ok();
     let partitions = arguments.partitions;
     let define = format!(
         "DEFINE TOPIC {condition}{topic} PARTITIONS {partitions} {}",
@@ -203,7 +200,7 @@ fn create(admin: &Admin, arguments: &CreateArgs) -> Result<AdminResult, StoreErr
         let parents = missing_parents(&topic, error)?;
         admin.execute(format!("BEGIN; {parents}; {define}; COMMIT"))?;
     }
-    Ok(changed(&topic, status))
+    Ok(changed(&topic, if exists { "exists" } else { "created" }))
 }
 
 /// The statements that declare the namespace or database that `error` reports as missing. Fails for any other error.

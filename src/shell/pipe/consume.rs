@@ -12,7 +12,10 @@ const EXAMPLES: &str = "Examples:
   tessaridb consume shop.orders.payments
   tessaridb consume payments --from-beginning --until-end --format json > payments.jsonl
   tessaridb consume payments --since 2h --until 1h | grep c-17
-  tessaridb consume payments --group export --until-end >> payments.txt";
+  tessaridb consume payments --group export --until-end >> payments.txt
+
+To find a key without reading all records, let the store search:
+  tessaridb -e \"READ FROM payments WHERE key = 'c-17'\"";
 
 /// The flags of `tessaridb consume`.
 #[derive(Clone, Debug, clap::Args)]
@@ -89,6 +92,15 @@ impl ConsumeArgs {
 
     pub(super) fn begins_at_end(&self) -> bool {
         !self.from_beginning && self.since.is_none() && self.until.is_none() && self.group.is_none()
+    }
+
+    /// Compares only two instants or two durations, because the store's clock may differ from this machine's.
+    pub(super) fn has_reversed_times(&self) -> bool {
+        match self.since.zip(self.until) {
+            Some((PointInTime::At(since), PointInTime::At(until))) => since > until,
+            Some((PointInTime::Ago(since), PointInTime::Ago(until))) => since < until,
+            _ => false,
+        }
     }
 
     /// Whether the command ends without a signal.

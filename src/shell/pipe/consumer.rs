@@ -31,6 +31,8 @@ pub(super) enum ConsumeError {
     Checksum { partition: u32, offset: i64 },
     #[error("--since is in the future by the store's clock; give an earlier time")]
     FutureStart,
+    #[error("--since is later than --until; swap them. A duration such as 2h means that long ago")]
+    ReversedTimes,
     #[error("the output is incomplete, because records were deleted before they were read")]
     Overtaken,
     #[error("interrupted")]
@@ -109,6 +111,9 @@ pub(super) struct Consumer<'c> {
 impl<'c> Consumer<'c> {
     /// Finds where to begin and where to stop.
     pub(super) fn start(flags: &'c ConsumeArgs, client: &'c mut StatementClient) -> Result<Self> {
+        if flags.has_reversed_times() {
+            return Err(ConsumeError::ReversedTimes);
+        }
         let mut consumer = Self {
             flags,
             topic: client.topic(&flags.topic)?,

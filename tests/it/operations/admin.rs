@@ -83,6 +83,14 @@ fn each_listed_name_means_its_own_topic() {
 }
 
 #[test]
+fn a_conditional_creation_says_whether_the_topic_is_new() {
+    let node = node_with_group();
+    for status in ["created", "exists"] {
+        assert_eq!(result(&node, "topic create fresh --if-not-exists")["status"], status);
+    }
+}
+
+#[test]
 fn a_trim_deletes_only_the_named_records() {
     let node = node_with_group();
     let mut wire = Wire::connect(node.kafka);

@@ -43,6 +43,8 @@ fn times_partitions_and_counts_select_records() {
     ] {
         assert_eq!(succeed(node.http, &format!("consume {flags}"), ""), expected, "{flags}");
     }
+    let (status, _, errors) = run(node.http, "consume one --since 1h --until 2h", "");
+    assert!(status == 2 && errors.contains("later than --until"), "{errors}");
 }
 
 #[test]
