@@ -12,6 +12,7 @@ use differential::kafka::Kafka;
 use differential::scenarios::Setup;
 use harness::certificates::Certificates;
 use harness::daemon::free_port;
+use harness::wait::eventually;
 use serde_json::json;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -165,9 +166,13 @@ impl HostedCluster {
         let publish = || {
             let publisher = self.connector("Redpanda", PASSWORD, "");
             let output = publisher.run("produce", &["--topic", "payments"], "{\"value\": 1}");
-            assert_eq!(output.status, Some(0), "{}{}", output.out, output.errors);
+            match output.status {
+                Some(0) => Ok(()),
+                _ => Err(output.out + &output.errors),
+            }
         };
-        publish();
+        // The first attempt makes Kafka create the topic. A busy Kafka takes longer than the connector waits.
+        eventually("the topic exists", publish);
         let run = Run::start();
         let source = format!("[source]\ntopics = [\"payments\"]\n[deliver]\nurl = \"{}\"", run.url);
         let connector = self.connector("OpenID Connect", PASSWORD, &source);
@@ -177,7 +182,7 @@ impl HostedCluster {
         let tokens = || self.tokens.load(Ordering::Relaxed);
         let before = self.tokens.load(Ordering::Relaxed);
         until("tokens are refreshed", tokens, |now| *now >= before + 3);
-        publish();
+        publish().expect("a published record");
         run.accepted(2);
     }
 }
