@@ -24,6 +24,12 @@ const MAX_SKEW_MS: i64 = 60_000;
 /// second.
 const FIRST_COMPARISON: Duration = Duration::from_secs(2);
 
+/// After this long without a comparison, as in a pause or a network partition, the next reports of other members'
+/// clocks may have been under way for as long.
+const LONG_GAP: Duration = Duration::from_millis(MAX_SKEW_MS as u64 / 2);
+/// The time in which new reports replace those outdated ones.
+const OUTDATED_FOR: Duration = Duration::from_secs(3);
+
 /// The node's clock, regularly compared with those of the other members.
 ///
 /// Between two comparisons, the monotonic clock is used to detect jumps of the system clock. Such a jump is ignored
@@ -38,6 +44,8 @@ pub struct Clock {
     /// Whether the store may have other members, whose clocks must then be taken into account.
     has_peers: AtomicBool,
     compared: Mutex<Option<ClockComparison>>,
+    /// When reports began to arrive again after a [`LONG_GAP`]. `None` once they are compared.
+    resumed: Mutex<Option<Instant>>,
     jumps: Mutex<JumpDetector>,
 }
 
@@ -147,15 +155,23 @@ impl Clock {
         self.confirm();
     }
 
+    /// Whether a report of another member's clock may be too old. It would make this node's clock seem to be ahead.
+    fn may_be_outdated(&self) -> bool {
+        let has_gap = self.compared.lock().is_some_and(|last| last.at.elapsed() >= LONG_GAP);
+        let mut resumed = self.resumed.lock();
+        *resumed = has_gap.then(|| resumed.unwrap_or_else(Instant::now));
+        resumed.is_some_and(|at| at.elapsed() < OUTDATED_FOR)
+    }
+
     fn confirm(&self) {
         self.is_unconfirmed.store(false, Ordering::Release);
         self.confirmed.notify_waiters();
     }
 
-    /// Compares this node's clock with the current clocks of the other members. If `others` is empty, the last
-    /// comparison stays in effect.
+    /// Compares this node's clock with the current clocks of the other members. If `others` is empty or may be
+    /// outdated, the last comparison stays in effect.
     pub fn compare(&self, others: &[i64]) {
-        if others.is_empty() {
+        if others.is_empty() || self.may_be_outdated() {
             return;
         }
         let own = own_ms();
@@ -324,6 +340,19 @@ mod tests {
         };
         let (time, ()) = tokio::join!(time, compared);
         assert!(time.abs_diff(others) < 60_000);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn reports_that_have_waited_out_a_pause_do_not_count() {
+        let clock = Clock::default();
+        clock.compare(&[own_ms(); 2]);
+        tokio::time::advance(LONG_GAP).await;
+        let behind = [own_ms() - WEEK; 2];
+        clock.compare(&behind);
+        assert!(!clock.is_wrong());
+        tokio::time::advance(OUTDATED_FOR).await;
+        clock.compare(&behind);
+        assert!(clock.is_wrong());
     }
 
     #[test]
