@@ -15,7 +15,7 @@ use std::time::Duration;
 use storage::tasks;
 use tokio::time::Instant;
 
-/// The interval between checks for expired groups (Kafka's `offsets.retention.check.interval.ms`).
+/// The longest interval between checks for expired groups (Kafka's `offsets.retention.check.interval.ms`).
 const CHECK_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
 /// The minimum time between two checks for expired groups. Each change of the catalog's topics triggers a check, so
@@ -30,7 +30,7 @@ pub(super) async fn run(coordinator: Weak<Coordinator>) {
     };
     let mut checked = catalog.view();
     let mut interval = CHECK_INTERVAL;
-    let mut expired = Instant::now();
+    let started = Instant::now();
     loop {
         let changed =
             catalog.wait_for(|now| (!now.has_topics_of(&checked) || !now.has_databases_of(&checked)).then_some(()));
@@ -46,13 +46,10 @@ pub(super) async fn run(coordinator: Weak<Coordinator>) {
         checked = catalog.view();
         tokio::time::sleep(CHANGE_PAUSE).await;
         let Some(groups) = coordinator.upgrade() else { return };
-        // Expire offsets at most once per `CHECK_INTERVAL`. Also wait that long after the node starts, so that
-        // consumers have time to return after a long outage. Until the interval has passed, only delete the groups that
-        // have no offsets.
-        if expired.elapsed() < CHECK_INTERVAL {
+        // Expire no offsets soon after the node's start, so that consumers have time to return after a long outage.
+        if started.elapsed() < CHECK_INTERVAL {
             groups.sweep(groups.broker.passed_ms(), None).await;
         } else {
-            expired = Instant::now();
             groups.expire(groups.broker.passed_ms()).await;
         }
     }
