@@ -124,6 +124,8 @@ pub enum Bug {
     TombstoneExpiresAlone,
     /// Retention takes a segment to be as old as its last batch, even if the clock was set back before that batch.
     AgesByLastBatch,
+    /// A range keeps one entry for each topic that it has ever dropped.
+    NeverJoinsSpans,
     /// A lease is renewed only shortly before it expires, so a brief stall costs the lease.
     RenewsLate,
     /// Votes and commits must finish within a lease, however long the syncs take.

@@ -7,7 +7,8 @@
 //!   producers        range u32 | topic u64 | index u32        ProducerRow
 //!   positions        range u32 | database u32 | reader       ReaderRow
 //!   windows          range u32 | topic u64 | index u32 | queue u64   WindowRow of queues/window.rs
-//!   dropped_topics   range u32 | topic u64                    nothing; u8 1 while the data is kept for the backup
+//!   dropped_topics   range u32 | topic u64                    nothing; u8 1 while the data is kept for the backup;
+//!                                                             u64: the last id of a span that begins at the key
 //!   applied_ends     range u32 | topic u64 | index u32        Int64Value: the offset of the next append, while the log is ahead of it
 //!   splits           range u32                                SplitRow
 //!   given_up         range u32                                u8: 0 while this node removes its replica, 1 afterwards
@@ -19,6 +20,7 @@
 
 use super::command::RangeCommand;
 use super::committed_offsets::{ConsumerOffsets, OffsetTable};
+use super::dropped_topics::DroppedTopics;
 use super::producers::ProducerTable;
 use crate::queues::{QueuePartition, Window, WindowTable};
 use bytes::{Buf, Bytes};
@@ -64,7 +66,7 @@ pub(super) struct RangeState {
     pub(super) partitions: BTreeMap<PartitionId, (LogCheckpoint, ProducerTable)>,
     pub(super) committed_offsets: OffsetTable,
     pub(super) windows: WindowTable,
-    pub(super) dropped: BTreeSet<TopicId>,
+    pub(super) dropped: DroppedTopics,
     pub(super) closed: BTreeSet<TopicId>,
     /// For each partition whose log is ahead of the applied Raft index: the end offset that corresponds to that index.
     /// A log is ahead if its records were copied from another member before the Raft entries that append them were
@@ -85,7 +87,7 @@ impl RangeState {
         Ok(state)
     }
 
-    fn add(&mut self, table: &str, key: &[u8], value: &[u8]) -> io::Result<()> {
+    fn add(&mut self, table: &str, key: &[u8], mut value: &[u8]) -> io::Result<()> {
         let mut row = key.get(4..).unwrap_or_default();
         match table {
             LOGS => self.partitions.entry(partition_of(key)?).or_default().0 = decode_log(value)?,
@@ -110,7 +112,16 @@ impl RangeState {
             }
             SPLITS => self.splits = SplitRow::decode(value)?,
             DROPPED if value == CLOSED => drop(self.closed.insert(TopicId(row.try_get_u64()?))),
-            _ => drop(self.dropped.insert(TopicId(row.try_get_u64()?))),
+            _ => {
+                let first = row.try_get_u64()?;
+                let last = if value.is_empty() { first } else { value.try_get_u64()? };
+                if last < first {
+                    return Err(io::Error::other(format!(
+                        "the dropped topics {first} to {last} are no span"
+                    )));
+                }
+                self.dropped.insert(TopicId(first)..=TopicId(last));
+            }
         }
         Ok(())
     }
@@ -253,7 +264,7 @@ impl CheckpointRows {
     pub(super) fn replace_all(&mut self, meta: &MetaStore, stop: &CancellationToken) -> io::Result<Vec<PartitionId>> {
         let mut partitions = Vec::new();
         let mut deletes = Vec::new();
-        for table in [LOGS, PRODUCERS, COMMITTED_OFFSETS, WINDOWS, APPLIED_ENDS] {
+        for table in [LOGS, PRODUCERS, COMMITTED_OFFSETS, WINDOWS, DROPPED, APPLIED_ENDS] {
             let what = format_args!("range {}", self.range);
             for (key, _) in meta.scan_when_space(table, &self.range.0.to_be_bytes(), stop, &what)? {
                 if table == LOGS {
@@ -301,9 +312,14 @@ impl CheckpointRows {
             .push(Change::put(DROPPED, self.key(&[&topic.0.to_be_bytes()]), CLOSED));
     }
 
-    pub(super) fn drop_topic(&mut self, topic: TopicId) {
-        self.changes
-            .push(Change::put(DROPPED, self.key(&[&topic.0.to_be_bytes()]), []));
+    /// Stores the span of dropped topics from `first` to `last`, or deletes the row of `first` if `last` is `None`.
+    pub(super) fn dropped_span(&mut self, first: TopicId, last: Option<TopicId>) {
+        let key = self.key(&[&first.0.to_be_bytes()]);
+        self.changes.push(match last {
+            Some(last) if last == first => Change::put(DROPPED, key, []),
+            Some(last) => Change::put(DROPPED, key, last.0.to_be_bytes()),
+            None => Change::delete(DROPPED, key),
+        });
     }
 
     pub(super) fn splits(&mut self, splits: &SplitRow) {

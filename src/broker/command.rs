@@ -1,6 +1,7 @@
 //! A data range's commands and their responses. `proto/tessaridb/peer/v1/ranges.proto` has their encoding.
 
 use super::ReaderChange;
+use crate::dropped_topics::{SPANS_VERSION, TopicSpan};
 use crate::queues::WindowCommand;
 use bytes::Bytes;
 use cluster::catalog::{Account, ScopeKey};
@@ -36,6 +37,8 @@ pub(super) enum RangeCommand {
     },
     /// Removes the topic's partitions and committed offsets from the range, for good.
     DropTopic(TopicId),
+    /// Like `DropTopic`, for all topics in the spans. The range then keeps one entry for each span.
+    DropSpans(Vec<TopicSpan>),
     /// Refuses all further changes of a dropped topic, and keeps its partitions and committed offsets for the backup.
     CloseTopic(TopicId),
     /// Moves partitions to a new child range with these voters.
@@ -79,6 +82,7 @@ impl RangeCommand {
             | Self::ReleaseChild(_)
             | Self::Restore(_)
             | Self::Window(_) => FIRST_STORE_VERSION,
+            Self::DropSpans(_) => SPANS_VERSION,
         }
     }
 
@@ -108,6 +112,10 @@ impl RangeCommand {
                 term,
             }),
             Self::DropTopic(topic) => Kind::DropTopic(topic.0),
+            Self::DropSpans(spans) => {
+                let (firsts, lasts) = spans.iter().map(|span| (span.start().0, span.end().0)).unzip();
+                Kind::DropSpans(proto::TopicSpans { firsts, lasts })
+            }
             Self::CloseTopic(topic) => Kind::CloseTopic(topic.0),
             Self::SplitOff {
                 child,
@@ -149,6 +157,10 @@ impl RangeCommand {
                     term: change.term,
                 },
                 Kind::DropTopic(topic) => Self::DropTopic(TopicId(topic)),
+                Kind::DropSpans(proto::TopicSpans { firsts, lasts }) => {
+                    let span = |(first, last)| (first <= last).then_some(TopicId(first)..=TopicId(last));
+                    Self::DropSpans(firsts.into_iter().zip(lasts).map(span).collect::<Option<_>>()?)
+                }
                 Kind::CloseTopic(topic) => Self::CloseTopic(TopicId(topic)),
                 Kind::SplitOff(split) => Self::SplitOff {
                     child: RangeId(split.child),

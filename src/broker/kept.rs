@@ -65,7 +65,8 @@ impl LedRange {
                 found.queue_starts.push((target, window.first_unfinished(log_start)));
             }
         }
-        view.dropped.lock().is_disjoint(topics).then_some(found)
+        let dropped = view.dropped.lock();
+        (!topics.iter().any(|topic| dropped.contains(topic))).then_some(found)
     }
 }
 

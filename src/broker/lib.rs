@@ -28,6 +28,7 @@ mod command;
 mod committed_offsets;
 mod declare;
 mod deleter;
+mod dropped_topics;
 pub mod entry_ids;
 mod follower_reads;
 mod hosting;

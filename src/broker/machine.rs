@@ -14,6 +14,7 @@
 //! checkpoint. A replay skips the batches that such a log already has.
 
 mod append;
+mod drops;
 mod fetched;
 mod install;
 mod restore;
@@ -25,6 +26,7 @@ use super::backup_access::ReaderJournal;
 use super::checkpoint::{CheckpointRows, RangeState, range_marker};
 use super::command::{OffsetChangeResult, RangeCommand, RangeResponse};
 use super::committed_offsets::OffsetTable;
+use super::dropped_topics::DroppedTopics;
 use super::producers::ProducerTable;
 use super::snapshot::BatchSource;
 use super::stored_ranges::StoredRanges;
@@ -73,7 +75,7 @@ pub(super) struct RangeView {
     /// The topics that have a partition in this range, or had one that a split has moved away.
     pub(super) topics: Mutex<BTreeSet<TopicId>>,
     /// The ids of dropped topics. Ids are never reused, so appends to these topics are refused forever.
-    pub(super) dropped: Mutex<BTreeSet<TopicId>>,
+    pub(super) dropped: Mutex<DroppedTopics>,
     /// Dropped topics that are kept for the backup. They accept no changes. In the lock order, this mutex comes after
     /// those of all other fields.
     pub(super) closed: Mutex<BTreeSet<TopicId>>,
@@ -191,7 +193,8 @@ struct PartitionChange {
 struct UnsavedChanges {
     partitions: BTreeMap<PartitionId, PartitionChange>,
     dropped_partitions: Vec<PartitionId>,
-    dropped_topics: Vec<TopicId>,
+    /// The first ids of the spans of dropped topics that have come, gone or changed.
+    dropped_spans: BTreeSet<TopicId>,
     closed_topics: BTreeSet<TopicId>,
 }
 
@@ -265,35 +268,6 @@ impl PartitionMachine {
         };
         trims.iter().map(trim).collect()
     }
-
-    fn close_topic(&mut self, topic: TopicId) {
-        if !self.view.dropped.lock().contains(&topic) && self.view.closed.lock().insert(topic) {
-            self.unsaved.closed_topics.insert(topic);
-            self.to_wake
-                .extend(self.partitions.keys().filter(|id| id.topic == topic));
-        }
-    }
-
-    fn drop_topic(&mut self, topic: TopicId) {
-        if !self.view.dropped.lock().insert(topic) {
-            return;
-        }
-        self.unsaved.dropped_topics.push(topic);
-        self.unsaved.closed_topics.remove(&topic);
-        self.view.closed.lock().remove(&topic);
-        // The files are deleted after the next checkpoint is durable. Until then, a replay needs them.
-        let before = self.unsaved.dropped_partitions.len();
-        for (id, partition) in self.partitions.extract_if(|id, _| id.topic == topic) {
-            self.producers -= partition.producers.len();
-            self.unsaved.dropped_partitions.push(id);
-        }
-        self.to_wake.extend(&self.unsaved.dropped_partitions[before..]);
-        self.view.topics.lock().remove(&topic);
-        self.view.logs.lock().retain(|id, _| id.topic != topic);
-        self.forget_moved(topic);
-        self.view.committed_offsets.lock().drop_topic(topic);
-        self.view.windows.lock().extract(|id| id.topic == topic);
-    }
 }
 
 impl Machine for PartitionMachine {
@@ -324,6 +298,7 @@ impl Machine for PartitionMachine {
                 self.view.journal.lock().note(scope, reader);
             }
             Some(RangeCommand::DropTopic(topic)) => self.drop_topic(topic),
+            Some(RangeCommand::DropSpans(spans)) => self.drop_spans(spans),
             Some(RangeCommand::CloseTopic(topic)) => self.close_topic(topic),
             Some(RangeCommand::SplitOff {
                 child,
@@ -385,8 +360,8 @@ impl Machine for PartitionMachine {
             .view
             .dropped
             .lock()
-            .iter()
-            .map(|topic| hash([topic.0, 0, 0, 0]))
+            .spans()
+            .map(|span| hash([span.start().0, 0, span.end().0 - span.start().0, 0]))
             .sum();
         let closed: u64 = self
             .view
@@ -409,11 +384,9 @@ impl Machine for PartitionMachine {
             .values()
             .for_each(|partition| partition.add_to_snapshot(&mut rows));
         self.add_splits(&mut rows);
-        self.view
-            .dropped
-            .lock()
-            .iter()
-            .for_each(|topic| rows.drop_topic(*topic));
+        for span in self.view.dropped.lock().spans() {
+            rows.dropped_span(*span.start(), Some(*span.end()));
+        }
         for topic in self.view.closed.lock().iter() {
             rows.close_topic(*topic);
         }
@@ -464,7 +437,13 @@ impl Machine for PartitionMachine {
         }
         taken.dropped_partitions.iter().for_each(|id| rows.drop_partition(*id));
         taken.closed_topics.iter().for_each(|topic| rows.close_topic(*topic));
-        taken.dropped_topics.iter().for_each(|topic| rows.drop_topic(*topic));
+        for &first in &taken.dropped_spans {
+            let span = self.view.dropped.lock().span_of(first);
+            rows.dropped_span(
+                first,
+                span.filter(|span| *span.start() == first).map(|span| *span.end()),
+            );
+        }
         {
             let mut committed_offsets = self.view.committed_offsets.lock();
             for (scope, reader) in committed_offsets.take_changed() {

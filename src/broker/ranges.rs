@@ -303,7 +303,7 @@ impl Ranges {
 
     /// Proposes a deletion, which is safe to repeat. It times out, so that a range that can't commit does not delay
     /// deletions in other ranges.
-    async fn delete(&self, id: RangeId, command: RangeCommand) -> Result<Applied, ProposeError> {
+    pub(super) async fn delete(&self, id: RangeId, command: RangeCommand) -> Result<Applied, ProposeError> {
         let response = timeout(self.commit_limit(), self.propose_at(id, command)).await;
         response.unwrap_or(Err(ProposeError::Unknown("no majority of the range responded in time")))
     }

@@ -12,6 +12,7 @@ use crate::model::{Database, Namespace, Scope, Topic};
 use crate::queues::Queue;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use storage::ids::{RangeId, TopicId};
 use storage::planted::{self, Bug};
@@ -65,6 +66,13 @@ impl CatalogState {
     /// Whether a topic was dropped and is not kept, so that its logs may be deleted.
     pub fn is_deleted(&self, id: TopicId) -> bool {
         self.was_dropped(id) && self.kept_topic(id).is_none()
+    }
+
+    /// Whether [`Self::is_deleted`] holds for each of these ids.
+    pub fn are_deleted(&self, ids: RangeInclusive<TopicId>) -> bool {
+        self.was_dropped(*ids.end())
+            && self.topics_by_id.range(ids.clone()).next().is_none()
+            && self.backup.kept.range(ids).next().is_none()
     }
 
     /// Handles a topic that is being dropped. If the backup is on and the topic is not being restored, keeps the topic

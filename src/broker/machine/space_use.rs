@@ -14,7 +14,9 @@ pub(super) fn estimate(view: &RangeView, command: &Payload) -> SpaceNeed {
         Some(RangeCommand::TrimLogStart(_) | RangeCommand::DropTopic(_) | RangeCommand::CloseTopic(_)) => {
             need(SpaceUse::Deletion)
         }
-        Some(RangeCommand::SplitOff { .. } | RangeCommand::ReleaseChild(_)) => need(SpaceUse::Maintenance),
+        Some(RangeCommand::SplitOff { .. } | RangeCommand::ReleaseChild(_) | RangeCommand::DropSpans(_)) => {
+            need(SpaceUse::Maintenance)
+        }
         Some(RangeCommand::Append(_) | RangeCommand::Restore(_)) | None => need(SpaceUse::Records),
         Some(RangeCommand::Window(window)) if window.change.kind == Some(WindowChange::Delete(())) => {
             need(SpaceUse::Deletion)

@@ -4,6 +4,8 @@
 use crate::ReaderChange;
 use crate::command::RangeCommand;
 use crate::committed_offsets::OffsetTable;
+use crate::dropped_topics::SPANS_VERSION;
+use crate::machine::RangeView;
 use crate::ranges::{Ranges, partitions_of};
 use cluster::catalog::{Catalog, CatalogState, ScopeKey, Topic};
 use futures::future::join_all;
@@ -14,10 +16,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage::clock::Clock;
 use storage::ids::{PartitionId, RangeId};
+use storage::planted::{self, Bug};
 use tokio::time::MissedTickBehavior;
 
 /// Maximal number of partitions that one command trims.
 const MAX_TRIMS: usize = 1000;
+/// The maximum number of spans of dropped topics that one retention pass joins in a range.
+const MAX_SPANS: usize = 1000;
 /// The maximum number of orphaned groups that one retention pass deletes in a range. A group is orphaned if its
 /// database or namespace was dropped.
 const MAX_DELETED_READERS: usize = 10_000;
@@ -69,13 +74,7 @@ impl Retention {
         }
         let mut delayed = Vec::new();
         for (range, replica) in self.ranges.led_here() {
-            let mut topics = replica.view.topics.lock().clone();
-            topics.extend(replica.view.committed_offsets.lock().topics());
-            topics.extend(replica.view.closed.lock().iter());
-            // Finish removing the dropped topics that still have data in the range.
-            for topic in topics.into_iter().filter(|topic| catalog.is_deleted(*topic)) {
-                self.ranges.drop_in_range(range, topic).await;
-            }
+            self.finish_drops(&catalog, range, &replica.view).await;
             let abandoned = abandoned_readers(&catalog, &replica.view.committed_offsets.lock());
             join_all(
                 abandoned
@@ -106,6 +105,25 @@ impl Retention {
         *self.delayed.lock() = delayed;
     }
 
+    /// Removes the dropped topics that still have data in the range, and joins the range's entries for dropped topics.
+    async fn finish_drops(&self, catalog: &CatalogState, range: RangeId, view: &RangeView) {
+        for topic in view.stored_topics() {
+            if catalog.is_deleted(topic) {
+                self.ranges.drop_in_range(range, topic).await;
+            }
+        }
+        if catalog.store_version() < SPANS_VERSION || planted::has(Bug::NeverJoinsSpans) {
+            return;
+        }
+        let mut spans = view.dropped.lock().joinable(|span| catalog.are_deleted(span));
+        spans.truncate(MAX_SPANS);
+        if !spans.is_empty()
+            && let Err(error) = self.ranges.delete(range, RangeCommand::DropSpans(spans)).await
+        {
+            tracing::debug!(%range, %error, "can't join the entries for dropped topics, will retry");
+        }
+    }
+
     async fn delete_reader(&self, range: RangeId, scope: ScopeKey, reader: String) {
         for change in [ReaderChange::DeleteMembers, ReaderChange::DeleteAll] {
             let command = RangeCommand::ChangeOffsets {
@@ -115,7 +133,7 @@ impl Retention {
                 max_bytes: 0,
                 term: None,
             };
-            if let Err(error) = self.ranges.propose(range, command).await {
+            if let Err(error) = self.ranges.delete(range, command).await {
                 tracing::debug!(%range, %error, "can't delete a group of a dropped database, will retry");
                 return;
             }

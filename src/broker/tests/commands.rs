@@ -87,6 +87,7 @@ fn command() -> impl Strategy<Value = RangeCommand> {
             }
         }),
         any::<u64>().prop_map(|topic| RangeCommand::DropTopic(TopicId(topic))),
+        any::<u64>().prop_map(|last| RangeCommand::DropSpans(vec![TopicId(last / 2)..=TopicId(last)])),
         any::<u64>().prop_map(|topic| RangeCommand::CloseTopic(TopicId(topic))),
     ]
 }

@@ -77,6 +77,16 @@ impl SimulatedBucket {
         self.state().objects.stored.values().map(Bytes::len).sum()
     }
 
+    /// The number of objects.
+    pub fn objects(&self) -> usize {
+        self.state().objects.stored.len()
+    }
+
+    /// Forgets the names of deleted objects. Only the check of a frozen backup leader needs them.
+    pub fn forget_deleted(&self) {
+        self.state().objects.deleted.clear();
+    }
+
     /// The names of the manifests, the oldest first.
     pub fn manifests(&self) -> Vec<String> {
         let state = self.state();

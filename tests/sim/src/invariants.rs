@@ -5,6 +5,7 @@ mod catalog;
 mod committed_offsets;
 pub mod compaction;
 pub mod fetches;
+pub mod growth;
 pub mod hiccups;
 mod identity;
 mod leaders;

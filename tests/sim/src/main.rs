@@ -22,9 +22,10 @@
 //!
 //! ```text
 //!   cargo test --test sim                                     6 seeds; one twice
-//!   cargo test --test sim -- --ignored                        12 more seeds; every planted bug
+//!   cargo test --test sim -- --ignored                        more seeds, one of which ages; every planted bug
 //!   cargo test --test sim -- --seeds 1000 [--from 1] [--nodes 5]
 //!   cargo test --test sim -- --seeds 192 --from 1000000       all patterns of broken links, for each kind of loss
+//!   cargo test --test sim -- --seed 2000000                   age a store for six weeks
 //!   cargo test --test sim -- --seed 17 --nodes 3 [--plant RepeatsStored] [--only INVARIANT] [--trace]
 //!   cargo test --test sim -- --plant KeepsTenure [--only INVARIANT[:WORDS]]     find a seed that notices it
 //!   cargo test --test sim -- --twice 17
@@ -39,6 +40,7 @@ mod campaign;
 mod client;
 mod damage;
 mod endpoints;
+mod heap;
 mod history;
 mod invariants;
 mod net;
@@ -60,9 +62,6 @@ use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use storage::planted::{Bug, plant};
 use strum::VariantArray;
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The command line.
 #[derive(Default)]
@@ -191,7 +190,8 @@ fn serve(requested: &Options) -> anyhow::Result<ExitCode> {
         // second, leaderships return after a hold-down.
         let links = [(3, 3), (64 + 3, 3), (128 + 20, 3), (1, 5), (30_196, 5)]
             .map(|(pattern, nodes)| job(plan::links::FIRST_SEED + pattern, nodes));
-        well &= many([job(10, 5)].into_iter().chain(three).chain(links).collect())?.0;
+        let slowest = [job(plan::ageing::FIRST_SEED, 3), job(10, 5)];
+        well &= many(slowest.into_iter().chain(three).chain(links).collect())?.0;
     }
     if requested.wants("planted") {
         well &= planted::all()?;

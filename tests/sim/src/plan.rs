@@ -3,6 +3,7 @@
 //! Depends on nothing but the seed and the number of nodes. Times are milliseconds of the simulation.
 
 mod absence;
+pub mod ageing;
 pub mod backups;
 pub mod clocks;
 pub mod disks;
@@ -272,6 +273,8 @@ pub struct Plan {
     pub clock_phases: Vec<clocks::ClockPhase>,
     /// Stalls and single failures, in place of all other faults and of the usual clients.
     pub hiccups: Option<hiccups::Hiccups>,
+    /// Whether a light load runs for weeks, in place of all faults and of the usual clients.
+    pub ages: bool,
     /// What the backup meets.
     pub backup: BackupPlan,
     /// In order of their beginnings.
@@ -314,10 +317,14 @@ impl Plan {
             leases: Vec::new(),
             disks: Vec::new(),
             hiccups: None,
+            ages: false,
             episodes: Vec::new(),
         };
         plan.leases = timing::leases(r, nodes, |r| timing::lease(r, plan.access));
         plan.request_timeout = plan.extend(plan.request_timeout);
+        if seed >= ageing::FIRST_SEED {
+            return ageing::of(plan);
+        }
         if plan.links.is_some() {
             plan.backup.deletion = None;
             return Self {

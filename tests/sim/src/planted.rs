@@ -2,9 +2,9 @@
 
 use crate::campaign::{self, Job, Ran};
 use crate::damage::How;
-use crate::invariants::hiccups;
+use crate::invariants::{growth, hiccups};
 use crate::plan::backups::{BucketFault, Deletion, LastingFault};
-use crate::plan::{Fault, OperatorError, Plan, links, pairs};
+use crate::plan::{Fault, OperatorError, Plan, ageing, links, pairs};
 use parking_lot::Mutex;
 use storage::planted::Bug;
 use strum::VariantArray;
@@ -41,6 +41,7 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::SilentAppend => "wakeups",
         Bug::TombstoneExpiresAlone => "tombstones",
         Bug::AgesByLastBatch => crate::run::clocks::NAME,
+        Bug::NeverJoinsSpans => growth::NAME,
         Bug::UnsavedOffsets => "positions",
         Bug::SkippedDeclaration => "catalog",
         Bug::UnconfirmedCatalog | Bug::ComparesLocally => "registers",
@@ -80,6 +81,7 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
     let is_absent = |how: fn(&Fault) -> bool| plan.absent.is_some() && plan.has(how);
     let stops_for_damage = plan.has(|fault| matches!(fault, Fault::Damage { damage, .. } if damage.stops));
     match bug {
+        Bug::NeverJoinsSpans => plan.ages,
         // Seeds with a long lease take longer, and no bug needs one.
         _ if plan.extra_lease() > 0 => false,
         Bug::RenewsLate => plan.hiccups.is_some(),
@@ -181,7 +183,11 @@ pub fn is_noticed(bug: Bug, only: Option<&str>) -> anyhow::Result<bool> {
         only: Some(wanted.to_owned()),
     };
     let found = Mutex::new(None);
-    let first = if bug == Bug::NeverRelays { links::FIRST_SEED } else { 1 };
+    let first = match bug {
+        Bug::NeverRelays => links::FIRST_SEED,
+        Bug::NeverJoinsSpans => ageing::FIRST_SEED,
+        _ => 1,
+    };
     let seeds = (first..).filter(|seed| may_show(bug, &Plan::new(*seed, 3)));
     campaign::run(seeds.take(SEEDS).map(job).collect(), |ran: &Ran| {
         let noticed = ran.broke.as_deref() == wanted.split(':').next();

@@ -1,6 +1,7 @@
 //! A simulation from its beginning to its end.
 
 mod absence;
+mod ageing;
 pub mod clocks;
 mod hiccups;
 pub mod lasting;
@@ -121,6 +122,9 @@ fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
     }
     if !plan.clock_phases.is_empty() {
         return clocks::simulate(world, &clients);
+    }
+    if plan.ages {
+        return ageing::simulate(world, &clients);
     }
     if let Some(hiccups) = &plan.hiccups {
         return hiccups::simulate(world, hiccups, &clients);

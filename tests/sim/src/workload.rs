@@ -21,6 +21,7 @@ mod share_member;
 pub mod steady;
 mod table;
 mod trimmer;
+pub mod visits;
 
 use crate::balancer::Balancer;
 use crate::endpoints::Endpoints;

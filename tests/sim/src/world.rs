@@ -7,10 +7,12 @@
 mod drill;
 mod observe;
 mod operator_errors;
+mod sizes;
 
 use crate::bucket::SimulatedBucket;
 use crate::damage::{self, Damage, Victim};
 use crate::endpoints::{Endpoints, Life};
+use crate::heap;
 use crate::history::History;
 use crate::net::Net;
 use crate::node::{Beginning, DATA, Launch, Node, ProcessPhase, id_of, kafka_address};
@@ -162,7 +164,7 @@ impl World {
                 let behind = Duration::from_millis(std::mem::take(&mut machine.behind));
                 alive.runtime.block_on(async { tokio::time::advance(behind).await });
             }
-            step(&alive.runtime, STEP);
+            heap::in_node(|| step(&alive.runtime, STEP));
         }
         seeded::set_ahead(0);
         seeded::set_stalled(0);
@@ -173,6 +175,14 @@ impl World {
             self.wipe(node);
             self.start(node);
         }
+    }
+
+    /// Jumps over idle time. To the nodes, this is a pause of all machines.
+    pub fn skip(&mut self, ms: u64) {
+        self.now += ms;
+        self.machines.iter_mut().for_each(|machine| machine.behind += ms);
+        let time = Duration::from_millis(ms);
+        self.clients.block_on(async { tokio::time::advance(time).await });
     }
 
     /// A node's next life begins.

@@ -74,6 +74,31 @@ fn a_dropped_topic_refuses_appends_for_ever() {
 }
 
 #[test]
+fn a_span_replaces_the_rows_of_its_topics_on_all_replicas() {
+    let [mut leader, mut lagging] = [1, 2].map(|seed| Node::open(MemoryFs::new(seed)));
+    let [late, kept] = [2, 6].map(|topic| partition(topic, 0));
+    for node in [&mut leader, &mut lagging] {
+        for topic in [1, 3, 5] {
+            node.run(&RangeCommand::DropTopic(TopicId(topic)));
+        }
+        node.checkpoint(b"one").unwrap();
+    }
+    leader.append(1, vec![(late, batch(None, 1)), (kept, batch(None, 1))]);
+    leader.run(&RangeCommand::DropSpans(vec![TopicId(1)..=TopicId(5)]));
+    leader.checkpoint(b"two").unwrap();
+    lagging.install_from(&mut leader, b"two").unwrap();
+    let digest = leader.machine.digest();
+    for node in [leader, lagging] {
+        let mut node = node.crash();
+        assert_eq!(node.meta.scan("dropped_topics", &[]).unwrap().len(), 1);
+        assert_eq!(node.machine.digest(), digest);
+        assert!(node.logs.get(late).is_none());
+        assert_eq!(node.append(1, vec![(late, batch(None, 1))]), [BatchVerdict::Gone]);
+        assert_eq!(stored(node.append(1, vec![(kept, batch(None, 1))])[0]), (1, false));
+    }
+}
+
+#[test]
 fn a_drop_that_is_not_checkpointed_can_be_replayed() {
     let mut node = node();
     let id = partition(1, 0);

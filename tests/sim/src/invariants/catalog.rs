@@ -16,6 +16,12 @@ pub struct Catalogs {
 }
 
 impl Catalogs {
+    /// Forgets the versions that all nodes have passed.
+    pub fn forget_old(&mut self) {
+        let oldest = self.last.values().map(|state| state.version()).min();
+        self.states.retain(|version, _| Some(*version) >= oldest);
+    }
+
     /// A node shows its catalog.
     pub fn show(&mut self, node: u128, state: &Arc<CatalogState>) -> Checked {
         let last = self.last.insert(node, state.clone());

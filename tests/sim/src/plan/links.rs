@@ -4,7 +4,8 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use std::collections::BTreeSet;
 
-/// Seeds from this one on have such a plan. With three nodes, each 64 in a row have all patterns of one [`Loss`].
+/// A million seeds from this one on have such a plan.
+/// With three nodes, each 64 in a row have all patterns of one [`Loss`].
 pub const FIRST_SEED: u64 = 1_000_000;
 
 /// What a broken link loses.

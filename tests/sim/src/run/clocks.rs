@@ -23,7 +23,8 @@ const PHASE_MS: u64 = 3_000;
 /// never judge the next one, which has mixed times.
 const MAX_PAUSE_MS: u64 = 800;
 
-struct Observer {
+/// The producer of the topic, which also checks its deletions.
+pub(super) struct Observer {
     writer: SequenceWriter,
     client: Client,
     /// The append time of each record, by offset.
@@ -77,7 +78,7 @@ fn begin(world: &mut World, phase: ClockPhase) {
 }
 
 impl Observer {
-    async fn new(clients: Clients) -> Self {
+    pub async fn new(clients: Clients) -> Self {
         declare_expiring(&clients.endpoints, TOPIC, (RETAIN_DAYS * DAY_MS) as u64).await;
         let mut writer = SequenceWriter::new(&clients, TOPIC).await;
         Self {
@@ -89,7 +90,7 @@ impl Observer {
     }
 
     /// Writes for one phase, in which the store's clock is at most `days` ahead.
-    async fn work(mut self, days: i64) -> Self {
+    pub async fn work(mut self, days: i64) -> Self {
         let history = self.client.clients.endpoints.history.clone();
         let end = history.now() + PHASE_MS;
         // Some phases repeat the last batch under the new clocks, as if its response was lost. It must keep its offset.

@@ -79,7 +79,7 @@ async fn write_backlog(operator: Operator) -> u64 {
     let endpoints = &operator.clients.endpoints;
     declare_backlog(endpoints).await;
     let mut writer = SequenceWriter::new(&operator.clients, BACKLOG).await;
-    operator.start().await;
+    operator.start(SCHEDULE).await;
     operator.save().await;
     operator.bucket.state().is_away = true;
     let mut intact_until = 0;

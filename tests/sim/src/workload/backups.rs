@@ -56,7 +56,7 @@ impl Operator {
 
     /// Ends once a restore point is restored, and a drill is planned.
     pub async fn run(self) {
-        self.start().await;
+        self.start(SCHEDULE).await;
         let drop = async {
             if self.clients.plan.backup.deletion == Some(Deletion::Drop) {
                 self.drop_and_undo().await;
@@ -71,7 +71,7 @@ impl Operator {
         *self.clients.shared.restored.lock() = Some(restored);
     }
 
-    pub async fn start(&self) {
+    pub async fn start(&self, schedule: BackupSchedule) {
         let endpoints = &self.clients.endpoints;
         while self
             .ask(|life| async move { life.node().backup.claim().await }.boxed())
@@ -81,7 +81,7 @@ impl Operator {
         propose(
             endpoints,
             endpoints.some(),
-            BackupCommand::Schedule(Some(SCHEDULE)).into(),
+            BackupCommand::Schedule(Some(schedule)).into(),
         )
         .await;
     }

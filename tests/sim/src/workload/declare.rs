@@ -178,7 +178,7 @@ async fn declare_topics(endpoints: &Endpoints, plan: &Plan) -> [Arc<Topic>; 3] {
     ]
 }
 
-async fn declare_topic(endpoints: &Endpoints, name: &str, spec: TopicSpec) -> Arc<Topic> {
+pub(super) async fn declare_topic(endpoints: &Endpoints, name: &str, spec: TopicSpec) -> Arc<Topic> {
     declare_topic_in(endpoints, "shop", name, spec).await
 }
 
