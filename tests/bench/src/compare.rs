@@ -3,6 +3,7 @@
 //! standard error.
 
 mod access;
+mod chart;
 mod fresh_node;
 pub mod machine;
 pub mod report;
@@ -13,12 +14,13 @@ pub mod workloads;
 
 use crate::apache::{kafka_home, start_kafka};
 use crate::disk::DiskProbe;
-use crate::peer::{Brokers, start_tessaridb};
-
+use crate::peer::{Brokers, node_dir, start_tessaridb};
+use crate::volume::{FileSystem, Limits, Mount};
 use access::Access;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use clap::builder::PossibleValuesParser;
+use report::Outcome;
 use rounds::Rounds;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -52,6 +54,15 @@ pub struct Compare {
     /// Scales the number of records in a round.
     #[arg(long, default_value_t = 1.0)]
     pub scale: f64,
+    /// Where the brokers store their data. Each value is one comparison. On the model of a cloud volume, each node has
+    /// its own volume, and a round has a quarter of the records. The model needs root.
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "local")]
+    pub fs: Vec<FileSystem>,
+    #[command(flatten)]
+    pub limits: Limits,
+    /// Draw the rates of all comparisons into this SVG file.
+    #[arg(long)]
+    pub chart: Option<PathBuf>,
     /// Scratch directory on the disk to measure; emptied. It takes up to 30 GB.
     #[arg(long, default_value = "target/bench")]
     pub dir: PathBuf,
@@ -71,19 +82,34 @@ fn workload_names() -> PossibleValuesParser {
 }
 
 impl Compare {
-    /// Runs the comparison. A failure ends only one subject's part in one workload, and is returned at the end.
+    /// Runs the comparisons, and draws the chart.
     pub fn run(&self) -> Result<()> {
+        let mut panels = Vec::new();
+        for &file_system in &self.fs {
+            panels.push((file_system.title(), self.run_on(file_system)?));
+        }
+        if let Some(file) = &self.chart {
+            std::fs::write(file, chart::draw(&panels)).with_context(|| format!("can't write {}", file.display()))?;
+        }
+        Ok(())
+    }
+
+    /// Runs one comparison. A failure ends only one subject's part in one workload, and is returned at the end.
+    fn run_on(&self, file_system: FileSystem) -> Result<Vec<Outcome>> {
         let start = Instant::now();
         let kinds = self.kinds();
+        let is_local = file_system == FileSystem::Local;
         let _ = std::fs::remove_dir_all(&self.dir);
-        let disk = DiskProbe {
-            dir: self.dir.clone(),
-            writes: 2000,
-        }
-        .run()?;
+        let probe = {
+            let _mount = Mount::new(file_system, self.limits, &self.dir)?;
+            let dir = self.dir.clone();
+            DiskProbe { dir, writes: 500 }.run()?
+        };
         println!(
-            "Nodes: {}. Appending 4 KiB and syncing takes {} us (p50).",
-            self.nodes, disk["p50_us"]
+            "\nNodes: {}, on the {}. Appending 4 KiB and syncing takes {} us (p50).",
+            self.nodes,
+            file_system.title(),
+            probe["p50_us"]
         );
         let mut failures = 0;
         let mut note = |kind: Kind, error: anyhow::Error| {
@@ -91,7 +117,7 @@ impl Compare {
             failures += 1;
         };
 
-        if self.nodes == 1 && self.is_chosen(fresh_node::ID, &[1]) {
+        if is_local && self.nodes == 1 && self.is_chosen(fresh_node::ID, &[1]) {
             report::print_header(&fresh_node::HEADER.map(String::from));
             for &kind in kinds.iter().filter(|kind| !kind.is_kafka()) {
                 let dir = self.dir.join("fresh");
@@ -107,13 +133,13 @@ impl Compare {
 
         let mut subjects = Vec::new();
         for &kind in &kinds {
-            match self.start(kind) {
+            match self.start(kind, file_system) {
                 Ok(subject) => subjects.push(subject),
                 Err(error) => note(kind, error),
             }
         }
         let mut outcomes = Vec::new();
-        for workload in WORKLOADS.iter().filter(|workload| self.runs(workload)) {
+        for workload in WORKLOADS.iter().filter(|workload| self.runs(workload, file_system)) {
             let mut own = Vec::new();
             if workload.access != Access::Direct {
                 own = kinds
@@ -123,6 +149,7 @@ impl Compare {
             }
             let series = Rounds {
                 options: self,
+                file_system,
                 workload,
                 subjects: if own.is_empty() { &mut subjects } else { &mut own },
             }
@@ -145,7 +172,8 @@ impl Compare {
             "{failures} failures; the brokers' logs are in {}",
             self.dir.display()
         );
-        Ok(std::fs::remove_dir_all(&self.dir)?)
+        std::fs::remove_dir_all(&self.dir)?;
+        Ok(outcomes)
     }
 
     fn kinds(&self) -> Vec<Kind> {
@@ -164,12 +192,12 @@ impl Compare {
         self.workloads.iter().any(|name| name == id || name == "all")
     }
 
-    fn runs(&self, workload: &Workload) -> bool {
+    fn runs(&self, workload: &Workload, file_system: FileSystem) -> bool {
         // Fewer than three nodes have no majority after a kill.
         let fits = if workload.mode.kills() {
             self.nodes >= 3
         } else {
-            workload.access == Access::Direct || self.nodes == 1
+            workload.access == Access::Direct || (self.nodes == 1 && file_system == FileSystem::Local)
         };
         fits && self.is_chosen(workload.id, workload.default_for)
     }
@@ -183,8 +211,22 @@ impl Compare {
             .with_context(|| format!("{}: build it with --release first", path.display()))
     }
 
-    fn start(&self, kind: Kind) -> Result<Subject> {
+    fn start(&self, kind: Kind, file_system: FileSystem) -> Result<Subject> {
         let dir = self.dir.canonicalize()?.join(format!("{kind:?}").to_lowercase());
+        let data_dir = |number: u16| match kind.is_kafka() {
+            true => dir.join(number.to_string()),
+            false => node_dir(&dir, self.nodes, number).join("data"),
+        };
+        let mut volumes = Vec::from_iter((0..self.nodes).map(data_dir));
+        let mounts = volumes.iter().map(|dir| Mount::new(file_system, self.limits, dir));
+        let mounts = mounts.collect::<Result<_>>()?;
+        let mut client_args = Vec::new();
+        if file_system == FileSystem::Local {
+            volumes.truncate(1);
+        } else if kind == Kind::Kafka {
+            // Above the volume's bandwidth, Kafka would only fill the page cache.
+            client_args.push(format!("--max-mb-s={}", self.limits.mb_s));
+        }
         let port = kind.port();
         let brokers = match kind {
             Kind::Tessaridb | Kind::Baseline => start_tessaridb(&self.binary(kind)?, &dir, self.nodes, port, port + 10),
@@ -194,8 +236,10 @@ impl Compare {
             kind,
             brokers,
             dir,
-            client_args: Vec::new(),
+            volumes,
+            client_args,
             _balancer: None,
+            _mounts: mounts,
         })
     }
 

@@ -11,11 +11,12 @@ mod steady;
 mod store;
 mod writes;
 
+pub use model::Limits;
+pub use mount::{FileSystem, Mount};
+
 use crate::apache::{kafka_home, start_kafka};
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
-use model::Limits;
-use mount::{FileSystem, Mount};
 use report::Report;
 use rows::Row;
 use serde::{Deserialize, Serialize};
@@ -66,18 +67,21 @@ pub struct Volume {
     node_arguments: Vec<String>,
 }
 
-/// The job of a child process, which has the same arguments as its parent.
+/// The job of a child process.
 #[derive(Serialize, Deserialize)]
 enum Role {
     /// Serves a volume at this directory.
-    Server(PathBuf),
+    Server(FileSystem, Limits, PathBuf),
     /// Measures a row and prints its [`Report`] as JSON. The row's clients and threads end with the process.
     Row { row: Row, subject: Subject, seconds: u64 },
 }
 
 fn child(role: &Role) -> Result<Command> {
     let mut command = Command::new(std::env::current_exe()?);
-    command.args(std::env::args_os().skip(1));
+    match role {
+        Role::Server(..) => command.arg("volume"),
+        Role::Row { .. } => command.args(std::env::args_os().skip(1)),
+    };
     command.env(ROLE, serde_json::to_string(role)?);
     command.env("RUST_LIB_BACKTRACE", "0");
     command.stdout(Stdio::piped()).stderr(Stdio::inherit());
@@ -98,7 +102,7 @@ impl Volume {
             return self.compare();
         };
         match serde_json::from_str(&role)? {
-            Role::Server(dir) => mount::serve(self.fs, self.limits, &dir),
+            Role::Server(file_system, limits, dir) => mount::serve(file_system, limits, &dir),
             Role::Row { row, subject, seconds } => {
                 let store = Store::start(self, row, &subject, seconds)?;
                 println!("{}", serde_json::to_string(&row.measure(&store)?)?);
@@ -114,7 +118,7 @@ impl Volume {
         }
         let scratch = tempfile::tempdir_in(&self.dir)?;
         let dir = scratch.path();
-        let _mount = Mount::new(self.fs, dir)?;
+        let _mount = Mount::new(self.fs, self.limits, dir)?;
         let _broker = start_kafka(&kafka_home(&std::env::current_dir()?)?, dir, 1, APACHE_KAFKA, "")?;
         let kafka = Subject::Kafka(dir.to_owned());
         for row in WARM_UP {

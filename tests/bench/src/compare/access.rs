@@ -77,6 +77,7 @@ impl Compare {
         Ok(Subject {
             kind,
             brokers,
+            volumes: vec![dir.clone()],
             dir,
             client_args: settings
                 .client
@@ -84,6 +85,7 @@ impl Compare {
                 .chain(["--create=false".to_owned()])
                 .collect(),
             _balancer: settings.balancer,
+            _mounts: Vec::new(),
         })
     }
 }

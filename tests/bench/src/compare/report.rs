@@ -34,7 +34,8 @@ impl Series {
         }
     }
 
-    fn median(&self, figure: &Figure) -> Option<f64> {
+    /// The median of the measured rounds. `None` after a failure.
+    pub fn median(&self, figure: &Figure) -> Option<f64> {
         median(figure.values(&self.measured)).filter(|_| self.error.is_none())
     }
 }

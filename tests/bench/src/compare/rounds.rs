@@ -7,8 +7,9 @@ use super::report::{OTHERS, Series};
 use super::subject::{Kind, Subject};
 use super::warm_up::is_warm;
 use super::workloads::{DISK_SHARE, Workload};
-use crate::disk::{DeviceCounters, synced_mb_s};
+use crate::disk::synced_mb_s;
 use crate::meter::round;
+use crate::volume::FileSystem;
 use crate::workload::Mode;
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
@@ -24,11 +25,15 @@ const TESSARIDB_WARM_UP_ROUNDS: usize = 2;
 const LARGE_FILE: u64 = 8 << 20;
 /// Each round of Kafka takes a session timeout and the start of a JVM.
 const FAILOVER_ROUNDS: usize = 3;
+/// The share of a round's records on the modelled volume, which is slower and is kept in memory.
+const MODEL_SCALE: f64 = 0.25;
 
 /// Runs one workload.
 pub struct Rounds<'a> {
     /// The command line.
     pub options: &'a Compare,
+    /// Where the subjects store their data.
+    pub file_system: FileSystem,
     /// What to run.
     pub workload: &'a Workload,
     /// All running subjects, also those that skip the workload.
@@ -85,7 +90,19 @@ impl Rounds<'_> {
     fn records(&self) -> u64 {
         let (one, several) = self.workload.records;
         let records = if self.options.nodes == 1 { one } else { several };
-        ((records as f64 * self.options.scale) as u64).max(100)
+        let share = match self.file_system {
+            FileSystem::Local => 1.0,
+            _ => MODEL_SCALE,
+        };
+        ((records as f64 * self.options.scale * share) as u64).max(100)
+    }
+
+    /// The MB/s of synced writes that the disks offer to each node.
+    fn disk_mb_s(&self) -> Result<f64> {
+        match self.file_system {
+            FileSystem::Local => Ok(synced_mb_s(&self.options.dir)? / f64::from(self.options.nodes)),
+            _ => Ok(self.options.limits.mb_s.into()),
+        }
     }
 
     fn warm_up(&mut self, index: usize, series: &mut Series) -> Result<()> {
@@ -132,8 +149,8 @@ impl Rounds<'_> {
             evict(&subject.dir, 0);
         }
         let wants_disk = workload.figures.iter().any(|figure| figure.key == DISK_SHARE.key) && phase == "measured";
-        let disk_mb_s = wants_disk.then(|| synced_mb_s(&self.options.dir)).transpose()?;
-        let device_before = DeviceCounters::of(&self.options.dir);
+        let disk_mb_s = wants_disk.then(|| self.disk_mb_s()).transpose()?;
+        let device_before = subject.device_writes();
         touch(self.options.touch_mib << 20);
         let start = Instant::now();
         let cpu_before = total_cpu(&others);
@@ -143,7 +160,7 @@ impl Rounds<'_> {
             self.subjects[index].recover(workload)?;
         }
         settle(&self.pids(|_| true));
-        let device = device_before.zip(DeviceCounters::of(&self.options.dir));
+        let device = device_before.zip(self.subjects[index].device_writes());
         if workload.deletes_each_round() {
             self.subjects[index].delete(workload)?;
             settle(&self.pids(|_| true));
@@ -155,17 +172,13 @@ impl Rounds<'_> {
         }
         let mut result = result?;
         let [records, seconds, mb_s] = ["records", "seconds", "mb_s"].map(|key| result[key].as_f64());
-        if let Some((before, after)) = device {
+        if let Some(((writes_before, bytes_before), (writes_after, bytes_after))) = device {
             let bytes = records.map(|records| records * f64::from(workload.size));
-            result["device_per_byte"] =
-                json!(bytes.map(|bytes| round((after.written_bytes - before.written_bytes) / bytes, 3)));
+            result["device_per_byte"] = json!(bytes.map(|bytes| round((bytes_after - bytes_before) / bytes, 3)));
             result["device_writes_s"] =
-                json!(seconds.map(|seconds| round((after.writes - before.writes) / seconds, 0)));
+                json!(seconds.map(|seconds| round((writes_after - writes_before) / seconds, 0)));
         }
-        result[DISK_SHARE.key] = json!(
-            mb_s.zip(disk_mb_s)
-                .map(|(own, disk)| round(own * f64::from(self.options.nodes) / disk, 2))
-        );
+        result[DISK_SHARE.key] = json!(mb_s.zip(disk_mb_s).map(|(own, disk)| round(own / disk, 2)));
         result[OTHERS] = json!(round(cores.abs(), 3));
         result["disk_gb"] = json!(round(used, 1));
         let seconds = start.elapsed().as_secs_f64();

@@ -2,7 +2,9 @@
 
 use super::workloads::Workload;
 use crate::admin::{delete_records, delete_topic, leader_once_in_sync};
+use crate::disk::DeviceCounters;
 use crate::peer::Brokers;
+use crate::volume::Mount;
 use crate::workload::Mode;
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
@@ -54,10 +56,14 @@ pub struct Subject {
     pub brokers: Brokers,
     /// The directory with the subject's data and logs.
     pub dir: PathBuf,
+    /// One directory on each device that has the subject's data.
+    pub volumes: Vec<PathBuf>,
     /// Further arguments of `bench load`.
     pub client_args: Vec<String>,
     /// The process that clients connect through, if any.
     pub _balancer: Option<Daemon>,
+    /// The modelled volumes. They must be dropped after the brokers.
+    pub _mounts: Vec<Mount>,
 }
 
 impl Subject {
@@ -87,6 +93,14 @@ impl Subject {
                 .map(String::as_str)
                 .chain(workload.args.iter().copied()),
         )
+    }
+
+    /// The number of writes to its devices so far, and their bytes. `None` without block devices.
+    pub fn device_writes(&self) -> Option<(f64, f64)> {
+        self.volumes.iter().try_fold((0.0, 0.0), |(writes, bytes), dir| {
+            let counters = DeviceCounters::of(dir)?;
+            Some((writes + counters.writes, bytes + counters.written_bytes))
+        })
     }
 
     /// Starts a killed broker again, and waits until it has caught up.

@@ -169,7 +169,7 @@ pub const WORKLOADS: &[Workload] = &[
         id: "latency",
         title: "one in flight, 1 KiB",
         mode: Mode::Latency,
-        figures: &[P50, P99],
+        figures: &[P50, P99, RATE],
         records: (5000, 2000),
         default_for: &[1, 3],
         ..BULK

@@ -8,6 +8,7 @@ use fuser::{
     ReplyWrite, Request, WriteFlags,
 };
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -20,7 +21,7 @@ const BURST: Duration = Duration::from_millis(100);
 const QUEUE_DEPTH: u16 = 128;
 
 /// What a volume can do. The IOPS and the bandwidth default to those of Amazon's gp3.
-#[derive(Clone, Copy, Debug, Args)]
+#[derive(Clone, Copy, Debug, Args, Serialize, Deserialize)]
 pub struct Limits {
     /// Microseconds that each request to a volume takes.
     #[arg(long, default_value_t = 1000)]

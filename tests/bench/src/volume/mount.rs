@@ -8,6 +8,7 @@ use super::{Role, child};
 use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
 use harness::wait::poll;
+use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io::Read;
 use std::os::unix::process::CommandExt;
@@ -18,7 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 /// Where the brokers store their data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 pub enum FileSystem {
     /// ext4 with its journal, on the model.
     Ext4,
@@ -28,6 +29,17 @@ pub enum FileSystem {
     Local,
 }
 
+impl FileSystem {
+    /// Its name in a report.
+    pub fn title(self) -> &'static str {
+        match self {
+            Self::Ext4 => "model of a cloud volume",
+            Self::Xfs => "model of a cloud volume, with XFS",
+            Self::Local => "local disk",
+        }
+    }
+}
+
 /// A new volume. Dropping it unmounts the volume, so the processes that use it must end first.
 pub struct Mount {
     server: Option<Child>,
@@ -35,12 +47,12 @@ pub struct Mount {
 
 impl Mount {
     /// Creates the directory, and mounts a volume there unless the file system is the local one.
-    pub fn new(file_system: FileSystem, dir: &Path) -> Result<Self> {
+    pub fn new(file_system: FileSystem, limits: Limits, dir: &Path) -> Result<Self> {
         fs::create_dir_all(dir)?;
         if file_system == FileSystem::Local {
             return Ok(Self { server: None });
         }
-        let mut command = child(&Role::Server(dir.to_owned()))?;
+        let mut command = child(&Role::Server(file_system, limits, dir.to_owned()))?;
         // In its own process group, the server does not get the signal of Ctrl-C.
         let mut server = command.process_group(0).stdin(Stdio::piped()).spawn()?;
         let mut output = server.stdout.take().context("the server has no output")?;

@@ -87,7 +87,7 @@ impl Store {
     }
 
     fn mount(&mut self, dir: &Path) -> Result<()> {
-        self.mounts.push(Mount::new(self.options.fs, dir)?);
+        self.mounts.push(Mount::new(self.options.fs, self.options.limits, dir)?);
         // All local directories are on one device, whose requests must be counted once.
         if self.options.fs != FileSystem::Local || self.volumes.is_empty() {
             self.volumes.push(dir.to_owned());
