@@ -1,6 +1,6 @@
 """Produces, and consumes in a group, through whatever happens to the members behind one address.
 
-    balanced.py BOOTSTRAP TOPIC GROUP NAME PARTITIONS KEY_BYTES
+    balanced.py BOOTSTRAP TOPIC GROUP NAME PARTITIONS KEY_BYTES [PROPERTY=VALUE..]
 
 Prints one JSON object a line: {"at": microseconds, ..} with one of `acked` ([[partition, offset, number]]), `sent`
 (how many in all), `assigned` and `revoked` ([partition]), `read` ([[partition, offset, value]]), `committed`
@@ -27,14 +27,14 @@ def report(**what):
         print(json.dumps({"at": time.time_ns() // 1000, **what}), flush=True)
 
 
-def produce(bootstrap, topic, name, partitions, key, enough):
+def produce(settings, topic, name, partitions, key, enough):
     producer = Producer(
         {
-            "bootstrap.servers": bootstrap,
             "enable.idempotence": True,
             "acks": "all",
             "linger.ms": 5,
             "delivery.timeout.ms": 300000,
+            **settings,
         }
     )
     acked = []
@@ -72,16 +72,11 @@ def produce(bootstrap, topic, name, partitions, key, enough):
     report(sent=sent)
 
 
-def consume(bootstrap, topic, group, end):
-    consumer = Consumer(
-        {
-            "bootstrap.servers": bootstrap,
-            "group.id": group,
-            "partition.assignment.strategy": "range",
-            "auto.offset.reset": "earliest",
-            "enable.auto.commit": False,
-        }
-    )
+def consume(settings, topic, group, end):
+    settings = settings | {"group.id": group, "auto.offset.reset": "earliest", "enable.auto.commit": False}
+    if settings.get("group.protocol") != "consumer":
+        settings["partition.assignment.strategy"] = "range"
+    consumer = Consumer(settings)
     pending = {}
     committed_at = time.monotonic()
 
@@ -136,11 +131,12 @@ def consume(bootstrap, topic, group, end):
 
 
 def main():
-    bootstrap, topic, group, name, partitions, key_bytes = sys.argv[1:]
+    bootstrap, topic, group, name, partitions, key_bytes, *properties = sys.argv[1:]
+    settings = {"bootstrap.servers": bootstrap} | dict(text.split("=", 1) for text in properties)
     enough, end = threading.Event(), threading.Event()
     threads = [
-        threading.Thread(target=produce, args=(bootstrap, topic, name, int(partitions), bytes(int(key_bytes)), enough)),
-        threading.Thread(target=consume, args=(bootstrap, topic, group, end)),
+        threading.Thread(target=produce, args=(settings, topic, name, int(partitions), bytes(int(key_bytes)), enough)),
+        threading.Thread(target=consume, args=(settings, topic, group, end)),
     ]
     for thread in threads:
         thread.start()

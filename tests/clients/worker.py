@@ -1,7 +1,7 @@
 """A share consumer of librdkafka. Worker.java does the same.
 
-    worker.py BOOTSTRAP TOPIC           works in the group `workers`, until it is killed
-    worker.py BOOTSTRAP TOPIC RECORDS   produces records instead
+    worker.py BOOTSTRAP TOPIC [PROPERTY=VALUE..]   works in the group `workers`, until it is killed
+    worker.py BOOTSTRAP TOPIC RECORDS              produces records instead
 
 Of each 1,000 offsets, it rejects number 1, always releases number 2, and releases number 3 once. It accepts the others.
 It prints `sent` with their partitions and offsets before it commits, and `confirmed` with those that had no error.
@@ -47,8 +47,8 @@ def produce(settings, topic, count):
     sys.exit(producer.flush(120))
 
 
-bootstrap, topic, *count = sys.argv[1:]
+bootstrap, topic, *more = sys.argv[1:]
 settings = {"bootstrap.servers": bootstrap, "log_level": 0}
-if count:
-    produce(settings, topic, int(count[0]))
-work(settings, topic)
+if more and more[0].isdigit():
+    produce(settings, topic, int(more[0]))
+work(settings | dict(text.split("=", 1) for text in more), topic)

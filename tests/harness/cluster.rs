@@ -186,13 +186,18 @@ impl Cluster {
     pub fn roll_to(&mut self, program: &Path, mut after_each: impl FnMut(&Process)) {
         self.until_in_sync();
         for number in 0..self.nodes.len() {
-            let node = &mut self.nodes[number];
-            assert!(node.terminate().success(), "member {number} stops cleanly");
-            node.set_program(program);
-            node.restart();
-            self.until_in_sync();
+            self.restart_with(number, program);
             after_each(&self.nodes[number]);
         }
+    }
+
+    /// Stops a member cleanly, starts it with `program`, and waits until all members are in sync again.
+    pub fn restart_with(&mut self, number: usize, program: &Path) {
+        let node = &mut self.nodes[number];
+        assert!(node.terminate().success(), "member {number} stops cleanly");
+        node.set_program(program);
+        node.restart();
+        self.until_in_sync();
     }
 
     /// Waits until each member reports that it is in sync.

@@ -29,6 +29,8 @@ pub struct Process {
     /// A shell script that runs its arguments, if needed.
     by: Option<String>,
     certificates: Option<Certificates>,
+    /// The name and the password for scripts that name no user.
+    user: Option<(&'static str, &'static str)>,
     /// The port of `--serve`.
     pub http: u16,
     /// The port of `--kafka`.
@@ -109,6 +111,7 @@ impl Process {
             environment: environment.iter().map(own).collect(),
             by: by.map(str::to_owned),
             certificates,
+            user: None,
             http: free_port(),
             kafka: free_port(),
             resp: free_port(),
@@ -128,6 +131,11 @@ impl Process {
             self.arguments.extend([flag.to_owned(), certificates.path(file)]);
         }
         self.certificates = Some(certificates.clone());
+    }
+
+    /// From now on, scripts that name no user run as this one.
+    pub fn set_user(&mut self, name: &'static str, password: &'static str) {
+        self.user = Some((name, password));
     }
 
     /// Adds a flag without a value to the next start.
@@ -377,7 +385,7 @@ impl Process {
     }
 
     fn ask_as(&self, user: Option<(&str, &str)>, accept: &str, script: &str) -> Option<(u16, String)> {
-        let authorization = user.map_or_else(String::new, |(user, password)| {
+        let authorization = user.or(self.user).map_or_else(String::new, |(user, password)| {
             let basic = BASE64_STANDARD.encode(format!("{user}:{password}"));
             format!("Authorization: Basic {basic}\r\n")
         });

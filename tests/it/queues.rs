@@ -9,7 +9,7 @@ mod messages;
 mod permissions;
 pub(crate) mod ports;
 mod redis;
-mod share;
+pub mod share;
 mod workers;
 
 use harness::process::Process;

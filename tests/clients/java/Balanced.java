@@ -42,12 +42,22 @@ public class Balanced {
         report("\"failed\": \"" + text + "\"");
     }
 
+    private static Properties settings(String[] arguments) {
+        var settings = new Properties();
+        settings.put("bootstrap.servers", arguments[0]);
+        for (var at = 6; at < arguments.length; at++) {
+            var property = arguments[at].split("=", 2);
+            settings.put(property[0], property[1]);
+        }
+        return settings;
+    }
+
     public static void main(String[] a) throws Exception {
         var enough = new AtomicBoolean();
         var end = new AtomicBoolean();
         var threads = List.of(
-                new Thread(() -> produce(a[0], a[1], a[3], Integer.parseInt(a[4]), "k".repeat(Integer.parseInt(a[5])), enough)),
-                new Thread(() -> consume(a[0], a[1], a[2], end)));
+                new Thread(() -> produce(settings(a), a[1], a[3], Integer.parseInt(a[4]), "k".repeat(Integer.parseInt(a[5])), enough)),
+                new Thread(() -> consume(settings(a), a[1], a[2], end)));
         threads.forEach(Thread::start);
         var in = new BufferedReader(new InputStreamReader(System.in));
         in.readLine();
@@ -60,12 +70,10 @@ public class Balanced {
         report("\"left\": true");
     }
 
-    private static void produce(String bootstrap, String topic, String name, int partitions, String key, AtomicBoolean enough) {
-        var settings = new Properties();
-        settings.put("bootstrap.servers", bootstrap);
+    private static void produce(Properties settings, String topic, String name, int partitions, String key, AtomicBoolean enough) {
         settings.put("enable.idempotence", "true");
         settings.put("acks", "all");
-        settings.put("linger.ms", "5");
+        settings.putIfAbsent("linger.ms", "5");
         settings.put("delivery.timeout.ms", "300000");
         settings.put("key.serializer", StringSerializer.class.getName());
         settings.put("value.serializer", StringSerializer.class.getName());
@@ -97,11 +105,11 @@ public class Balanced {
         return partitions.stream().map(one -> String.valueOf(one.partition())).collect(Collectors.joining(", ", "[", "]"));
     }
 
-    private static void consume(String bootstrap, String topic, String group, AtomicBoolean end) {
-        var settings = new Properties();
-        settings.put("bootstrap.servers", bootstrap);
+    private static void consume(Properties settings, String topic, String group, AtomicBoolean end) {
         settings.put("group.id", group);
-        settings.put("partition.assignment.strategy", "org.apache.kafka.clients.consumer.RangeAssignor");
+        if (!"consumer".equals(settings.get("group.protocol"))) {
+            settings.put("partition.assignment.strategy", "org.apache.kafka.clients.consumer.RangeAssignor");
+        }
         settings.put("auto.offset.reset", "earliest");
         settings.put("enable.auto.commit", "false");
         settings.put("key.deserializer", StringDeserializer.class.getName());

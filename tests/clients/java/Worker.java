@@ -24,8 +24,12 @@ public class Worker {
     }
 
     public static void main(String[] arguments) throws InterruptedException {
-        Map<String, Object> settings = Map.of("bootstrap.servers", arguments[0], "group.id", "workers",
-            "share.acknowledgement.mode", "explicit", "share.acquire.mode", "record_limit");
+        Map<String, Object> settings = new HashMap<>(Map.of("bootstrap.servers", arguments[0], "group.id", "workers",
+            "share.acknowledgement.mode", "explicit", "share.acquire.mode", "record_limit"));
+        for (var at = 2; at < arguments.length; at++) {
+            var property = arguments[at].split("=", 2);
+            settings.put(property[0], property[1]);
+        }
         var consumer = new KafkaShareConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
         consumer.subscribe(List.of(arguments[1]));
         while (true) {

@@ -8,10 +8,10 @@
 //! * [`client`]: the clients; [`watch`]: waits for their progress;
 //! * [`history`]: their reports, and the check.
 
-mod client;
+pub(crate) mod client;
 pub(crate) mod haproxy;
 mod history;
-pub(super) mod watch;
+pub(crate) mod watch;
 
 use crate::support::requests;
 use haproxy::{Balancer, MemberPorts};

@@ -17,12 +17,13 @@ use std::collections::BTreeSet;
 use std::process::Command;
 use tempfile::TempDir;
 
-const SETTINGS: &str = "share.auto.offset.reset=earliest,share.session.timeout.ms=6000,\
+/// The settings of the group, separated by commas.
+pub const SETTINGS: &str = "share.auto.offset.reset=earliest,share.session.timeout.ms=6000,\
     share.record.lock.duration.ms=10000,\
     errors.deadletterqueue.topic.name=shop.orders.dead";
 
 /// The group `workers` on a topic.
-struct Workers {
+pub struct Workers {
     bootstrap: String,
     topic: &'static str,
     logs: TempDir,
@@ -30,14 +31,18 @@ struct Workers {
 }
 
 impl Workers {
-    fn new(bootstrap: String, topic: &'static str) -> Self {
-        let workers = Self {
+    /// For a group that already has the [`SETTINGS`].
+    pub fn of_configured_group(bootstrap: String, topic: &'static str) -> Self {
+        Self {
             bootstrap,
             topic,
             logs: tempfile::tempdir().expect("a directory"),
             started: 0,
-        };
+        }
+    }
 
+    fn new(bootstrap: String, topic: &'static str) -> Self {
+        let workers = Self::of_configured_group(bootstrap, topic);
         workers.tool(
             "org.apache.kafka.tools.ConfigCommand",
             &format!("--alter --group workers --add-config {SETTINGS}"),
@@ -62,9 +67,14 @@ impl Workers {
     }
 
     fn start(&mut self, is_java: bool) -> Daemon {
+        self.start_with(is_java, &[])
+    }
+
+    /// Starts a worker with further properties, as `name=value`.
+    pub fn start_with(&mut self, is_java: bool, settings: &[String]) -> Daemon {
         self.started += 1;
         Daemon::spawn(
-            &mut self.command(is_java),
+            self.command(is_java).args(settings),
             &self.logs.path().join(self.started.to_string()),
         )
         .expect("a worker")
@@ -100,7 +110,7 @@ impl Workers {
     }
 
     /// Waits until all records are finished. Each must be accepted or a dead letter, and none confirmed twice.
-    fn assert_finished(&self, node: &Process, records: usize) {
+    pub fn assert_finished(&self, node: &Process, records: usize) {
         until_unfinished(node, 0);
         let dead = dead_letters(node);
         let mut confirmed = BTreeSet::new();

@@ -29,13 +29,31 @@ const REPORTED: [RDKafkaErrorCode; 4] = [
     RDKafkaErrorCode::CoordinatorNotAvailable,
 ];
 
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Task {
     pub bootstrap: String,
     pub topic: String,
     pub group: String,
     pub partitions: i32,
     pub key_bytes: usize,
+    /// Further properties of the Java client, and of librdkafka, as `name=value`.
+    pub java_settings: Vec<String>,
+    pub librdkafka_settings: Vec<String>,
+}
+
+impl Task {
+    /// The configuration of a client in this process.
+    pub fn config(&self) -> ClientConfig {
+        let mut config = ClientConfig::new();
+        config
+            .set("bootstrap.servers", &self.bootstrap)
+            .set("reconnect.backoff.max.ms", "500");
+        for setting in &self.librdkafka_settings {
+            let (name, value) = setting.split_once('=').expect("a name and a value");
+            config.set(name, value);
+        }
+        config
+    }
 }
 
 /// Sends a client's reports, with its name.
@@ -70,13 +88,13 @@ impl Client {
     pub fn python(reporter: Reporter, task: &Task) -> Self {
         let mut command = Command::new(install::python());
         command.arg(install::program("balanced.py"));
-        Self::Program(Program::start(command, reporter, task))
+        Self::Program(Program::start(command, reporter, task, &task.librdkafka_settings))
     }
 
     pub fn java(reporter: Reporter, task: &Task) -> Self {
         let mut command = install::java();
         command.arg(install::program("java/Balanced.java"));
-        Self::Program(Program::start(command, reporter, task))
+        Self::Program(Program::start(command, reporter, task, &task.java_settings))
     }
 
     pub fn rust(reporter: Reporter, task: &Task) -> Self {
@@ -109,11 +127,12 @@ pub struct Program {
 }
 
 impl Program {
-    fn start(mut command: Command, reporter: Reporter, task: &Task) -> Self {
+    fn start(mut command: Command, reporter: Reporter, task: &Task, settings: &[String]) -> Self {
         let mut child = command
             .args([&task.bootstrap, &task.topic, &task.group, reporter.name])
             .arg(task.partitions.to_string())
             .arg(task.key_bytes.to_string())
+            .args(settings)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
@@ -208,16 +227,9 @@ impl ProducerContext for Delivered {
     }
 }
 
-fn settings(task: &Task) -> ClientConfig {
-    let mut settings = ClientConfig::new();
-    settings
-        .set("bootstrap.servers", &task.bootstrap)
-        .set("reconnect.backoff.max.ms", "500");
-    settings
-}
-
 fn produce(reporter: Reporter, task: &Task, enough: &AtomicBool) {
-    let producer: ThreadedProducer<Delivered> = settings(task)
+    let producer: ThreadedProducer<Delivered> = task
+        .config()
         .set("enable.idempotence", "true")
         .set("debug", "eos")
         .set("acks", "all")
@@ -309,7 +321,8 @@ fn consume(reporter: Reporter, task: &Task, end: &AtomicBool) {
         topic: task.topic.clone(),
         next: Mutex::default(),
     };
-    let consumer: BaseConsumer<Pending> = settings(task)
+    let consumer: BaseConsumer<Pending> = task
+        .config()
         .set("group.id", &task.group)
         .set("partition.assignment.strategy", "range")
         .set("auto.offset.reset", "earliest")

@@ -6,13 +6,13 @@ use super::{PARTITIONS, TOPIC};
 use crate::support::acknowledged::{next, watermarks};
 use harness::wait::TIMEOUT;
 use rdkafka::consumer::{BaseConsumer, Consumer};
-use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
+use rdkafka::{Message, Offset, TopicPartitionList};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// Running clients. Each writes to all partitions of the topic, and all read it in one group.
 pub struct Watch {
-    bootstrap: String,
+    task: Task,
     clients: Vec<Client>,
     /// Where [`Self::longest_waits`] begins, in microseconds since the epoch.
     since: u64,
@@ -25,14 +25,20 @@ impl Watch {
     /// Starts `python`, `java` or `rust` clients, and waits until all have partitions. The first two write keys of
     /// `key_bytes`.
     pub fn start(bootstrap: &str, names: &[&'static str], key_bytes: usize) -> Self {
-        let (to, said) = channel();
         let task = Task {
             bootstrap: bootstrap.to_owned(),
             topic: TOPIC.to_owned(),
             group: "balanced".to_owned(),
             partitions: PARTITIONS,
             key_bytes,
+            ..Task::default()
         };
+        Self::start_task(task, names)
+    }
+
+    /// Like [`Self::start`], for any topic and group.
+    pub fn start_task(task: Task, names: &[&'static str]) -> Self {
+        let (to, said) = channel();
         let start = |&name| {
             let reporter = Reporter { name, to: to.clone() };
             match name {
@@ -42,8 +48,8 @@ impl Watch {
             }
         };
         let mut watch = Self {
-            bootstrap: bootstrap.to_owned(),
             clients: names.iter().map(start).collect(),
+            task,
             since: 0,
             history: History::default(),
             said,
@@ -84,7 +90,7 @@ impl Watch {
             let before = self.history.acked().clone();
             self.until(what, |watch| {
                 let now = watch.history.acked();
-                now.len() == watch.clients.len() * PARTITIONS as usize
+                now.len() == watch.clients.len() * watch.task.partitions as usize
                     && now.iter().all(|(key, offset)| Some(offset) > before.get(key))
             });
         }
@@ -119,29 +125,29 @@ impl Watch {
                 .keys()
                 .all(|(client, _)| watch.history.sent(client).is_some())
         });
-        let log = read_all(&self.bootstrap);
+        let log = read_all(&self.task);
         let ends: Vec<i64> = log.values().map(|values| values.len() as i64).collect();
         self.until("all is read", |watch| watch.history.ends().values().eq(&ends));
         self.clients.iter_mut().for_each(Client::end);
         self.until("all leave", |watch| watch.left >= watch.clients.len());
-        self.history.check(&log, PARTITIONS)
+        self.history.check(&log, self.task.partitions)
     }
 }
 
 /// Reads every partition from its beginning, without a group.
-fn read_all(bootstrap: &str) -> Log {
-    let consumer: BaseConsumer = ClientConfig::new()
-        .set("bootstrap.servers", bootstrap)
+pub fn read_all(task: &Task) -> Log {
+    let consumer: BaseConsumer = task
+        .config()
         .set("group.id", "none")
         .set("check.crcs", "true")
         .create()
         .expect("a consumer");
     let mut log = Log::new();
-    for partition in 0..PARTITIONS {
-        let (low, high) = watermarks(&consumer, TOPIC, partition);
+    for partition in 0..task.partitions {
+        let (low, high) = watermarks(&consumer, &task.topic, partition);
         assert_eq!(low, 0);
         let mut list = TopicPartitionList::new();
-        list.add_partition_offset(TOPIC, partition, Offset::Offset(0))
+        list.add_partition_offset(&task.topic, partition, Offset::Offset(0))
             .expect("an offset");
         consumer.assign(&list).expect("an assignment");
         let mut values = Vec::new();

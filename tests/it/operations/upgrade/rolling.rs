@@ -6,6 +6,7 @@
 //! Without them, both builds are the same, and this is a test of rolling restarts.
 
 mod catalogs;
+mod faults;
 
 use super::transcript::run;
 use super::{PASSWORD, bucket_url, define_root, file_checksums};
@@ -46,6 +47,21 @@ fn store_version(node: &Process) -> Value {
     run(node, "INFO FOR NODE")["value"]["store_version"].take()
 }
 
+/// Ends the hold, and waits until the store has the highest version that `program` supports. Returns that version.
+fn release_version(cluster: &Cluster, program: &Path) -> Value {
+    let highest = {
+        let node = Process::start_program(program, &[]);
+        define_root(&node);
+        store_version(&node)
+    };
+    eprintln!("store version {} becomes {highest}", store_version(&cluster.nodes[0]));
+    run(&cluster.nodes[0], "ALTER STORE RELEASE VERSION");
+    until("the store version rises", || {
+        cluster.nodes.iter().all(|node| store_version(node) == highest)
+    });
+    highest
+}
+
 /// Declares a database, and returns the field that the example adds to it.
 fn creation_time(node: &Process, database: &str) -> Value {
     run(
@@ -55,11 +71,11 @@ fn creation_time(node: &Process, database: &str) -> Value {
     run(node, &format!("USE shop.{database}; INFO FOR DATABASE"))["value"]["created_ms"].take()
 }
 
-/// Restores a whole store on a new node.
-fn restore(program: &Path, bucket: &Path) -> Process {
+/// Restores a whole store on a new node. `clause` follows `RESTORE STORE`.
+fn restore(program: &Path, bucket: &Path, clause: &str) -> Process {
     let node = Process::start_program(program, &["--bucket", &bucket_url(bucket)]);
     define_root(&node);
-    run(&node, "RESTORE STORE");
+    run(&node, &format!("RESTORE STORE {clause}"));
     run(&node, "INFO FOR BACKUP | until \"state\":\"done\"");
     node
 }
@@ -72,7 +88,7 @@ fn assert_restores(program: &Path, store: &Process, bucket: &Path) {
     };
     let saved = Vec::from_iter((0..STREAM.partitions).map(|partition| read(store, partition)));
     run(store, "BACKUP STORE");
-    let restored = restore(program, bucket);
+    let restored = restore(program, bucket, "");
     for (partition, saved) in saved.iter().enumerate() {
         assert!(
             !saved.is_empty() && read(&restored, partition).starts_with(saved),
@@ -128,17 +144,7 @@ fn members_roll_to_a_new_build_and_back_and_no_client_sees_an_error() {
         });
     }
 
-    // A new store has the highest version that its build supports.
-    let new_version = {
-        let node = Process::start_program(new, &[]);
-        define_root(&node);
-        store_version(&node)
-    };
-    eprintln!("store version {old_version} becomes {new_version}");
-    run(&cluster.nodes[0], "ALTER STORE RELEASE VERSION");
-    until("the store version rises", || {
-        cluster.nodes.iter().all(|node| store_version(node) == new_version)
-    });
+    let new_version = release_version(&cluster, new);
     let created = creation_time(&cluster.nodes[0], "released");
     if is_example {
         assert_ne!(new_version, old_version);
@@ -164,7 +170,7 @@ fn members_roll_to_a_new_build_and_back_and_no_client_sees_an_error() {
 
     let acknowledged = clients.finish();
     run(last, "BACKUP STORE; CHECK BACKUP");
-    for node in [&*last, &restore(new, bucket.path())] {
+    for node in [&*last, &restore(new, bucket.path(), "")] {
         acknowledged.check(&node.bootstrap(), STREAM.topic, STREAM.partitions as i32);
         assert_eq!(creation_time(node, "released"), created);
     }
