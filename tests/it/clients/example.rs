@@ -1,4 +1,5 @@
-//! The example in the README: the first produce and consume of a client, and the same records in TessariQL.
+//! The examples in the README: the commands of its first screen, the first produce and consume of a client, and the
+//! same records in TessariQL.
 
 use harness::install;
 use harness::paths;
@@ -6,6 +7,22 @@ use harness::process::Process;
 use harness::program::piped;
 use std::collections::BTreeSet;
 use std::process::Command;
+
+#[test]
+fn the_commands_of_the_first_screen_write_a_record_and_read_it_back() {
+    let readme = std::fs::read_to_string(paths::root().join("README.md")).expect("the README");
+    let mut blocks = readme.split("```sh\n").filter_map(|rest| rest.split_once("```"));
+    let (commands, _) = blocks
+        .find(|(text, _)| text.contains("tessaridb produce"))
+        .expect("a block");
+    let node = Process::start(&["--kafka-plain-names", "--kafka-auto-create"]);
+    let mut shell = Command::new("sh");
+    shell
+        .args(["-e", "-c", &commands.replace("tessaridb ", "\"$0\" ")])
+        .arg(paths::broker());
+    shell.env("TESSARIDB_AT", format!("127.0.0.1:{}", node.http));
+    assert_eq!(piped(&mut shell, b""), b"greetings: created\nhello\n");
+}
 
 #[test]
 #[ignore = "needs Python"]
