@@ -139,12 +139,20 @@ where
     };
     // No more requests are read. Those that were already read still get their responses, for at most `drain`.
     let is_stopping = matches!(ended, KafkaEnd::Stopping);
-    let draining = async {
+    let watching = async {
         if is_stopping {
-            // A load balancer cuts the connections of a member that has closed its ports.
-            activity.watching_disconnect(responding).await
-        } else {
-            responding.await
+            // A load balancer cuts the connections of a member that has closed its ports. The requests in flight must
+            // learn of that at once, because their client goes on elsewhere. A failed read is a disconnect too.
+            let _ = tokio::io::copy(&mut source, &mut tokio::io::sink()).await;
+            activity.input_ended();
+        }
+        std::future::pending().await
+    };
+    let draining = async {
+        tokio::select! {
+            biased;
+            never = watching => never,
+            responded = responding => responded,
         }
     };
     match tokio::time::timeout(drain, draining).await {
