@@ -279,7 +279,7 @@ fn many(jobs: Vec<Job>) -> anyhow::Result<(bool, Coverage)> {
     Ok((failed == 0, coverage.into_inner()))
 }
 
-/// A seed twice; whether the same happened.
+/// Runs a seed twice. Returns whether both runs did the same and broke no invariant.
 fn twice(job: &Job) -> anyhow::Result<bool> {
     let (first, second) = std::thread::scope(|scope| {
         let second = scope.spawn(|| job.run());
@@ -292,5 +292,5 @@ fn twice(job: &Job) -> anyhow::Result<bool> {
     if !same {
         println!("seed {} did not do the same twice", job.seed);
     }
-    Ok(same)
+    Ok(same && first.broke.is_none())
 }
