@@ -272,7 +272,8 @@ pub enum MemberCommand {
     /// Their member rows stay in the catalog.
     DeclareLost { nodes: Vec<NodeId> },
     /// Begins a new [incarnation](super::CatalogState::incarnation) of the store. Clears the members' Kafka addresses,
-    /// because nodes of the old incarnation may still serve clients at those addresses.
+    /// because nodes of the old incarnation may still serve clients at those addresses. From store version 2 on, also
+    /// skips the topic ids that the old incarnation may have given out.
     BeginIncarnation { id: Uuid },
     /// Marks a node that now holds the catalog as joined.
     Joined { node: NodeId },

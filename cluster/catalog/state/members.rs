@@ -13,6 +13,12 @@ use std::sync::Arc;
 use storage::ids::{BrokerId, NodeId, RangeId};
 use uuid::Uuid;
 
+/// The store version from which a new incarnation skips topic ids.
+const SKIPPED_TOPIC_IDS_VERSION: u32 = 2;
+
+/// More topics than an outdated catalog can have missed.
+const SKIPPED_TOPIC_IDS: u64 = 1 << 32;
+
 impl CatalogState {
     /// All members, sorted by broker id.
     pub fn members(&self) -> impl Iterator<Item = &Arc<Member>> {
@@ -176,6 +182,11 @@ impl CatalogState {
 
     fn begin_incarnation(&mut self, id: Uuid) {
         self.incarnation = Some(id);
+        // The survivor's catalog may be older than the data ranges. If a new topic got the id of a topic that the
+        // catalog has missed, it would show that topic's records, or refuse writes because that topic was dropped.
+        if self.store_version >= SKIPPED_TOPIC_IDS_VERSION {
+            self.next.topic += SKIPPED_TOPIC_IDS;
+        }
         for (_, member) in self.members.clone() {
             let mut member = Arc::unwrap_or_clone(member);
             if let KafkaAddress::At(_) = member.kafka {

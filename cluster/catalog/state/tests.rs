@@ -92,6 +92,23 @@ fn a_recreated_topic_is_another_incarnation() {
     assert!(s.topic("shop", "orders", "a").unwrap().id > first.id);
 }
 
+#[test]
+fn a_forced_recovery_does_not_reuse_the_id_of_a_topic_that_its_catalog_has_missed() {
+    let id_of_new_topic = |s: &mut CatalogState, name| {
+        s.apply(topic(name, 1)).unwrap();
+        s.topic("shop", "orders", name).unwrap().id
+    };
+    // Members of 0.1.0 reuse it, so all members must do so at store version 1.
+    for (store_version, is_reused) in [(1, true), (2, false)] {
+        let mut survivor = with_database();
+        survivor.store_version = store_version;
+        let missed = id_of_new_topic(&mut survivor.clone(), "missed");
+        let recovery = crate::MemberCommand::BeginIncarnation { id: Uuid::new_v4() };
+        survivor.apply(CatalogCommand::Member(recovery)).unwrap();
+        assert_eq!(id_of_new_topic(&mut survivor, "new") == missed, is_reused);
+    }
+}
+
 /// librdkafka ignores a leader whose epoch is below the last epoch that it saw. The epoch is the term of the
 /// partition's range.
 #[test]
