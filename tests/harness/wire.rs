@@ -87,11 +87,17 @@ impl Wire {
 
     /// Authenticates with SASL PLAIN, and returns the response to the token.
     pub fn authenticate(&mut self, user: &str, password: &str) -> SaslAuthenticateResponse {
+        let response = self.authenticate_or_close(user, password);
+        response.unwrap_or_else(|| panic!("{user}: closed"))
+    }
+
+    /// Like [`Wire::authenticate`], but returns `None` if the node closed the connection instead of checking the token.
+    pub fn authenticate_or_close(&mut self, user: &str, password: &str) -> Option<SaslAuthenticateResponse> {
         let handshake = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str("PLAIN"));
         let agreed: SaslHandshakeResponse = self.call(ApiKey::SaslHandshake, 1, &handshake);
         assert_eq!(agreed.error_code, 0);
         let token = Bytes::from(format!("\0{user}\0{password}"));
         let request = SaslAuthenticateRequest::default().with_auth_bytes(token);
-        self.call(ApiKey::SaslAuthenticate, 2, &request)
+        self.ask(ApiKey::SaslAuthenticate, 2, &request)
     }
 }

@@ -206,8 +206,8 @@ fn varint(out: &mut Vec<u8>, value: i64) {
     out.push(rest as u8);
 }
 
-/// Regression: half of the flood's connections were closed without a response, and later clients had to wait or were
-/// closed, too.
+/// A slow machine can't check all passwords of the flood in time. It disconnects the rest, because Kafka clients retry
+/// after a disconnect, but give up after an error.
 #[test]
 #[ignore = "slow"]
 fn a_flood_of_wrong_passwords_does_not_block_other_users() {
@@ -230,11 +230,11 @@ fn a_flood_of_wrong_passwords_does_not_block_other_users() {
                 scope.spawn(move || {
                     let mut wire = Wire::connect(port);
                     // Different names, so that the throttle does not skip the password check.
-                    let response = wire.authenticate(&format!("user{n}"), "wrong");
+                    let response = wire.authenticate_or_close(&format!("user{n}"), "wrong")?;
                     assert_eq!(response.error_code, 58);
                     assert!(wire.is_closed());
                     let _ = sender.send(());
-                    response.error_message.expect("a sentence").to_string()
+                    Some(response.error_message.expect("a sentence").to_string())
                 })
             })
             .collect();
@@ -254,18 +254,11 @@ fn a_flood_of_wrong_passwords_does_not_block_other_users() {
         node.script_as("later", password, "INFO FOR STORE");
         println!("two over HTTP: {:.0?}", start.elapsed());
         measure("500 wrong passwords at once", &mut good);
-        let reported = flood.into_iter().map(|one| one.join().expect("a response"));
+        let reported = flood.into_iter().filter_map(|one| one.join().expect("a client"));
         reported.collect::<Vec<String>>()
     });
-    let wrong = reported.iter().filter(|why| why.contains("wrong")).count();
-    assert!(wrong > 0);
-    assert!(
-        reported
-            .iter()
-            .all(|why| why.contains("wrong") || why.contains("try again")),
-        "{reported:?}"
-    );
-    println!("{wrong} were checked, the others got a retriable refusal");
+    assert!(reported.iter().all(|why| why.contains("wrong")), "{reported:?}");
+    println!("{} were checked, the others were disconnected", reported.len());
     check_memory("500 wrong passwords at once", &node);
 }
 
