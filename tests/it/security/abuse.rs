@@ -4,7 +4,7 @@
 //! Latencies are printed, not checked: `cargo test --test it abuse -- --include-ignored --nocapture` shows them.
 
 use crate::support::requests::{batch, create, produce_one};
-use harness::process::Process;
+use harness::process::{Process, http};
 use harness::wait::TIMEOUT;
 use harness::wire::Wire;
 use record::{BatchBuilder, HEADER_LEN, NewRecord, batch_crc};
@@ -258,6 +258,14 @@ fn a_flood_of_wrong_passwords_does_not_block_other_users() {
         reported.collect::<Vec<String>>()
     });
     assert!(reported.iter().all(|why| why.contains("wrong")), "{reported:?}");
+    // Only an attempt that the queue of password checks has refused may end without a response.
+    let disconnected = 500 - reported.len();
+    // The header has `owner` and its password.
+    let request = "GET /metrics HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\
+                   Authorization: Basic b3duZXI6Y29ycmVjdCBob3JzZQ==\r\n\r\n";
+    let (_, metrics) = http(node.http, request).expect("a response");
+    let busy = format!("tessaridb_authentications_total{{outcome=\"busy\"}} {disconnected}\n");
+    assert!(disconnected == 0 || metrics.contains(&busy), "{busy} in {metrics}");
     println!("{} were checked, the others were disconnected", reported.len());
     check_memory("500 wrong passwords at once", &node);
 }
@@ -330,7 +338,7 @@ fn a_page_whose_name_was_pointed_at_an_open_store_runs_nothing() {
     let status = |name: &str| {
         let head =
             format!("POST /script HTTP/1.1\r\nHost: {name}:9080\r\nOrigin: http://{name}:9080\r\nConnection: close");
-        let response = harness::process::http(node.http, &format!("{head}\r\nContent-Length: 13\r\n\r\nINFO FOR NODE"));
+        let response = http(node.http, &format!("{head}\r\nContent-Length: 13\r\n\r\nINFO FOR NODE"));
         response.expect("a response").0
     };
     assert_eq!(
