@@ -35,6 +35,7 @@ mod synthetic;
 #[cfg(test)]
 pub(crate) mod tests;
 mod unsafe_recovery;
+mod vote_requests;
 
 pub use change::{ChangeError, MemberProgress, RangeProgress};
 pub(crate) use change::{NEAR_BYTES, NEAR_ENTRIES};

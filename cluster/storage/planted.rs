@@ -130,6 +130,8 @@ pub enum Bug {
     RenewsLate,
     /// Votes and commits must finish within a lease, however long the syncs take.
     IgnoresSyncTime,
+    /// A candidate starts and grants pre-votes while its voters are still syncing their votes.
+    InterruptsElections,
 }
 
 /// Whether this planted bug is switched on. Always false without the feature `testing`.

@@ -3,6 +3,7 @@
 
 use super::headroom::Headroom;
 use super::store::durable;
+use super::vote_requests::VoteRequests;
 use super::{HostConfig, Raft, SnapshotMeta, StateDigest};
 use openraft::async_runtime::watch::WatchReceiver;
 use std::io;
@@ -50,6 +51,8 @@ pub(super) struct ReplicaState {
     pub awaits_chunk: watch::Sender<bool>,
     /// The latest term whose leader is known to have stopped leading, although its node is alive.
     pub vacated_term: watch::Sender<Option<u64>>,
+    /// The requests of this replica as a candidate.
+    pub vote_requests: VoteRequests,
     /// Notified when the target of this leader's transfer has refused the transfer, or can't be called.
     pub transfer_failed: Notify,
     /// Set while this replica, a former leader, leaves the election to the other voters.
@@ -97,6 +100,7 @@ impl ReplicaState {
             is_installing: AtomicBool::default(),
             awaits_chunk: watch::Sender::default(),
             vacated_term: watch::Sender::default(),
+            vote_requests: VoteRequests::default(),
             transfer_failed: Notify::new(),
             abdicates: AtomicBool::default(),
             transferred_term: AtomicU64::default(),

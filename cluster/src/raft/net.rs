@@ -46,6 +46,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
+use tokio::time::Instant;
 
 /// The size limit of a snapshot, in bytes. A snapshot has no records, but it must fit as many groups, committed offsets
 /// and declarations as their limits allow.
@@ -187,6 +188,7 @@ impl RaftNetworkV2<Types> for RangeClient {
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let mut client = self.grpc_as_candidate()?;
+        let _pending = self.network.state.vote_requests.begin(rpc.vote, self.target);
         let call = client.vote(convert::vote_request_to(self.network.range, &rpc));
         convert::vote_response_from(within(option.hard_ttl(), call).await?.into_inner()).map_err(invalid_message)
     }
@@ -201,6 +203,7 @@ impl RaftNetworkV2<Types> for RangeClient {
         if self.network.state.abdicates.load(Relaxed) {
             rpc.last_log_id = None;
         }
+        self.network.state.vote_requests.note_pre_vote(rpc.vote, Instant::now());
         let call = client.pre_vote(convert::vote_request_to(self.network.range, &rpc));
         convert::vote_response_from(within(option.hard_ttl(), call).await?.into_inner()).map_err(invalid_message)
     }

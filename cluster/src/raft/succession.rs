@@ -22,6 +22,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
+use storage::planted::{self, Bug};
 use tokio::time::{Instant, sleep};
 
 /// Delay before the first follower stands for election. It gives the other followers time to notice that the leader is
@@ -79,6 +80,15 @@ impl Range {
         leader.is_some_and(|leader| !self.liveness().state(leader).is_down()) && self.leader_silence().is_some()
     }
 
+    /// Whether this replica stands for election with `vote`, and a voter may still be syncing its response.
+    fn awaits_votes(&self, vote: Vote) -> bool {
+        if planted::has(Bug::InterruptsElections) {
+            return false;
+        }
+        let voters = self.state().vote_requests.awaited_voters(vote);
+        voters.iter().any(|voter| !self.liveness().state(*voter).is_down())
+    }
+
     /// Starts pre-votes until the range has a leader.
     async fn campaign(&self) -> Result<(), Fatal<Types>> {
         let raft = self.raft();
@@ -99,7 +109,8 @@ impl Range {
                 self.state().vacated_term.send_replace(None);
             }
             // After a new vote, skip one attempt to give the candidate time to win.
-            if vote == last_vote && self.leader_silence().is_none() && raft.runtime_config().is_elect_enabled() {
+            let is_undecided = vote != last_vote || self.awaits_votes(vote);
+            if !is_undecided && self.leader_silence().is_none() && raft.runtime_config().is_elect_enabled() {
                 self.end_leader_lease(vote).await?;
                 let pre_vote = true;
                 raft.trigger().elect(pre_vote).await?;
@@ -131,7 +142,7 @@ impl Range {
         let hears_leader = follows && silence.is_some_and(|silence| silence < self.timing().response());
         // The request has waited for the sync of a vote, so its sender could not know how that election ends.
         let is_premature = response.vote.leader_id != saved.leader_id;
-        response.vote_granted &= !hears_leader && !is_premature;
+        response.vote_granted &= !hears_leader && !is_premature && !self.awaits_votes(response.vote);
         Ok(response)
     }
 

@@ -12,9 +12,9 @@ use strum::VariantArray;
 /// Seeds tried before a bug counts as not noticed. A late DeleteRecords does harm in only a few of a hundred.
 const SEEDS: usize = 200;
 
-/// Bugs that show only where a crash hits the right moment: not tried here, as in the few seeds tried they did not
-/// show. By hand: `--plant ForgottenVote --seeds 1000`.
-const RARE: [Bug; 2] = [Bug::AckBeforeSync, Bug::ForgottenVote];
+/// Bugs that show in too few seeds for this search, because they need unlucky timing. Search for them by hand, for
+/// example with `--plant ForgottenVote --seeds 1000`. `InterruptsElections` also needs `--nodes 5`.
+const RARE: [Bug; 3] = [Bug::AckBeforeSync, Bug::ForgottenVote, Bug::InterruptsElections];
 
 /// Further harm that a bug must be seen to do, as patterns for `--only`.
 const FURTHER_HARM: [(Bug, &str); 4] = [
@@ -62,7 +62,7 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::KeepsTenure | Bug::IgnoresTickets => "attempts",
         Bug::WaitsForSilentLeader => "pauses",
         Bug::RenewsLate => hiccups::CALM,
-        Bug::IgnoresSyncTime => hiccups::PROGRESS,
+        Bug::IgnoresSyncTime | Bug::InterruptsElections => hiccups::PROGRESS,
         Bug::SkipsExpired | Bug::SplitForgetsWindows => "queues",
     }
 }

@@ -1,10 +1,11 @@
 //! Tests of elections, with real Raft groups.
 
 use super::super::tests::cluster::{RANGE, RaftCluster, Way, config, until};
-use super::super::{HostConfig, Start};
+use super::super::{HostConfig, Start, to_raft};
 use super::*;
 use crate::liveness::Evidence;
 use storage::machine::Payload;
+use storage::wal;
 
 /// A cluster whose ordinary elections begin after minutes.
 async fn slow_cluster() -> RaftCluster {
@@ -110,6 +111,36 @@ async fn followers_campaign_again_after_a_split_vote() {
     let (leader, term) = cluster.led().await;
     assert!(leader != 1 && term > 2, "{leader} in {term}");
     takes(&cluster, leader).await;
+}
+
+/// Regression test: on slow disks, two candidates kept interrupting each other's elections.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_candidate_refuses_pre_votes_while_a_voter_syncs_its_vote() {
+    let mut cluster = slow_cluster().await;
+    cluster.kill(1).await;
+    // Raft handles no message while it syncs a vote. Member 3 stands still in the same way, until the test ends.
+    let (_until_end, ended) = std::sync::mpsc::channel::<()>();
+    let stand_still = move |_: &_| tokio::task::block_in_place(|| ended.iter().for_each(drop));
+    cluster.range(3).raft().external_request(stand_still).await.unwrap();
+    let candidate = cluster.range(2);
+    candidate.raft().runtime_config().elect(false);
+    report_ended(&cluster, 1, &[2]);
+    // Member 2 stands for election as if its own sync had taken a minute.
+    let term = candidate.saved_vote().leader_id.term + 1;
+    let vote = Vote::new(term, NodeId(2));
+    let requests = &candidate.state().vote_requests;
+    requests.note_pre_vote(vote, Instant::now() - Duration::from_secs(60));
+    candidate.raft().trigger().elect(false).await.unwrap();
+    until("member 2 waits for member 3", || {
+        candidate.saved_vote() == vote && requests.awaited_voters(vote) == [NodeId(3)]
+    })
+    .await;
+
+    let last = to_raft(wal::LogId { term, index: u64::MAX });
+    let rival = VoteRequest::new(Vote::new(term + 1, NodeId(1)), Some(last));
+    assert!(!candidate.pre_vote(rival.clone()).await.unwrap().vote_granted);
+    report_ended(&cluster, 3, &[2]);
+    assert!(candidate.pre_vote(rival).await.unwrap().vote_granted);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
