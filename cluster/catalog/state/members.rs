@@ -13,11 +13,14 @@ use std::sync::Arc;
 use storage::ids::{BrokerId, NodeId, RangeId};
 use uuid::Uuid;
 
-/// The store version from which a new incarnation skips topic ids.
-const SKIPPED_TOPIC_IDS_VERSION: u32 = 2;
+/// The store version from which a new incarnation skips ids.
+const SKIPPED_IDS_VERSION: u32 = 2;
 
-/// More topics than an outdated catalog can have missed.
-const SKIPPED_TOPIC_IDS: u64 = 1 << 32;
+/// More topics, queues or users than an outdated catalog can have missed.
+const SKIPPED_IDS: u64 = 1 << 32;
+
+/// The same for namespaces and databases, which have only 2³¹ ids.
+const SKIPPED_SCOPE_IDS: u32 = 1 << 20;
 
 impl CatalogState {
     /// All members, sorted by broker id.
@@ -180,12 +183,20 @@ impl CatalogState {
         }
     }
 
+    /// After a forced recovery, the catalog may be older than the data ranges. A new declaration must not get the id of
+    /// one that the catalog has missed, or it would inherit its records, queue windows or groups.
+    fn skip_missed_ids(&mut self) {
+        self.next.topic += SKIPPED_IDS;
+        self.next.user += SKIPPED_IDS;
+        self.queues.skip_ids(SKIPPED_IDS);
+        self.next.namespace = self.next.namespace.saturating_add(SKIPPED_SCOPE_IDS);
+        self.next.database = self.next.database.saturating_add(SKIPPED_SCOPE_IDS);
+    }
+
     fn begin_incarnation(&mut self, id: Uuid) {
         self.incarnation = Some(id);
-        // The survivor's catalog may be older than the data ranges. If a new topic got the id of a topic that the
-        // catalog has missed, it would show that topic's records, or refuse writes because that topic was dropped.
-        if self.store_version >= SKIPPED_TOPIC_IDS_VERSION {
-            self.next.topic += SKIPPED_TOPIC_IDS;
+        if self.store_version >= SKIPPED_IDS_VERSION {
+            self.skip_missed_ids();
         }
         for (_, member) in self.members.clone() {
             let mut member = Arc::unwrap_or_clone(member);

@@ -89,6 +89,11 @@ fn charge(queue: &Queue) -> Charge {
 }
 
 impl DeclaredQueues {
+    /// Leaves the next `count` ids unused. They count as those of dropped queues.
+    pub(super) fn skip_ids(&mut self, count: u64) {
+        self.last_id.0 += count;
+    }
+
     /// Adds a queue with a new id, unless a queue with the same name exists.
     pub(super) fn add(&mut self, queue: Queue) {
         if !self.by_name.contains_key(&name_key(&queue)) {

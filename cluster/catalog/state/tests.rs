@@ -93,6 +93,24 @@ fn a_recreated_topic_is_another_incarnation() {
 }
 
 #[test]
+fn a_forced_recovery_retires_the_ids_of_missed_queues_and_scopes() {
+    let mut survivor = with_database();
+    survivor.store_version = 2;
+    let missed = survivor.next;
+    let are_retired = |s: &CatalogState| {
+        [
+            s.was_queue_dropped(TopicId(1), storage::ids::QueueId(1)),
+            s.was_scope_dropped(Scope::Namespace(NamespaceId(missed.namespace)).key()),
+            s.was_scope_dropped(Scope::Database(DatabaseId(missed.database)).key()),
+        ]
+    };
+    assert_eq!(are_retired(&survivor), [false; 3]);
+    let recovery = crate::MemberCommand::BeginIncarnation { id: Uuid::new_v4() };
+    survivor.apply(CatalogCommand::Member(recovery)).unwrap();
+    assert_eq!(are_retired(&survivor), [true; 3]);
+}
+
+#[test]
 fn a_forced_recovery_does_not_reuse_the_id_of_a_topic_that_its_catalog_has_missed() {
     let id_of_new_topic = |s: &mut CatalogState, name| {
         s.apply(topic(name, 1)).unwrap();
