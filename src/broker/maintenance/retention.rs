@@ -7,17 +7,18 @@ use crate::committed_offsets::OffsetTable;
 use crate::dropped_topics::SPANS_VERSION;
 use crate::machine::RangeView;
 use crate::ranges::{Ranges, partitions_of};
-use cluster::catalog::{Catalog, CatalogState, ScopeKey, Topic};
+use cluster::catalog::{BackupCommand, Catalog, CatalogState, ScopeKey, Topic};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use partition_log::{Logs, Offset, PartitionLog};
 use proto::DelayedRetention;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::clock::Clock;
 use storage::ids::{PartitionId, RangeId};
 use storage::planted::{self, Bug};
-use tokio::time::MissedTickBehavior;
+use tokio::time::{MissedTickBehavior, timeout};
 
 /// Maximal number of partitions that one command trims.
 const MAX_TRIMS: usize = 1000;
@@ -75,6 +76,7 @@ impl Retention {
         let mut delayed = Vec::new();
         for (range, replica) in self.ranges.led_here() {
             self.finish_drops(&catalog, range, &replica.view).await;
+            self.release_deleted(&replica.view).await;
             let abandoned = abandoned_readers(&catalog, &replica.view.committed_offsets.lock());
             join_all(
                 abandoned
@@ -103,6 +105,22 @@ impl Retention {
         delayed.sort_by_key(|delay| (delay.topic, delay.partition));
         delayed.dedup_by_key(|delay| delay.topic);
         *self.delayed.lock() = delayed;
+    }
+
+    /// Releases the kept topics that the range has already deleted, because the backup would wait for them for ever.
+    /// That happens if a forced recovery has lost a topic's drop, and the operator drops the topic again.
+    async fn release_deleted(&self, view: &RangeView) {
+        let catalog = self.catalog.view();
+        let kept = catalog.kept_topics().map(|kept| kept.topic.id);
+        let deleted = BTreeSet::from_iter(kept.filter(|topic| view.dropped.lock().contains(topic)));
+        if deleted.is_empty() {
+            return;
+        }
+        let release = self.catalog.propose(BackupCommand::Release(deleted).into());
+        let result = timeout(self.ranges.commit_limit(), release).await;
+        if !matches!(result, Ok(Ok(_))) {
+            tracing::debug!(?result, "can't release deleted topics, will retry");
+        }
     }
 
     /// Removes the dropped topics that still have data in the range, and joins the range's entries for dropped topics.

@@ -1,13 +1,14 @@
 //! Tests of the broker on real Raft ranges.
 
 use super::store::{Store, batch_at, batch_of, config, content, partitions, to};
+use crate::command::RangeCommand;
 use crate::maintenance::compaction::compacted_end;
 use crate::{
     AccessError, AppendError, BrokerConfig, CommittedOffset, DeleteError, OffsetQuery, OffsetStoreError,
     PartitionQuery, ReaderChange,
 };
 use cluster::catalog::ScopeKey;
-use cluster::catalog::{CatalogError, CatalogFailure, Requester, Topic, TopicSpec};
+use cluster::catalog::{BackupCommand, CatalogError, CatalogFailure, Requester, Topic, TopicSpec};
 use cluster::raft::ProposeError;
 use futures::FutureExt;
 use partition_log::Offset;
@@ -557,6 +558,25 @@ async fn an_interrupted_drop_is_completed_after_a_crash() {
             .unwrap(),
         []
     );
+}
+
+/// After a forced recovery, a range may know of a drop that the catalog has lost.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_that_its_range_has_deleted_is_not_kept_for_the_backup() {
+    let store = Store::new().await;
+    let broker = &store.broker;
+    let start_backup = BackupCommand::Schedule(Some(Default::default()));
+    broker.catalog().propose(start_backup.into()).await.unwrap();
+    let deleted = store.topic("deleted", partitions(1)).await;
+    let intact = store.topic("intact", partitions(1)).await;
+    let lost_drop = RangeCommand::DropTopic(deleted.id);
+    broker.ranges.delete(deleted.partitions[0], lost_drop).await.unwrap();
+    for topic in [&deleted, &intact] {
+        broker.deleter.drop_topic(topic.clone(), None).await.unwrap();
+    }
+    broker.retention().apply(own_ms()).await;
+    let kept = Vec::from_iter(broker.catalog().view().kept_topics().map(|kept| kept.topic.id));
+    assert_eq!(kept, [intact.id]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
