@@ -183,13 +183,16 @@ pub fn is_noticed(bug: Bug, only: Option<&str>) -> anyhow::Result<bool> {
         only: Some(wanted.to_owned()),
     };
     let found = Mutex::new(None);
-    let first = match bug {
-        Bug::NeverRelays => links::FIRST_SEED,
-        Bug::NeverJoinsSpans => ageing::FIRST_SEED,
-        _ => 1,
+    // Fewer than `SEEDS` plans may have a rare pair of faults, so the search must end with its kind of plan.
+    let seeds = match bug {
+        Bug::NeverRelays => links::FIRST_SEED..ageing::FIRST_SEED,
+        Bug::NeverJoinsSpans => ageing::FIRST_SEED..u64::MAX,
+        _ => 1..links::FIRST_SEED,
     };
-    let seeds = (first..).filter(|seed| may_show(bug, &Plan::new(*seed, 3)));
-    campaign::run(seeds.take(SEEDS).map(job).collect(), |ran: &Ran| {
+    let seeds = seeds.filter(|seed| may_show(bug, &Plan::new(*seed, 3)));
+    let jobs = Vec::from_iter(seeds.take(SEEDS).map(job));
+    let count = jobs.len();
+    campaign::run(jobs, |ran: &Ran| {
         let noticed = ran.broke.as_deref() == wanted.split(':').next();
         if noticed {
             found.lock().get_or_insert_with(|| ran.clone());
@@ -199,7 +202,7 @@ pub fn is_noticed(bug: Bug, only: Option<&str>) -> anyhow::Result<bool> {
     let found = found.into_inner();
     match &found {
         Some(ran) => println!("{bug:?} is noticed: {}", ran.said),
-        None => println!("{bug:?} is not noticed by {wanted:?} in {SEEDS} seeds"),
+        None => println!("{bug:?} is not noticed by {wanted:?} in {count} seeds"),
     }
     Ok(found.is_some())
 }
