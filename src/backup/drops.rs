@@ -199,8 +199,9 @@ impl Backup {
         let led_range = self.confirm_leadership(RangeId(request.range)).await?;
         let limit = self.broker.timing().synced_response();
         within(limit, "a range", led_range.close_topics(&topics)).await?;
-        let found = led_range
-            .final_offsets(&topics)
+        let final_offsets = led_range.final_offsets(&topics, self.broker.catalog());
+        let found = within(limit, "the catalog", final_offsets)
+            .await?
             .ok_or_else(|| BackupError::unavailable("a dropped topic was deleted"))?;
         let mut response = CloseResponse::default();
         for (scope, name, reader) in found.readers {

@@ -10,7 +10,7 @@
 use crate::command::RangeCommand;
 use crate::queues::QueuePartition;
 use crate::{BackupAccess, ConsumerOffsets, LedRange};
-use cluster::catalog::{BackupCommand, CatalogFailure, ScopeKey};
+use cluster::catalog::{BackupCommand, Catalog, CatalogFailure, ScopeKey};
 use cluster::raft::ProposeError;
 use futures::future::{join_all, try_join_all};
 use std::collections::BTreeSet;
@@ -45,8 +45,30 @@ impl LedRange {
     }
 
     /// The committed offsets and queue positions in `topics`, which are dropped topics that are kept for the backup.
-    /// `None` if this range has meanwhile deleted its data of one of them.
-    pub fn final_offsets(&self, topics: &BTreeSet<TopicId>) -> Option<FinalOffsets> {
+    /// `None` if one of them has meanwhile been released, and this range has deleted its data. The caller must limit the
+    /// time of the call.
+    ///
+    /// # Errors
+    /// This range has deleted one of the topics, and the catalog can't say whether it was released.
+    pub async fn final_offsets(
+        &self,
+        topics: &BTreeSet<TopicId>,
+        catalog: &Catalog,
+    ) -> Result<Option<FinalOffsets>, CatalogFailure> {
+        let found = self.offsets_in(topics);
+        let dropped = &self.replica.view.dropped;
+        let deleted = Vec::from_iter(topics.iter().filter(|topic| dropped.lock().contains(topic)));
+        if !deleted.is_empty() {
+            catalog.read_barrier().await?;
+        }
+        // A range has deleted a topic that is still kept only if a forced recovery has lost an earlier drop. The range
+        // has stored no offset in the topic since, so there is none to save.
+        let catalog = catalog.view();
+        let are_kept = deleted.iter().all(|topic| catalog.kept_topic(**topic).is_some());
+        Ok(are_kept.then_some(found))
+    }
+
+    fn offsets_in(&self, topics: &BTreeSet<TopicId>) -> FinalOffsets {
         let view = &self.replica.view;
         let mut found = FinalOffsets::default();
         let committed_offsets = view.committed_offsets.lock();
@@ -65,8 +87,7 @@ impl LedRange {
                 found.queue_starts.push((target, window.first_unfinished(log_start)));
             }
         }
-        let dropped = view.dropped.lock();
-        (!topics.iter().any(|topic| dropped.contains(topic))).then_some(found)
+        found
     }
 }
 

@@ -76,7 +76,7 @@ impl Retention {
         let mut delayed = Vec::new();
         for (range, replica) in self.ranges.led_here() {
             self.finish_drops(&catalog, range, &replica.view).await;
-            self.release_deleted(&replica.view).await;
+            self.release_deleted(range, &replica.view).await;
             let abandoned = abandoned_readers(&catalog, &replica.view.committed_offsets.lock());
             join_all(
                 abandoned
@@ -107,12 +107,18 @@ impl Retention {
         *self.delayed.lock() = delayed;
     }
 
-    /// Releases the kept topics that the range has already deleted, because the backup would wait for them for ever.
-    /// That happens if a forced recovery has lost a topic's drop, and the operator drops the topic again.
-    async fn release_deleted(&self, view: &RangeView) {
+    /// Releases the kept topics whose partitions the range has already deleted, because the backup would wait for these
+    /// partitions for ever. That happens if a forced recovery has lost a topic's drop, and the operator drops the topic
+    /// again.
+    async fn release_deleted(&self, range: RangeId, view: &RangeView) {
         let catalog = self.catalog.view();
-        let kept = catalog.kept_topics().map(|kept| kept.topic.id);
-        let deleted = BTreeSet::from_iter(kept.filter(|topic| view.dropped.lock().contains(topic)));
+        let deleted: BTreeSet<_> = catalog
+            .kept_topics()
+            .filter(|kept| view.dropped.lock().contains(&kept.topic.id))
+            // If only a coordinator range knows of the lost drop, all records are there, and the backup saves them.
+            .filter(|kept| kept.topic.partitions.contains(&range))
+            .map(|kept| kept.topic.id)
+            .collect();
         if deleted.is_empty() {
             return;
         }

@@ -580,6 +580,28 @@ async fn a_topic_that_its_range_has_deleted_is_not_kept_for_the_backup() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_topic_that_only_another_range_has_deleted_is_kept_until_the_backup_has_saved_it() {
+    let store = Store::new().await;
+    let broker = &store.broker;
+    let start_backup = BackupCommand::Schedule(Some(Default::default()));
+    broker.catalog().propose(start_backup.into()).await.unwrap();
+    let wide = store.topic("wide", partitions(2)).await;
+    let topic = store.topic("t", partitions(1)).await;
+    let other = *wide.partitions.iter().find(|of| **of != topic.partitions[0]).unwrap();
+    let lost_drop = RangeCommand::DropTopic(topic.id);
+    broker.ranges.delete(other, lost_drop).await.unwrap();
+    broker.deleter.drop_topic(topic.clone(), None).await.unwrap();
+    broker.retention().apply(own_ms()).await;
+    assert!(broker.catalog().view().kept_topic(topic.id).is_some());
+
+    let topics = [topic.id].into();
+    let other = broker.backup.led_range(other).await.unwrap();
+    assert!(other.final_offsets(&topics, broker.catalog()).await.unwrap().is_some());
+    broker.backup.release(topics.clone()).await.unwrap();
+    assert!(other.final_offsets(&topics, broker.catalog()).await.unwrap().is_none());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn retention_lets_old_records_go_and_nothing_else() {
     let store = Store::new().await;
     let hour_ms = 60 * 60 * 1000;
