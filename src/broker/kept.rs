@@ -45,8 +45,8 @@ impl LedRange {
     }
 
     /// The committed offsets and queue positions in `topics`, which are dropped topics that are kept for the backup.
-    /// `None` if one of them has meanwhile been released, and this range has deleted its data. The caller must limit the
-    /// time of the call.
+    /// `None` if one of them has meanwhile been released, and this range has deleted its data. The caller must limit
+    /// the time of the call.
     ///
     /// # Errors
     /// This range has deleted one of the topics, and the catalog can't say whether it was released.
