@@ -61,8 +61,8 @@ impl LedRange {
         if !deleted.is_empty() {
             catalog.read_barrier().await?;
         }
-        // A range has deleted a topic that is still kept only if a forced recovery has lost an earlier drop. The range
-        // has stored no offset in the topic since, so there is none to save.
+        // If the catalog still keeps a deleted topic, a forced recovery has lost an earlier drop. This range has stored
+        // no offset in the topic since that drop, so there is none to save.
         let catalog = catalog.view();
         let are_kept = deleted.iter().all(|topic| catalog.kept_topic(**topic).is_some());
         Ok(are_kept.then_some(found))
