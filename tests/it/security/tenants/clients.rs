@@ -9,7 +9,7 @@ use harness::process::{Process, http};
 use harness::wait::until;
 use harness::wire::Wire;
 use harness::{install, paths};
-use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, RequestHeader};
+use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ProduceResponse, RequestHeader};
 use kafka_protocol::protocol::Encodable;
 use serde_json::{Value, json};
 use std::process::Command;
@@ -37,8 +37,8 @@ fn row(info: &Value, fields: Value) -> &Value {
     found[0]
 }
 
-/// Sends version 3 of a request with a client id, and waits for the response.
-fn call_as(wire: &mut Wire, id: &str, key: ApiKey, request: &impl Encodable) {
+/// Sends version 3 of a request with a client id.
+fn send_as(wire: &mut Wire, id: &str, key: ApiKey, request: &impl Encodable) {
     let header = RequestHeader::default()
         .with_request_api_key(key as i16)
         .with_request_api_version(3)
@@ -47,19 +47,22 @@ fn call_as(wire: &mut Wire, id: &str, key: ApiKey, request: &impl Encodable) {
     header.encode(&mut frame, key.request_header_version(3)).unwrap();
     request.encode(&mut frame, 3).unwrap();
     wire.frame(&frame);
-    wire.next_frame().expect("a response");
 }
 
 fn greet_as(wire: &mut Wire, id: &str) {
     let request = ApiVersionsRequest::default()
         .with_client_software_name(requests::text("handmade"))
         .with_client_software_version(requests::text("1.2"));
-    call_as(wire, id, ApiKey::ApiVersions, &request);
+    send_as(wire, id, ApiKey::ApiVersions, &request);
+    wire.next_frame().expect("a response");
 }
 
-fn write_as(wire: &mut Wire, id: &str, topic: &str) {
+/// Returns the error code.
+fn write_as(wire: &mut Wire, id: &str, topic: &str) -> i16 {
     let request = requests::produce_request(-1, topic, &[(0, requests::large(500_000))]);
-    call_as(wire, id, ApiKey::Produce, &request);
+    send_as(wire, id, ApiKey::Produce, &request);
+    let response: ProduceResponse = wire.receive(ApiKey::Produce, 3, 0);
+    response.responses[0].partition_responses[0].error_code
 }
 
 #[test]
@@ -205,19 +208,25 @@ fn a_client_behind_a_balancer_has_its_own_address() {
 fn forwarded_requests_count_once_and_silent_members_are_named() {
     let mut cluster = Cluster::form(3);
     cluster.define_topic("t", 1);
+    // A new cluster still balances its leaders, and refuses a write that meets a transfer.
+    let mut refusals = [0; 3];
     for (number, node) in cluster.nodes.iter().enumerate() {
         let mut wire = Wire::connect(node.kafka);
         until("the member commits", || {
             offset_commit(&mut wire, "g", "shop.orders.t") == 0
         });
-        write_as(&mut wire, &format!("at-{number}"), "shop.orders.t");
+        until("the member takes a write", || {
+            let error = write_as(&mut wire, &format!("at-{number}"), "shop.orders.t");
+            refusals[number] += u64::from(error != 0);
+            error == 0
+        });
     }
     let listed = info(&cluster.nodes[0], "", "");
     assert_eq!(listed["missing"], json!([]));
-    for number in 0..3 {
+    for (number, refusals) in refusals.into_iter().enumerate() {
         let writer = row(&listed, json!({"client_id": format!("at-{number}")}));
         assert_eq!(writer["member"], format!("m{number}"));
-        assert_eq!(writer["errors"], 0);
+        assert_eq!(writer["errors"], refusals, "{writer}");
     }
 
     cluster.nodes[1].freeze();
