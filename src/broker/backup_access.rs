@@ -240,6 +240,6 @@ impl BackupAccess {
             max_bytes: u64::MAX,
             term: None,
         };
-        changed(&self.ranges.propose(range, command).await?)
+        changed(&RangeResponse::decode(&self.ranges.propose(range, command).await?))
     }
 }

@@ -345,7 +345,7 @@ impl From<proto::BatchVerdict> for BatchVerdict {
     }
 }
 
-/// The response to a command. Only the field for the command's kind is set. No field is set if the command was not
+/// The response to a command. Only the fields for the command's kind are set. No field is set if the command was not
 /// understood.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct RangeResponse {
@@ -354,6 +354,8 @@ pub(super) struct RangeResponse {
     /// The log start of each trimmed partition, `None` for a partition that was dropped or split off.
     pub log_starts: Vec<Option<Offset>>,
     pub committed_offsets: Option<OffsetChangeResult>,
+    /// The topics in which a `ChangeOffsets` command has stored nothing, because the range has dropped them.
+    pub ignored_topics: BTreeSet<TopicId>,
     /// For a `Restore` command: the partition's end offset afterwards, or `None` if the command was refused.
     pub restored_end: Option<Offset>,
 }
@@ -364,6 +366,7 @@ impl RangeResponse {
             verdicts: self.verdicts.into_iter().map(Into::into).collect(),
             log_starts: self.log_starts.into_iter().map(or_absent).collect(),
             committed_offsets: self.committed_offsets.map(Into::into),
+            ignored_topics: self.ignored_topics.into_iter().map(|topic| topic.0).collect(),
             restored_end: self.restored_end.map(|end| end.0),
         };
         message.encode_to_vec().into()
@@ -376,6 +379,7 @@ impl RangeResponse {
             committed_offsets: message.committed_offsets.and_then(|verdict| verdict.try_into().ok()),
             verdicts: message.verdicts.into_iter().map(Into::into).collect(),
             log_starts: message.log_starts.into_iter().map(present).collect(),
+            ignored_topics: message.ignored_topics.into_iter().map(TopicId).collect(),
             restored_end: message.restored_end.map(Offset),
         }
     }

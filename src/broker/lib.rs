@@ -76,7 +76,7 @@ use remote::MemberServer;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::clock::Clock;
-use storage::ids::{NodeId, PartitionId, RangeId};
+use storage::ids::{NodeId, PartitionId, RangeId, TopicId};
 use storage::meta::MetaStore;
 use storage::tasks;
 use tokio_util::sync::CancellationToken;
@@ -209,6 +209,16 @@ pub enum ReaderChange {
     ChargeTo(Account),
 }
 
+impl ReaderChange {
+    /// The topic in which this change sets a committed offset, if it sets one.
+    fn committed_topic(&self) -> Option<TopicId> {
+        match self {
+            Self::Set(partition, _) | Self::SetIf(partition, ..) => Some(partition.topic),
+            _ => None,
+        }
+    }
+}
+
 /// Why committed offsets could not be changed or read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OffsetStoreError {
@@ -221,6 +231,10 @@ pub enum OffsetStoreError {
     /// Invalid: the committed offsets would exceed their account's memory limit.
     #[error("too many committed offsets are stored for this user; delete unused readers or groups")]
     NoCapacity,
+    /// Invalid: the catalog lists a topic that the coordinator range has dropped, so no offset can be stored in it. The
+    /// changes in other topics have taken effect. This happens only if a forced recovery has lost the topic's drop.
+    #[error("the topic was dropped before a forced recovery, and can't keep committed offsets: drop it again")]
+    LostDrop,
     /// Invalid: there is no such database.
     #[error("the database does not exist")]
     NoDatabase,

@@ -31,6 +31,7 @@ use super::producers::ProducerTable;
 use super::snapshot::BatchSource;
 use super::stored_ranges::StoredRanges;
 use super::usage::UsageMeter;
+use crate::ReaderChange;
 use crate::queues::WindowTable;
 use crate::reads::wakeups::Wakeups;
 use arc_swap::ArcSwap;
@@ -293,6 +294,8 @@ impl Machine for PartitionMachine {
                 let dropped = self.view.dropped.lock();
                 let mut committed_offsets = self.view.committed_offsets.lock();
                 let is_dropped = |topic| dropped.contains(&topic) || self.view.is_closed(topic);
+                let topics = changes.iter().filter_map(ReaderChange::committed_topic);
+                response.ignored_topics = topics.filter(|topic| is_dropped(*topic)).collect();
                 response.committed_offsets =
                     Some(committed_offsets.change(scope, &reader, changes, max_bytes, is_dropped));
                 self.view.journal.lock().note(scope, reader);

@@ -5,7 +5,7 @@ use crate::command::{OffsetChangeResult, RangeCommand, RangeResponse};
 use crate::committed_offsets::{ConsumerOffsets, OffsetTable};
 use crate::ranges::Ranges;
 use crate::{BrokerParts, CommittedOffset, OffsetStoreError, ReaderChange, RemoteReader, StoredOffset};
-use cluster::catalog::{Catalog, Charges, ScopeKey, Topic, limit_for_new_groups};
+use cluster::catalog::{Catalog, CatalogState, Charges, ScopeKey, Topic, Unconfirmed, limit_for_new_groups};
 use cluster::raft::ProposeError;
 use futures::future::join_all;
 use partition_log::Offset;
@@ -45,7 +45,7 @@ impl OffsetStore {
 
     /// Changes a reader's committed offsets with one entry in the log of the scope's coordinator range. Either all
     /// changes apply or none. Conditions are checked against the state before the command. Committed offsets in dropped
-    /// topics are ignored.
+    /// topics are ignored, unless the catalog still lists the topic ([`OffsetStoreError::LostDrop`]).
     pub async fn change(
         &self,
         scope: ScopeKey,
@@ -62,13 +62,13 @@ impl OffsetStore {
         };
         let limit = self.limit_for(scope, reader);
         if limit < self.max_bytes {
-            let result = changed(&propose(changes.clone(), limit).await?);
+            let result = self.outcome(&propose(changes.clone(), limit).await?).await;
             // This node's replica may lag or be absent, so only the leader can confirm that a refused reader is new.
             if result != Err(OffsetStoreError::NoCapacity) || self.of_reader(scope, reader).await?.is_empty() {
                 return result;
             }
         }
-        changed(&propose(changes, self.max_bytes).await?)
+        self.outcome(&propose(changes, self.max_bytes).await?).await
     }
 
     /// Like [`Self::change`], but applies the changes only if this node still leads the coordinator range in the Raft
@@ -92,7 +92,26 @@ impl OffsetStore {
         // The command carries the term, so that replicas refuse it in any other term. A check here is not enough: this
         // node may lose and regain the leadership before the command is in the log.
         let command = command(scope, reader, changes, self.limit_for(scope, reader), Some(term)).encode();
-        changed(&replica.range.propose(Payload::head(command)).await?)
+        let response = replica.range.propose(Payload::head(command)).await?;
+        self.outcome(&response).await
+    }
+
+    /// The outcome of a change, given the range's response. A range ignores committed offsets in the topics that it has
+    /// dropped. That counts as a success only if the catalog agrees that those topics are gone.
+    async fn outcome(&self, response: &[u8]) -> Result<(), OffsetStoreError> {
+        let response = RangeResponse::decode(response);
+        changed(&response)?;
+        let ignored = &response.ignored_topics;
+        let lists_any = |catalog: &CatalogState| ignored.iter().any(|topic| catalog.topic_by_id(*topic).is_some());
+        if !lists_any(&self.catalog.view()) {
+            return Ok(());
+        }
+        // Usually, this member's catalog just has not applied the drop yet.
+        match Box::pin(self.catalog.confirm()).await {
+            Ok(catalog) if lists_any(&catalog) => Err(OffsetStoreError::LostDrop),
+            Ok(_) => Ok(()),
+            Err(Unconfirmed) => Err(ProposeError::Unknown("the topic may have been dropped").into()),
+        }
     }
 
     /// The memory limit for a change of `reader`. It is lower if this node's replica has no offsets of the reader.
@@ -363,8 +382,8 @@ fn stored(row: CommittedOffsetRow) -> StoredOffset {
     (ScopeKey(row.database), row.reader, row.index, committed)
 }
 
-pub(crate) fn changed(response: &[u8]) -> Result<(), OffsetStoreError> {
-    match RangeResponse::decode(response).committed_offsets {
+pub(crate) fn changed(response: &RangeResponse) -> Result<(), OffsetStoreError> {
+    match response.committed_offsets {
         Some(OffsetChangeResult::Changed) => Ok(()),
         Some(OffsetChangeResult::Conflict) => Err(OffsetStoreError::Conflict),
         Some(OffsetChangeResult::NoCapacity) => Err(OffsetStoreError::NoCapacity),

@@ -580,6 +580,25 @@ async fn a_topic_that_its_range_has_deleted_is_not_kept_for_the_backup() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_commit_that_is_not_stored_succeeds_only_if_its_topic_is_gone() {
+    let store = Store::new().await;
+    let broker = &store.broker;
+    let topic = store.topic("t", partitions(1)).await;
+    let scope = topic.database.into();
+    let commit = || {
+        let set = ReaderChange::Set(PartitionId::new(topic.id.0, 0), committed(3));
+        broker.committed_offsets.change(scope, "reader", vec![set])
+    };
+    let coordinator = broker.catalog().view().coordinator_range(scope).unwrap();
+    let lost_drop = RangeCommand::DropTopic(topic.id);
+    broker.ranges.delete(coordinator, lost_drop).await.unwrap();
+    assert_eq!(commit().await, Err(OffsetStoreError::LostDrop));
+
+    broker.deleter.drop_topic(topic.clone(), None).await.unwrap();
+    assert_eq!(commit().await, Ok(()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_topic_that_only_another_range_has_deleted_is_kept_until_the_backup_has_saved_it() {
     let store = Store::new().await;
     let broker = &store.broker;

@@ -113,14 +113,17 @@ fn verdict() -> impl Strategy<Value = BatchVerdict> {
 fn response() -> impl Strategy<Value = RangeResponse> {
     let log_starts = vec(proptest::option::of((0..=i64::MAX).prop_map(Offset)), 0..30);
     let committed_offsets = proptest::option::of(proptest::sample::select(&[Changed, Conflict, NoCapacity][..]));
-    (vec(verdict(), 0..30), log_starts, committed_offsets).prop_map(|(verdicts, log_starts, committed_offsets)| {
-        RangeResponse {
+    let ignored_topics = proptest::collection::btree_set(any::<u64>().prop_map(TopicId), 0..3);
+    let fields = (vec(verdict(), 0..30), log_starts, committed_offsets, ignored_topics);
+    fields.prop_map(
+        |(verdicts, log_starts, committed_offsets, ignored_topics)| RangeResponse {
             restored_end: None,
             verdicts,
             log_starts,
             committed_offsets,
-        }
-    })
+            ignored_topics,
+        },
+    )
 }
 
 proptest! {
