@@ -24,7 +24,7 @@ use consumer_groups::group_of_reader;
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use storage::ids::{RangeId, TopicId};
+use storage::ids::{NamespaceId, RangeId, TopicId};
 
 /// One backup round's work on the kept topics: dropped topics that stay on disk until the backup has saved them.
 #[derive(Default)]
@@ -32,6 +32,8 @@ pub(crate) struct Drops {
     kept: Vec<Arc<KeptTopic>>,
     /// The ranges that have confirmed in this backup round that they accept no more writes to the kept topics.
     closed: BTreeSet<RangeId>,
+    /// The namespaces whose coordinator range has not reported its groups' final offsets in this backup round.
+    silent_namespaces: Vec<NamespaceId>,
     committed_offsets: BTreeMap<u64, TopicCommittedOffsets>,
 }
 
@@ -69,6 +71,12 @@ impl Drops {
                 committed_offsets.queue_starts.extend(found.queue_starts);
             }
         }
+        if !drops.kept.is_empty() {
+            let silent = catalog
+                .namespaces()
+                .filter(|of| !drops.closed.contains(&of.coordinator));
+            drops.silent_namespaces = silent.map(|namespace| namespace.id).collect();
+        }
         drops
     }
 
@@ -91,18 +99,12 @@ impl Drops {
         let mut next_ms = BTreeMap::new();
         for kept in &self.kept {
             let topic = &kept.topic;
-            let TopicCommittedOffsets { readers, queue_starts } =
-                self.committed_offsets.remove(&topic.id.0).unwrap_or_default();
+            let found = self.committed_offsets.remove(&topic.id.0).unwrap_or_default();
             if let Some(saved) = point.closed_topic(topic) {
-                if self.is_closed(kept) && (saved.readers != readers || saved.queue_starts != queue_starts) {
-                    changes.closed.push(ClosedTopic {
-                        readers,
-                        queue_starts,
-                        ..saved.clone()
-                    });
-                }
+                changes.closed.extend(saved.updated(found));
                 continue;
             }
+            let TopicCommittedOffsets { readers, queue_starts } = found;
             // Several topics with this name may have been dropped since the last backup round. Give each its own
             // millisecond, so that a restore can select it by time.
             let time_ms = next_ms.entry(topic.full_name()).or_insert(first_ms);
@@ -122,7 +124,8 @@ impl Drops {
 
     /// Marks a kept topic as incompletely saved if any of its ranges has not confirmed that writes to it have stopped.
     /// The topic's partitions in those ranges are noted as incomplete in `uploaded`. Its committed offsets may be
-    /// incomplete too, so its namespace is added to `failed_group_scopes`.
+    /// incomplete too, so its namespace is added to `failed_group_scopes`. So is each namespace whose coordinator range
+    /// has not responded.
     pub fn note_lags(&self, uploaded: &mut Uploaded, failed_group_scopes: &mut Vec<u32>) {
         for kept in self.kept.iter().filter(|kept| !self.is_closed(kept)) {
             for partition in PartitionAddress::all_of(&kept.topic) {
@@ -136,11 +139,23 @@ impl Drops {
                 kept.topic.full_name()
             ));
         }
+        for namespace in &self.silent_namespaces {
+            let group_scope = Scope::Namespace(*namespace).key().0;
+            if !failed_group_scopes.contains(&group_scope) {
+                failed_group_scopes.push(group_scope);
+                let problem = "a coordinator range has not reported its offsets in the dropped topics";
+                uploaded.problem.get_or_insert_with(|| problem.to_owned());
+            }
+        }
     }
 
     /// The kept topics that `point` has saved completely. `point` must be this backup round's restore point, and its
     /// manifest must already be in the bucket.
     pub fn saved_in(&self, point: &RestorePoint) -> BTreeSet<TopicId> {
+        // Only its coordinator range knows whether a namespace's groups have offsets in these topics.
+        if !self.silent_namespaces.is_empty() {
+            return BTreeSet::new();
+        }
         let closed = self.kept.iter().filter(|kept| self.is_closed(kept));
         closed
             .map(|kept| kept.topic.id)

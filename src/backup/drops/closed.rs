@@ -3,11 +3,11 @@
 
 use crate::declarations;
 use crate::error::{BackupError, Result};
-use crate::generated::{ClosedTopic, DroppedTopic, Manifest, PartitionLag};
+use crate::generated::{ClosedTopic, DroppedTopic, Manifest, PartitionLag, TopicCommittedOffsets};
 use crate::restore_point::RestorePoint;
 use broker::ConsumerOffsets;
 use cluster::catalog::{SavedRows, ScopeKey, Topic};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::TopicId;
 
 impl ClosedTopic {
@@ -15,6 +15,20 @@ impl ClosedTopic {
     /// from an old copy of its data directory can assign the same id to another topic.
     pub(super) fn is(&self, topic: &Topic) -> bool {
         self.topic == topic.id.0 && self.uuid == topic.uuid.to_string()
+    }
+
+    /// This entry with the committed offsets that a later backup round has `found`. `None` if it has them all already.
+    ///
+    /// A saved offset stays even if `found` lacks it. Its range may not have responded, or may have deleted the topic
+    /// before a forced recovery lost the drop.
+    pub(super) fn updated(&self, found: TopicCommittedOffsets) -> Option<Self> {
+        let readers = merge(&self.readers, found.readers, |of| (of.database, of.name.clone()));
+        let queue_starts = merge(&self.queue_starts, found.queue_starts, |start| start.target);
+        (readers != self.readers || queue_starts != self.queue_starts).then(|| Self {
+            readers,
+            queue_starts,
+            ..self.clone()
+        })
     }
 
     fn listed_in(&self, manifest: u64) -> DroppedTopic {
@@ -25,6 +39,15 @@ impl ClosedTopic {
             closed: Some(self.topic),
         }
     }
+}
+
+/// Replaces each item of `saved` by the item of `found` with the same key, and appends the other items of `found`.
+fn merge<T: Clone, K: Ord>(saved: &[T], found: Vec<T>, key: impl Fn(&T) -> K) -> Vec<T> {
+    let mut found: BTreeMap<K, T> = found.into_iter().map(|item| (key(&item), item)).collect();
+    let newest = |item: &T| found.remove(&key(item)).unwrap_or_else(|| item.clone());
+    let mut merged: Vec<T> = saved.iter().map(newest).collect();
+    merged.extend(found.into_values());
+    merged
 }
 
 impl RestorePoint {
@@ -113,5 +136,39 @@ impl RestorePoint {
             end: None,
         }));
         lags.sort_by_key(|lag| (lag.topic, lag.index));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::generated::SavedReader;
+
+    fn readers(rows: &[(&str, &'static str)]) -> Vec<SavedReader> {
+        let reader = |(name, row): &(&str, &'static str)| SavedReader {
+            database: 1,
+            name: (*name).to_owned(),
+            row: (*row).into(),
+        };
+        rows.iter().map(reader).collect()
+    }
+
+    #[test]
+    fn a_saved_offset_of_a_dropped_topic_stays_if_a_later_round_does_not_find_it() {
+        let saved = ClosedTopic {
+            readers: readers(&[("b", "old"), ("a", "old")]),
+            ..ClosedTopic::default()
+        };
+        let update = |rows| {
+            let found = TopicCommittedOffsets {
+                readers: readers(rows),
+                queue_starts: Vec::new(),
+            };
+            saved.updated(found).map(|updated| updated.readers)
+        };
+        assert_eq!(update(&[]), None);
+        assert_eq!(update(&[("a", "old")]), None);
+        let expected = readers(&[("b", "old"), ("a", "new"), ("c", "new")]);
+        assert_eq!(update(&[("a", "new"), ("c", "new")]), Some(expected));
     }
 }

@@ -1,12 +1,13 @@
 //! A dropped topic is hidden at once, and its logs stay until they are saved or the disk needs the space.
 
 use super::{DirectoryBucket, assert_fails, assert_says, offsets, until_says};
+use crate::cluster::late::client;
 use crate::storage::full_disk::on_a_disk;
 use crate::support::requests::{batch, large, produce_one};
 use harness::cluster::Cluster;
 use harness::process::Process;
 use harness::slow_bucket::SlowBucket;
-use harness::wait::until;
+use harness::wait::{until, until_some};
 use harness::wire::Wire;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::Duration;
@@ -170,4 +171,36 @@ fn a_dropped_topic_is_kept_until_its_lost_objects_are_replaced() {
     fs::write(&objects[2], b"cut").expect("an object");
     node.script("DROP TOPIC paid; RESTORE TOPIC paid");
     assert_eq!(node.script("READ FROM paid").lines().count(), 5);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_dropped_topic_is_kept_until_the_offsets_of_other_namespaces_are_saved() {
+    let bucket = DirectoryBucket::new();
+    let mut cluster = Cluster::form_with_arguments(3, &["--bucket", &bucket.url(), "--kafka-database=other.db"]);
+    cluster.define_topic("late", 1);
+    for script in [
+        "INSERT INTO shop.orders.late (id) VALUES (1), (2), (3)",
+        "DEFINE NAMESPACE IF NOT EXISTS other REPLICATION NONE; USE NAMESPACE other; DEFINE DATABASE IF NOT EXISTS db",
+        "ALTER STORE BACKUP EVERY 1h",
+    ] {
+        cluster.anywhere(&[0], script);
+    }
+    client::commit(&cluster.nodes[0], 1);
+    cluster.anywhere(&[0], "BACKUP STORE");
+    client::commit(&cluster.nodes[0], 2);
+
+    let port = until_some("a coordinator", || client::coordinator_port(&cluster.nodes[0]));
+    let mut ports = cluster.nodes.iter().map(|node| i32::from(node.kafka));
+    let coordinator = ports.position(|of| of == port).expect("a member");
+    let survivor = (coordinator + 1) % 3;
+    cluster.nodes[coordinator].kill();
+    cluster.verdict(survivor, "DROP TOPIC shop.orders.late");
+    // This waits for the round that saves the records.
+    cluster.verdict(survivor, "RESTORE TOPIC shop.orders.late AS shop.orders.early");
+
+    cluster.nodes[coordinator].restart();
+    cluster.anywhere(&[survivor], "BACKUP STORE");
+    let restored = cluster.verdict(survivor, "RESTORE TOPIC shop.orders.late");
+    assert_eq!(client::committed(&cluster.nodes[survivor]), 2, "{restored:?}");
 }
