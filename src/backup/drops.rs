@@ -19,12 +19,12 @@ use crate::generated::{
 use crate::restore_point::RestorePoint;
 use crate::{Backup, declarations};
 use bytes::Bytes;
-use cluster::catalog::{CatalogState, KeptTopic, SavedRows, Scope, ScopeKey};
+use cluster::catalog::{CatalogState, KeptTopic, Namespace, SavedRows, Scope, ScopeKey};
 use consumer_groups::group_of_reader;
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use storage::ids::{NamespaceId, RangeId, TopicId};
+use storage::ids::{RangeId, TopicId};
 
 /// One backup round's work on the kept topics: dropped topics that stay on disk until the backup has saved them.
 #[derive(Default)]
@@ -33,7 +33,7 @@ pub(crate) struct Drops {
     /// The ranges that have confirmed in this backup round that they accept no more writes to the kept topics.
     closed: BTreeSet<RangeId>,
     /// The namespaces whose coordinator range has not reported its groups' final offsets in this backup round.
-    silent_namespaces: Vec<NamespaceId>,
+    silent_namespaces: Vec<Arc<Namespace>>,
     committed_offsets: BTreeMap<u64, TopicCommittedOffsets>,
 }
 
@@ -47,8 +47,10 @@ impl Drops {
             ..Self::default()
         };
         // Ask the coordinator range of every namespace, because a group of any namespace may have committed offsets in
-        // a dropped topic.
-        let coordinators: BTreeSet<_> = catalog.namespaces().map(|namespace| namespace.coordinator).collect();
+        // a dropped topic. A range whose replicas are all lost has no offsets left, and would never respond.
+        let has_replicas = |of: &&Arc<Namespace>| catalog.range(of.coordinator).is_some_and(|row| !row.lost);
+        let namespaces = Vec::from_iter(catalog.namespaces().filter(has_replicas));
+        let coordinators: BTreeSet<_> = namespaces.iter().map(|namespace| namespace.coordinator).collect();
         let mut by_range: BTreeMap<RangeId, Vec<u64>> = BTreeMap::new();
         for kept in &drops.kept {
             for range in kept
@@ -72,10 +74,10 @@ impl Drops {
             }
         }
         if !drops.kept.is_empty() {
-            let silent = catalog
-                .namespaces()
+            let silent = namespaces
+                .into_iter()
                 .filter(|of| !drops.closed.contains(&of.coordinator));
-            drops.silent_namespaces = silent.map(|namespace| namespace.id).collect();
+            drops.silent_namespaces = silent.cloned().collect();
         }
         drops
     }
@@ -140,11 +142,12 @@ impl Drops {
             ));
         }
         for namespace in &self.silent_namespaces {
-            let group_scope = Scope::Namespace(*namespace).key().0;
+            let group_scope = Scope::Namespace(namespace.id).key().0;
             if !failed_group_scopes.contains(&group_scope) {
                 failed_group_scopes.push(group_scope);
-                let problem = "a coordinator range has not reported its offsets in the dropped topics";
-                uploaded.problem.get_or_insert_with(|| problem.to_owned());
+                let name = &namespace.name;
+                let problem = format!("dropped topics wait for the committed offsets of the namespace {name}");
+                uploaded.problem.get_or_insert(problem);
             }
         }
     }

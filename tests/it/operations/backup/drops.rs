@@ -173,11 +173,17 @@ fn a_dropped_topic_is_kept_until_its_lost_objects_are_replaced() {
     assert_eq!(node.script("READ FROM paid").lines().count(), 5);
 }
 
-#[test]
-#[ignore = "slow"]
-fn a_dropped_topic_is_kept_until_the_offsets_of_other_namespaces_are_saved() {
-    let bucket = DirectoryBucket::new();
-    let mut cluster = Cluster::form_with_arguments(3, &["--bucket", &bucket.url(), "--kafka-database=other.db"]);
+/// A cluster in which a group of another namespace has committed offset 2 in a topic. The backup still has offset 1.
+/// The only member that holds the group is killed. Returns that member's number too.
+fn cluster_without_coordinator(bucket: &DirectoryBucket) -> (Cluster, usize) {
+    let arguments = [
+        "--bucket",
+        &bucket.url(),
+        "--kafka-database=other.db",
+        "--checkpoint-seconds=1",
+        "--retention-check-seconds=1",
+    ];
+    let mut cluster = Cluster::form_with_arguments(3, &arguments);
     cluster.define_topic("late", 1);
     for script in [
         "INSERT INTO shop.orders.late (id) VALUES (1), (2), (3)",
@@ -189,12 +195,21 @@ fn a_dropped_topic_is_kept_until_the_offsets_of_other_namespaces_are_saved() {
     client::commit(&cluster.nodes[0], 1);
     cluster.anywhere(&[0], "BACKUP STORE");
     client::commit(&cluster.nodes[0], 2);
+    until("the records are in files", || cluster.nodes.iter().all(has_logs));
 
     let port = until_some("a coordinator", || client::coordinator_port(&cluster.nodes[0]));
     let mut ports = cluster.nodes.iter().map(|node| i32::from(node.kafka));
     let coordinator = ports.position(|of| of == port).expect("a member");
-    let survivor = (coordinator + 1) % 3;
     cluster.nodes[coordinator].kill();
+    (cluster, coordinator)
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_dropped_topic_is_kept_until_the_offsets_of_other_namespaces_are_saved() {
+    let bucket = DirectoryBucket::new();
+    let (mut cluster, coordinator) = cluster_without_coordinator(&bucket);
+    let survivor = (coordinator + 1) % 3;
     cluster.verdict(survivor, "DROP TOPIC shop.orders.late");
     // This waits for the round that saves the records.
     cluster.verdict(survivor, "RESTORE TOPIC shop.orders.late AS shop.orders.early");
@@ -203,4 +218,15 @@ fn a_dropped_topic_is_kept_until_the_offsets_of_other_namespaces_are_saved() {
     cluster.anywhere(&[survivor], "BACKUP STORE");
     let restored = cluster.verdict(survivor, "RESTORE TOPIC shop.orders.late");
     assert_eq!(client::committed(&cluster.nodes[survivor]), 2, "{restored:?}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_dropped_topic_does_not_wait_for_a_coordinator_that_is_lost() {
+    let bucket = DirectoryBucket::new();
+    let (cluster, coordinator) = cluster_without_coordinator(&bucket);
+    let survivor = (coordinator + 1) % 3;
+    cluster.verdict(survivor, "DROP TOPIC shop.orders.late");
+    cluster.drop_member(survivor, coordinator);
+    until("the logs are deleted", || !has_logs(&cluster.nodes[survivor]));
 }
