@@ -73,6 +73,7 @@ use proto::DelayedRetention;
 use queues::Queues;
 use record::BatchHeader;
 use remote::MemberServer;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::clock::Clock;
@@ -231,10 +232,10 @@ pub enum OffsetStoreError {
     /// Invalid: the committed offsets would exceed their account's memory limit.
     #[error("too many committed offsets are stored for this user; delete unused readers or groups")]
     NoCapacity,
-    /// Invalid: the catalog lists a topic that the coordinator range has dropped, so no offset can be stored in it. The
-    /// changes in other topics have taken effect. This happens only if a forced recovery has lost the topic's drop.
+    /// Invalid: the catalog lists these topics, but the coordinator range has dropped them, and has ignored their
+    /// offsets. The changes in other topics have taken effect. This happens only if a forced recovery has lost a drop.
     #[error("the topic was dropped before a forced recovery, and can't keep committed offsets: drop it again")]
-    LostDrop,
+    LostDrop(BTreeSet<TopicId>),
     /// Invalid: there is no such database.
     #[error("the database does not exist")]
     NoDatabase,

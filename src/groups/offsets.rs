@@ -11,7 +11,7 @@ use super::member::MemberClaim;
 use super::placement::{GroupAddress, reader_name};
 use super::results::{GroupDescription, GroupError, GroupState, GroupType};
 use broker::ConsumerOffsets;
-use broker::{CommittedOffset, MemberRows, ReaderChange};
+use broker::{CommittedOffset, MemberRows, OffsetStoreError, ReaderChange};
 use cluster::catalog::Topic;
 use cluster::lease::Origin;
 use partition_log::Offset;
@@ -38,6 +38,8 @@ impl Coordinator {
     /// `GroupConfig::max_offset_metadata`. If the request names a generation but the group does not exist, returns
     /// [`GroupError::UnknownGroup`].
     ///
+    /// Returns the topics that were left out, because a forced recovery has lost their drop. Normally there are none.
+    ///
     /// A group's offsets are charged to the user that last made them grow. Commits that need more memory than this user
     /// may have are refused.
     pub async fn commit(
@@ -45,7 +47,7 @@ impl Coordinator {
         address: &GroupAddress,
         claim: &MemberClaim,
         mut commits: Vec<PartitionCommit>,
-    ) -> Result<(), GroupError> {
+    ) -> Result<BTreeSet<TopicId>, GroupError> {
         if address.is_too_long() {
             return Err(GroupError::InvalidGroupId);
         }
@@ -80,7 +82,11 @@ impl Coordinator {
             drop(pending_commit);
             changed
         }));
-        Ok(work.await.map_err(|_| GroupError::CoordinatorNotAvailable)??)
+        match work.await.map_err(|_| GroupError::CoordinatorNotAvailable)? {
+            Ok(()) => Ok(BTreeSet::new()),
+            Err(OffsetStoreError::LostDrop(topics)) => Ok(topics),
+            Err(error) => Err(error.into()),
+        }
     }
 
     async fn check_commit(

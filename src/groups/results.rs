@@ -56,9 +56,6 @@ pub enum GroupError {
     /// space.
     #[error("the storage for committed offsets is full")]
     NoCapacityForOffsets,
-    /// Invalid: the commit includes a topic whose drop a forced recovery has lost. Its other offsets are stored.
-    #[error("a topic was dropped before a forced recovery: drop it again")]
-    DroppedTopic,
     /// Rejected: the group has reached its limit on members or on bytes.
     #[error("the group is full: it has too many members or partitions, or its user has too many groups")]
     GroupFull,
@@ -114,9 +111,8 @@ impl From<OffsetStoreError> for GroupError {
     fn from(error: OffsetStoreError) -> Self {
         match error {
             OffsetStoreError::Propose(error) => error.into(),
-            OffsetStoreError::Conflict => Self::CoordinatorNotAvailable,
+            OffsetStoreError::Conflict | OffsetStoreError::LostDrop(_) => Self::CoordinatorNotAvailable,
             OffsetStoreError::NoCapacity => Self::NoCapacityForOffsets,
-            OffsetStoreError::LostDrop => Self::DroppedTopic,
             OffsetStoreError::NoDatabase => Self::NotCoordinator,
         }
     }

@@ -5,7 +5,7 @@ use crate::command::{OffsetChangeResult, RangeCommand, RangeResponse};
 use crate::committed_offsets::{ConsumerOffsets, OffsetTable};
 use crate::ranges::Ranges;
 use crate::{BrokerParts, CommittedOffset, OffsetStoreError, ReaderChange, RemoteReader, StoredOffset};
-use cluster::catalog::{Catalog, CatalogState, Charges, ScopeKey, Topic, Unconfirmed, limit_for_new_groups};
+use cluster::catalog::{Catalog, Charges, ScopeKey, Topic, limit_for_new_groups};
 use cluster::raft::ProposeError;
 use futures::future::join_all;
 use partition_log::Offset;
@@ -101,16 +101,18 @@ impl OffsetStore {
     async fn outcome(&self, response: &[u8]) -> Result<(), OffsetStoreError> {
         let response = RangeResponse::decode(response);
         changed(&response)?;
-        let ignored = &response.ignored_topics;
-        let lists_any = |catalog: &CatalogState| ignored.iter().any(|topic| catalog.topic_by_id(*topic).is_some());
-        if !lists_any(&self.catalog.view()) {
-            return Ok(());
+        let mut ignored = response.ignored_topics;
+        ignored.retain(|topic| self.catalog.view().topic_by_id(*topic).is_some());
+        if !ignored.is_empty() {
+            // Usually, this member's catalog just has not applied the drop yet.
+            let confirmed = Box::pin(self.catalog.confirm()).await;
+            let catalog = confirmed.or(Err(ProposeError::Unknown("the topic may have been dropped")))?;
+            ignored.retain(|topic| catalog.topic_by_id(*topic).is_some());
         }
-        // Usually, this member's catalog just has not applied the drop yet.
-        match Box::pin(self.catalog.confirm()).await {
-            Ok(catalog) if lists_any(&catalog) => Err(OffsetStoreError::LostDrop),
-            Ok(_) => Ok(()),
-            Err(Unconfirmed) => Err(ProposeError::Unknown("the topic may have been dropped").into()),
+        if ignored.is_empty() {
+            Ok(())
+        } else {
+            Err(OffsetStoreError::LostDrop(ignored))
         }
     }
 

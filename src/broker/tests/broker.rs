@@ -592,7 +592,7 @@ async fn a_commit_that_is_not_stored_succeeds_only_if_its_topic_is_gone() {
     let coordinator = broker.catalog().view().coordinator_range(scope).unwrap();
     let lost_drop = RangeCommand::DropTopic(topic.id);
     broker.ranges.delete(coordinator, lost_drop).await.unwrap();
-    assert_eq!(commit().await, Err(OffsetStoreError::LostDrop));
+    assert_eq!(commit().await, Err(OffsetStoreError::LostDrop([topic.id].into())));
 
     broker.deleter.drop_topic(topic.clone(), None).await.unwrap();
     assert_eq!(commit().await, Ok(()));

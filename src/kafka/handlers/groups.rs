@@ -47,7 +47,6 @@ pub(crate) fn error(refusal: GroupError) -> ResponseError {
         GroupError::InvalidGroupId => ResponseError::InvalidGroupId,
         // Clients treat this code as permanent: they report it to the application instead of retrying.
         GroupError::NoCapacityForOffsets => ResponseError::InvalidCommitOffsetSize,
-        GroupError::DroppedTopic => ResponseError::UnknownTopicOrPartition,
         GroupError::GroupFull => ResponseError::GroupMaxSizeReached,
         GroupError::MemberTooLarge => ResponseError::InvalidRequest,
         GroupError::UnknownGroup | GroupError::NotConvertible | GroupError::WrongType => ResponseError::GroupIdNotFound,

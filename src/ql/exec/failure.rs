@@ -88,7 +88,7 @@ impl From<OffsetStoreError> for ErrorKind {
     fn from(error: OffsetStoreError) -> Self {
         match error {
             OffsetStoreError::Propose(error) => error.into(),
-            OffsetStoreError::NoCapacity | OffsetStoreError::LostDrop => Self::InvalidPosition(error.to_string()),
+            OffsetStoreError::NoCapacity | OffsetStoreError::LostDrop(_) => Self::InvalidPosition(error.to_string()),
             OffsetStoreError::Conflict | OffsetStoreError::NoDatabase => Self::Retry(error.to_string()),
         }
     }

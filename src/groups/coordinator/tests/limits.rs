@@ -51,7 +51,7 @@ async fn committed_offsets_have_a_memory_limit() {
         let address = at(&format!("g{n}"), Some(&topic));
         let committed = groups.commit(&address, &no_member, commit(&topic, 0, n)).await;
         match committed {
-            Ok(()) => taken.push(address),
+            Ok(_) => taken.push(address),
             Err(refusal) => assert_eq!(refusal, GroupError::NoCapacityForOffsets),
         }
     }

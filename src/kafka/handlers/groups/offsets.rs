@@ -134,6 +134,7 @@ pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest
             let topics = || topic_list(&state, commits.iter().map(|commit| commit.partition));
             let entry = (is_reset && !is_refused)
                 .then(|| call.begin_audit(format_args!("{} in {}, without a member", address.name, topics())));
+            let topic_ids = Vec::from_iter(commits.iter().map(|commit| commit.partition.topic));
             let outcome = if is_refused {
                 call.shared.committers.forget((&address.name, call.peer.remote));
                 Err(GroupError::CoordinatorNotAvailable)
@@ -142,6 +143,11 @@ pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest
             };
             if let Some(entry) = entry {
                 entry.finish(&outcome, |error| *error == GroupError::CoordinatorNotAvailable);
+            }
+            for (verdict, topic) in verdicts.iter_mut().filter(|verdict| verdict.is_none()).zip(topic_ids) {
+                if outcome.as_ref().is_ok_and(|left_out| left_out.contains(&topic)) {
+                    *verdict = Some(ResponseError::UnknownTopicOrPartition);
+                }
             }
             outcome.err().map(|refusal| match refusal {
                 GroupError::UnknownGroup if call.version < 9 => ResponseError::IllegalGeneration,
