@@ -225,8 +225,7 @@ impl LocalStore {
         };
         tokio::select! {
             caught_up = while_writing(&self.host, current) => caught_up,
-            // If this node was dropped from its store, the catalog's leader never responds. So stop waiting when the
-            // other members report the drop.
+            // A dropped node never catches up. So stop waiting when the other members report that it has left.
             () = links.dropped() => Err(dropped(self.id)),
         }
     }

@@ -188,6 +188,31 @@ fn a_dropped_member_stops() {
     }
 }
 
+/// Regression: it exited at its start, although it had the only replicas of some partitions.
+#[test]
+#[ignore = "slow"]
+fn a_dropped_member_that_returns_hands_over_its_replicas() {
+    let mut cluster = Cluster::form(3);
+    cluster.anywhere(
+        &[0],
+        "DEFINE NAMESPACE IF NOT EXISTS lone REPLICATION NONE; USE NAMESPACE lone; DEFINE DATABASE IF NOT EXISTS d; \
+         DEFINE TOPIC IF NOT EXISTS lone.d.t PARTITIONS 12 BY id",
+    );
+    for id in 0..24 {
+        cluster.anywhere(&[0], &format!("INSERT INTO lone.d.t (id) VALUES ({id})"));
+    }
+    cluster.nodes[2].kill();
+    cluster.drop_member(0, 2);
+
+    let dropped = &mut cluster.nodes[2];
+    dropped.begin();
+    assert_eq!(dropped.ended().code(), Some(3), "{}", dropped.log());
+    cluster.wait("its row goes", &[0, 1], |reported| !reported.contains("'m2'"));
+    cluster.wait_for("all records are there", &[0, 1], "READ FROM lone.d.t", |read| {
+        (0..24).all(|id| read.contains(&format!("id: {id} ")))
+    });
+}
+
 /// Regression: a member kept the files, log entries and rows of a range that had moved to other members.
 #[test]
 #[ignore = "slow"]
