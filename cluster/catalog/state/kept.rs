@@ -17,6 +17,9 @@ use std::sync::Arc;
 use storage::ids::{RangeId, TopicId};
 use storage::planted::{self, Bug};
 
+/// The store version from which a dropped topic is kept even if a coordinator range is lost.
+const LOST_COORDINATOR_VERSION: u32 = 2;
+
 /// A dropped topic that stays on disk until the backup has saved it. It holds copies of the catalog rows that the
 /// backup needs with it, such as its queues, because the originals may be dropped first.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -28,7 +31,7 @@ pub struct KeptTopic {
     pub queues: Vec<Arc<Queue>>,
     /// The settings of the share groups that have a queue on the topic.
     pub group_settings: Vec<((Scope, String), GroupSettings)>,
-    /// The coordinator ranges of the topic's namespace and of the store.
+    /// The coordinator ranges of the topic's namespace and of the store, unless they are lost.
     coordinators: BTreeSet<RangeId>,
     pub(super) charge: Charge,
 }
@@ -104,19 +107,34 @@ impl CatalogState {
             .collect();
         let (account, bytes) = self.topic_charge(topic);
         let group_scopes = self.scopes_around(Scope::Database(topic.database));
+        let is_intact = |range| self.range(range).is_some_and(|row| !row.lost);
         let kept = KeptTopic {
             topic: topic.clone(),
             namespace: self.namespace_by_id(topic.namespace)?.clone(),
             database: self.database_by_id(topic.database)?.clone(),
             coordinators: group_scopes
                 .filter_map(|group_scope| self.coordinator_range(group_scope.key()))
+                .filter(|range| is_intact(*range) || self.store_version < LOST_COORDINATOR_VERSION)
                 .collect(),
             charge: (account, bytes + row_bytes(&(&queues, &group_settings))),
             group_settings,
             queues,
         };
-        let is_intact = |range| self.range(range).is_some_and(|row| !row.lost);
         kept.ranges().into_iter().all(is_intact).then_some(kept)
+    }
+
+    /// Handles the loss of a range. Releases the kept topics that had records in it. Those that had only committed
+    /// offsets there stay, so that the backup still saves their records.
+    pub(super) fn stop_keeping_in(&mut self, lost: RangeId) {
+        if self.store_version >= LOST_COORDINATOR_VERSION {
+            let coordinated = self.kept_topics().filter(|kept| kept.coordinators.contains(&lost));
+            for mut kept in Vec::from_iter(coordinated.cloned()) {
+                Arc::make_mut(&mut kept).coordinators.remove(&lost);
+                self.backup.kept.insert(kept.topic.id, kept);
+                self.release_coordinator(lost);
+            }
+        }
+        self.release_kept(|kept| kept.ranges().contains(&lost));
     }
 
     /// Releases the kept topics for which `matches` is true, so that their logs can be deleted.
@@ -127,11 +145,16 @@ impl CatalogState {
             self.charges.remove(kept.charge);
             self.unplace(&kept.topic);
             for range in &kept.coordinators {
-                self.change_range(*range, |row| {
-                    row.coordinated_namespaces = row.coordinated_namespaces.saturating_sub(1)
-                });
+                self.release_coordinator(*range);
             }
         }
+    }
+
+    /// Ends one kept topic's use of a coordinator range.
+    fn release_coordinator(&mut self, range: RangeId) {
+        self.change_range(range, |row| {
+            row.coordinated_namespaces = row.coordinated_namespaces.saturating_sub(1)
+        });
     }
 
     /// Replaces the row of a topic that is declared or kept.

@@ -137,7 +137,7 @@ impl CatalogState {
             MemberCommand::Place { range, voters, leader } => self.place(range, voters, leader)?,
             MemberCommand::MarkLost { range } => {
                 self.change_range(range, |row| row.lost = true);
-                self.release_kept(|kept| kept.ranges().contains(&range));
+                self.stop_keeping_in(range);
                 self.place_store_groups();
             }
             MemberCommand::RemoveRange { range } => self.remove_range(range)?,

@@ -127,6 +127,45 @@ fn a_forced_recovery_does_not_reuse_the_id_of_a_topic_that_its_catalog_has_misse
     }
 }
 
+#[test]
+fn a_dropped_topic_is_kept_unless_its_records_are_lost() {
+    let is_kept = |store_version, are_records_lost: bool, is_dropped_first: bool| {
+        let mut s = with_database();
+        s.store_version = store_version;
+        let schedule = crate::BackupCommand::Schedule(Some(crate::BackupSchedule::default()));
+        s.apply(schedule.into()).unwrap();
+        s.apply(topic("a", 2)).unwrap();
+        let coordinator = s.namespace("shop").unwrap().coordinator;
+        let mut row = Topic::clone(s.topic("shop", "orders", "a").unwrap());
+        let records = s.ranges().map(|row| row.id).find(|id| *id != coordinator).unwrap();
+        row.partitions = [records; 2].into();
+        let id = row.id;
+        s.put_topic(row);
+
+        let range = if are_records_lost { records } else { coordinator };
+        let mut commands = [
+            CatalogCommand::Member(crate::MemberCommand::MarkLost { range }),
+            CatalogCommand::DropTopic { topic: id },
+        ];
+        if is_dropped_first {
+            commands.reverse();
+        }
+        for command in commands {
+            s.apply(command).unwrap();
+        }
+        let is_kept = s.kept_topic(id).is_some();
+        s.apply(crate::BackupCommand::Release([id].into()).into()).unwrap();
+        assert_eq!(s.range(coordinator).unwrap().coordinated_namespaces, 1);
+        is_kept
+    };
+    for is_dropped_first in [false, true] {
+        assert!(is_kept(2, false, is_dropped_first));
+        assert!(!is_kept(2, true, is_dropped_first));
+        // Members of 0.1.0 discard the topic, so all members must do so at store version 1.
+        assert!(!is_kept(1, false, is_dropped_first));
+    }
+}
+
 /// librdkafka ignores a leader whose epoch is below the last epoch that it saw. The epoch is the term of the
 /// partition's range.
 #[test]
