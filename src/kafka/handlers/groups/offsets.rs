@@ -141,11 +141,18 @@ pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest
             } else {
                 call.shared.groups.commit(address, &claim, commits).await
             };
+            let is_left_out = |topic: &_| outcome.as_ref().is_ok_and(|left_out| left_out.contains(topic));
             if let Some(entry) = entry {
-                entry.finish(&outcome, |error| *error == GroupError::CoordinatorNotAvailable);
+                // The error is whether the outcome is unknown.
+                let changed = match &outcome {
+                    Ok(_) if topic_ids.iter().all(is_left_out) => Err(false),
+                    Ok(_) => Ok(()),
+                    Err(error) => Err(*error == GroupError::CoordinatorNotAvailable),
+                };
+                entry.finish(&changed, |is_unknown| *is_unknown);
             }
             for (verdict, topic) in verdicts.iter_mut().filter(|verdict| verdict.is_none()).zip(topic_ids) {
-                if outcome.as_ref().is_ok_and(|left_out| left_out.contains(&topic)) {
+                if is_left_out(&topic) {
                     *verdict = Some(ResponseError::UnknownTopicOrPartition);
                 }
             }
