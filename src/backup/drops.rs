@@ -145,10 +145,10 @@ impl Drops {
             let group_scope = Scope::Namespace(namespace.id).key().0;
             if !failed_group_scopes.contains(&group_scope) {
                 failed_group_scopes.push(group_scope);
-                let name = &namespace.name;
-                let problem = format!("dropped topics wait for the committed offsets of the namespace {name}");
-                uploaded.problem.get_or_insert(problem);
             }
+            let name = &namespace.name;
+            let problem = format!("dropped topics wait for the committed offsets of the namespace {name}");
+            uploaded.problem.get_or_insert(problem);
         }
     }
 

@@ -227,6 +227,24 @@ fn a_dropped_topic_does_not_wait_for_a_coordinator_that_is_lost() {
     let (cluster, coordinator) = cluster_without_coordinator(&bucket);
     let survivor = (coordinator + 1) % 3;
     cluster.verdict(survivor, "DROP TOPIC shop.orders.late");
+    let why = "dropped topics wait for the committed offsets of the namespace other";
+    until_says(&cluster.nodes[survivor], "INFO FOR BACKUP", why);
     cluster.drop_member(survivor, coordinator);
     until("the logs are deleted", || !has_logs(&cluster.nodes[survivor]));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_restore_does_not_wait_for_a_coordinator_that_is_lost() {
+    let bucket = DirectoryBucket::new();
+    let (cluster, coordinator) = cluster_without_coordinator(&bucket);
+    let survivor = (coordinator + 1) % 3;
+    let node = &cluster.nodes[survivor];
+    cluster.verdict(survivor, "DROP TOPIC shop.orders.late");
+    cluster.drop_member(survivor, coordinator);
+    until("the logs are deleted", || !has_logs(node));
+
+    cluster.verdict(survivor, "RESTORE TOPIC shop.orders.late");
+    until_says(node, "INFO FOR BACKUP", "the offsets of kafka:billing are not restored");
+    until_says(node, "READ FROM shop.orders.late", "id: 3");
 }
