@@ -22,14 +22,9 @@ pub(super) const NO_CATALOG: &str = "no catalog received yet. Its leader sends i
 const NO_ENTRIES: &str = "the catalog's leader can't reach this node, or its disk accepts no writes. If the member \
                           has moved, declare its address with ALTER REPLICA .. AT. If this data directory is a copy, \
                           run `tessaridb unsafe-recover` on it";
-/// Why a node is not ready if it has started after `DROP REPLICA`, but is still a member.
-const LEAVING: &str = "this member was dropped from its store. It hands over its replicas, and then exits";
 
 /// Waits until this node has applied everything that was in the catalog when it started. Otherwise its clients would
 /// get outdated topics, addresses and permissions.
-///
-/// Never returns on a dropped member, which must keep running until it has handed over its replicas: they may be the
-/// only ones. The caller ends the wait when the other members refuse this node.
 pub(super) async fn catch_up(catalog: &Catalog, id: NodeId, reason: &NotReadyReason) -> anyhow::Result<()> {
     let mut wait = Instant::now() + CATALOG_WAIT;
     while catalog.view().members().nth(1).is_some() {
@@ -41,11 +36,12 @@ pub(super) async fn catch_up(catalog: &Catalog, id: NodeId, reason: &NotReadyRea
                 Err(_) if Instant::now() < wait => {}
                 Err(_) => reason.set(NO_ENTRIES.to_owned()),
             },
-            Err(CatalogFailure::Refused(CatalogError::NodeTombstoned { .. })) => {
-                tracing::info!("{LEAVING}");
-                reason.set(LEAVING.to_owned());
-                std::future::pending().await
-            }
+            // A dropped member must run until it has handed over its replicas, which may be the only ones. It can't
+            // join, so it uses a read barrier. The caller ends the wait if the member has already left.
+            Err(CatalogFailure::Refused(CatalogError::NodeTombstoned { .. })) => match catalog.read_barrier().await {
+                Ok(()) => return Ok(()),
+                Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
+            },
             Err(CatalogFailure::Refused(error)) => return Err(error.into()),
             Err(CatalogFailure::Range(ProposeError::NoSpace)) => {
                 tracing::warn!("the catalog's leader has no disk space; this node may open with an older catalog");

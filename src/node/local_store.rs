@@ -225,7 +225,8 @@ impl LocalStore {
         };
         tokio::select! {
             caught_up = while_writing(&self.host, current) => caught_up,
-            // A dropped node never catches up. So stop waiting when the other members report that it has left.
+            // If this node was dropped from its store, the catalog's leader never responds. So stop waiting when the
+            // other members report the drop.
             () = links.dropped() => Err(dropped(self.id)),
         }
     }

@@ -201,16 +201,18 @@ fn a_dropped_member_that_returns_hands_over_its_replicas() {
     for id in 0..24 {
         cluster.anywhere(&[0], &format!("INSERT INTO lone.d.t (id) VALUES ({id})"));
     }
+    let has_all = |read: &str| (0..24).all(|id| read.contains(&format!("id: {id} ")));
+    cluster.anywhere(&[0], "ALTER STORE PAUSE MOVES");
     cluster.nodes[2].kill();
     cluster.drop_member(0, 2);
 
+    cluster.nodes[2].restart();
+    cluster.wait_for("it serves meanwhile", &[0, 1], "READ FROM lone.d.t", has_all);
+    cluster.anywhere(&[0], "ALTER STORE RESUME MOVES");
     let dropped = &mut cluster.nodes[2];
-    dropped.begin();
     assert_eq!(dropped.ended().code(), Some(3), "{}", dropped.log());
     cluster.wait("its row goes", &[0, 1], |reported| !reported.contains("'m2'"));
-    cluster.wait_for("all records are there", &[0, 1], "READ FROM lone.d.t", |read| {
-        (0..24).all(|id| read.contains(&format!("id: {id} ")))
-    });
+    cluster.wait_for("all records are there", &[0, 1], "READ FROM lone.d.t", has_all);
 }
 
 /// Regression: a member kept the files, log entries and rows of a range that had moved to other members.
