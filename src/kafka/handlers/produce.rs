@@ -163,7 +163,8 @@ fn resolve(
     let access = Access::new(call, state);
     let whole = if !(-1..=1).contains(&request.acks) {
         Err(ResponseError::InvalidRequiredAcks)
-    } else if request.transactional_id.is_some() {
+    } else if request.transactional_id.is_some_and(|id| !id.is_empty()) {
+        // An empty id counts as none. The Erlang clients brod and wolff send it instead of null.
         Err(ResponseError::TransactionalIdAuthorizationFailed)
     } else {
         Ok(())
