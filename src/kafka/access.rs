@@ -23,6 +23,9 @@ use uuid::Uuid;
 /// Kafka's ALTER, CLUSTER_ACTION and ALTER_CONFIGS, as bits. Only owners of the store have them on the cluster.
 const ADMINISTER_BITS: i32 = 1 << 7 | 1 << 9 | 1 << 11;
 
+/// A code point that Unicode never assigns, so that no real name has it.
+const NONCHARACTER: &str = "\u{10ffff}";
+
 /// Encodes the operations that `may` allows on a resource of this kind as Kafka's bit field of authorized operations
 /// (KIP-430).
 fn bits(kind: ResourceKind, may: impl Fn(Action) -> bool) -> i32 {
@@ -224,9 +227,16 @@ impl<'s> Access<'s> {
     }
 
     /// True if the caller has the permission to `action` on the group of this id in `group_scope`.
+    ///
+    /// Many ids that are not UTF-8 are repaired to the same id, so a grant that names this id does not cover them. They
+    /// need a permission that does not depend on the replaced characters: a role, or a grant on a prefix before them.
     pub(crate) fn may_group(&self, action: Action, group_scope: Scope, group: &str) -> bool {
-        self.permissions
-            .is_some_and(|permissions| permissions.may_group(action, group_scope, group, &self.call.shared.names))
+        let names = &self.call.shared.names;
+        let may = |id: &str| {
+            self.permissions
+                .is_some_and(|permissions| permissions.may_group(action, group_scope, id, names))
+        };
+        may(group) && (!self.call.has_repaired(group) || may(&group.replace(char::REPLACEMENT_CHARACTER, NONCHARACTER)))
     }
 
     /// True if the caller has the permission to `action` on anything.

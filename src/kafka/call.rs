@@ -9,6 +9,7 @@ use super::endpoints::Brokers;
 use super::error_counts::{ErrorCounts, ResponseBody};
 use super::errors::AdminError;
 use super::fetch_sessions::FetchSessions;
+use super::guard::InvalidFrame;
 use super::listener::Listener;
 use super::old_clients::OldClientLog;
 use super::pool::Pool;
@@ -191,6 +192,8 @@ pub(crate) struct KafkaCall {
     pub throttle: Duration,
     /// Whether another member has forwarded the request. Such a request must not be forwarded again.
     pub is_forwarded: bool,
+    /// Whether this member has repaired the request's body (`guard/repair.rs`).
+    pub is_repaired: bool,
     /// If set, the handler returns this error for each group in the request instead of running it. Set when the request
     /// can't be forwarded to the groups' coordinator.
     pub refused: Option<consumer_groups::GroupError>,
@@ -225,6 +228,17 @@ impl KafkaCall {
         self.peer
             .authentication
             .admit(self.api.key, permissions, Instant::now())
+    }
+
+    /// Whether the client may have sent other bytes for `name`, which were not UTF-8.
+    pub fn has_repaired(&self, name: &str) -> bool {
+        self.is_repaired && name.contains(char::REPLACEMENT_CHARACTER)
+    }
+
+    /// The error for a request that the guard has refused.
+    pub fn undecodable(&self, invalid: InvalidFrame) -> RequestError {
+        let client = self.client_id.as_deref().unwrap_or_default();
+        RequestError::undecodable(client, self.api, self.version, invalid)
     }
 
     /// Fails if the authenticated user was dropped or changed since the request began. Slow requests call it before

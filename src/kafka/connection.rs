@@ -17,8 +17,7 @@
 use super::call::{KafkaCall, KafkaContext, KafkaPeer};
 use super::dispatch::{self, RequestProgress};
 use super::frame::{FrameError, FrameReader};
-use super::guard::InvalidFrame;
-use super::guard::{Head, header_rest};
+use super::guard::{Checked, Head, header_rest};
 use super::response::{KafkaResponse, RequestError};
 use super::table::Api;
 use super::write::{self, ResponseSink};
@@ -71,7 +70,7 @@ struct Request {
     call: KafkaCall,
     body: Bytes,
     /// The result of checking all lengths and counts in the body against the bytes received (`guard.rs`).
-    checked: Result<(), InvalidFrame>,
+    checked: Result<Checked, RequestError>,
     hold: RequestResources,
     /// The body is a SASL token without a request header.
     bare_token: bool,
@@ -229,7 +228,7 @@ async fn read<R: AsyncRead + Unpin>(
         if let Arrival::Request(request) = &mut arrival
             && !request.bare_token
         {
-            request.checked = dispatch::check(&request.call, &mut request.body, &mut request.hold.permit).await;
+            request.checked = dispatch::check(&request.call, &request.body, &mut request.hold.permit).await;
             request.hold.counted = Some(activity.hold_request(request.hold.permit.bytes()));
         }
         let last = matches!(arrival, Arrival::Responded(KafkaResponse::Close(_), _));
@@ -300,13 +299,14 @@ fn decode_header(
             client_id,
             throttle: Duration::ZERO,
             is_forwarded: false,
+            is_repaired: false,
             refused: None,
             reservation: Arc::default(),
         };
         Arrival::Request(Box::new(Request {
             call,
             body,
-            checked: Ok(()),
+            checked: Ok(Checked::default()),
             hold,
             bare_token,
             running: None,
@@ -333,7 +333,7 @@ fn decode_header(
                 Ok(Arrival::Responded(KafkaResponse::Whole(response), Some(Box::new(hold))))
             }
             key if (0..api.decoded_from).contains(&head.version) => {
-                let (client_id, _) = header_rest(api, head.version, &frame)?;
+                let (client_id, _) = header_rest(api, head.version, &frame).unwrap_or_default();
                 let client_id = &frame[client_id.unwrap_or_default()];
                 shared.old_clients.refused(client_id, peer.remote, key, head.version);
                 Err(not_served)
@@ -341,7 +341,8 @@ fn decode_header(
             _ => Err(not_served),
         };
     }
-    let (client_id, body) = header_rest(api, head.version, &frame)?;
+    let (client_id, body) = header_rest(api, head.version, &frame)
+        .map_err(|invalid| RequestError::undecodable("", api, head.version, invalid))?;
     // The client id is for logs only, so invalid UTF-8 is accepted.
     let client_id = client_id.map(|at| {
         StrBytes::from_utf8(frame.slice(at.clone()))
@@ -494,7 +495,7 @@ async fn start(request: Box<Request>) -> Pending {
     let done = if bare_token {
         dispatch::bare_token(call, body).await.map(RequestProgress::Responded)
     } else {
-        dispatch::execute(call, checked.map(|()| body)).await
+        dispatch::execute(call, body, checked).await
     };
     let slot = match done {
         Ok(RequestProgress::Responded(response)) => Slot::Ready(Some(response)),

@@ -5,8 +5,7 @@ use super::barrier;
 use super::call::KafkaCall;
 use super::error_counts::ResponseBody;
 use super::forwarding;
-use super::guard;
-use super::guard::InvalidFrame;
+use super::guard::{self, Checked};
 use super::handlers::{
     acls, admin_topics, api_versions, cluster_info, configs, delete_records, elections, fetch, groups, list_offsets,
     metadata, quorum,
@@ -65,28 +64,30 @@ pub(crate) async fn bare_token(call: KafkaCall, token: Bytes) -> Result<KafkaRes
     Box::pin(sasl::token(&call, token)).await
 }
 
-/// Checks the lengths and counts in a request body (`guard.rs`), cuts off any trailing bytes, and adds the memory for
-/// decoding the body to `permit`.
-pub(crate) async fn check(call: &KafkaCall, body: &mut Bytes, permit: &mut BytePermit) -> Result<(), InvalidFrame> {
-    let checked = guard::check(call.api, call.version, body)?;
-    body.truncate(checked.len);
+/// Checks a request body (`guard.rs`), and adds the memory for decoding it to `permit`.
+pub(crate) async fn check(call: &KafkaCall, body: &[u8], permit: &mut BytePermit) -> Result<Checked, RequestError> {
+    let checked = guard::check(call.api, call.version, body).map_err(|invalid| call.undecodable(invalid))?;
     // Reserve no memory for an unauthenticated client: all requests that it may send are small when decoded.
     if checked.memory > SMALL_REQUEST_BYTES && (call.is_forwarded || call.shared.is_authenticated(&call.peer)) {
         call.shared.memory.grow(permit, checked.memory).await;
     }
-    Ok(())
+    Ok(checked)
 }
 
-/// Checks that the connection may send the request now, then decodes and runs it. `body` must have passed [`check`].
+/// Checks that the connection may send the request now, then decodes and runs it. `checked` is the result of
+/// [`check`] for `body`.
 pub(crate) async fn execute(
     mut call: KafkaCall,
-    body: Result<Bytes, InvalidFrame>,
+    body: Bytes,
+    checked: Result<Checked, RequestError>,
 ) -> Result<RequestProgress, RequestError> {
     let admission = call.admit()?;
     if matches!(admission, Admission::IllegalState | Admission::IllegalStateAndClose) {
         return sasl::illegal_state(&call, &admission).map(RequestProgress::Responded);
     }
-    let body = body?;
+    let checked = checked?;
+    let body = checked.body(call.api, call.version, body);
+    call.is_repaired = checked.needs_repair();
     if let Admission::Run(subject) = admission {
         call.subject = subject;
     }
@@ -140,11 +141,6 @@ async fn respond_large<'a, Q: Decodable, A: ResponseBody, E: Into<RequestError>,
 fn run(call: &KafkaCall, body: Bytes) -> EncodedResponse<'_> {
     match call.api.key {
         ApiKey::ListOffsets => respond(call, body, list_offsets::list_offsets).boxed(),
-        // Refuse a null topic list in Metadata version 0, as Kafka does. The codec would accept it. The body begins
-        // with the list's length, and a negative length means null.
-        ApiKey::Metadata if call.version == 0 && body.first().is_some_and(|b| b & 0x80 != 0) => {
-            err(RequestError::Body("a null list of topics in version 0".to_owned())).boxed()
-        }
         ApiKey::Metadata => respond_large(call, body, metadata::metadata).boxed(),
         ApiKey::FindCoordinator => respond(call, body, groups::find_coordinator).boxed(),
         ApiKey::ApiVersions => respond(call, body, api_versions::api_versions).boxed(),

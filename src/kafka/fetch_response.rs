@@ -207,12 +207,8 @@ impl Out {
         }
     }
 
-    fn varint(&mut self, mut n: usize) {
-        while n >= 0x80 {
-            self.buffer.put_u8(n as u8 | 0x80);
-            n >>= 7;
-        }
-        self.buffer.put_u8(n as u8);
+    fn varint(&mut self, n: usize) {
+        super::schema::put_varint(&mut self.buffer, n);
     }
 
     fn finish(mut self) -> Result<Vec<Piece>, RequestError> {

@@ -265,6 +265,7 @@ fn accept(shared: Arc<KafkaContext>, request: KafkaRequest) -> Option<(KafkaCall
         client_id: request.client_id.map(StrBytes::from_string),
         throttle: Duration::ZERO,
         is_forwarded: true,
+        is_repaired: false,
         refused: None,
     };
     api.decodes(version).then_some((call, request.body))
@@ -295,9 +296,10 @@ pub(super) fn serve_members(shared: &Arc<KafkaContext>) {
         });
 }
 
-async fn run(call: &KafkaCall, mut body: Bytes) -> Result<Bytes, RequestError> {
+async fn run(call: &KafkaCall, body: Bytes) -> Result<Bytes, RequestError> {
     let mut permit = BytePermit::default();
-    dispatch::check(call, &mut body, &mut permit).await?;
+    let checked = dispatch::check(call, &body, &mut permit).await?;
+    let body = checked.body(call.api, call.version, body);
     // Release the memory permit of a forwarded JoinGroup or SyncGroup. These requests can wait as long as their clients
     // choose, and this member can't close the clients' connections to get the memory back. The memory stays limited,
     // because the forwarding member holds a permit of the same size.

@@ -2,10 +2,18 @@
 //!
 //! The codec allocates memory for as many elements as a frame announces, so one forged count could exhaust the memory
 //! and abort the process. A checked frame contains all it announces and decodes to at most [`Checked::memory`] bytes.
+//!
+//! The guard refuses a body only if Kafka's decoder does, or if it needs too much memory. Kafka accepts more than the
+//! codec, so the guard repairs the difference (`guard/repair.rs`).
 //! As in Kafka, bytes after the body are ignored.
+
+mod repair;
 
 use super::schema::{Field, Shape};
 use super::table::Api;
+use bytes::Bytes;
+use repair::Repairs;
+use std::ops::Range;
 
 /// Maximum memory in bytes for a decoded request and for the fields that its response copies from it. Records do not
 /// count, because they are not copied out of the received bytes. The limit is enough for about 200,000 partitions.
@@ -25,29 +33,75 @@ const TAG_NODE: usize = 512;
 const TAG_ENTRY: usize = 64;
 
 /// Why a frame is not decoded. The connection is closed, as the client would not understand a response.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{} {fault}", if field.is_empty() { "the request" } else { field })]
+pub(crate) struct InvalidFrame {
+    /// The path of the field, such as `topics.name`. Empty if the fault is in no single field.
+    field: String,
+    fault: Fault,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum InvalidFrame {
-    #[error("a length or count exceeds the frame")]
+enum Fault {
+    #[error("reaches beyond the end of the frame")]
     Beyond,
-    /// A length below -1, or an integer with too many bytes.
-    #[error("an invalid length")]
-    Malformed,
-    #[error("a string has more than {MAX_TEXT} bytes")]
+    #[error("has a varint of more than five bytes")]
+    LongVarint,
+    #[error("is null, which this version does not allow")]
+    Null,
+    #[error("has more than {MAX_TEXT} bytes")]
     LongText,
-    #[error("it would take more than {MAX_DECODED} bytes of memory")]
+    #[error("would take more than {MAX_DECODED} bytes of memory")]
     TooLarge,
-    /// A tagged field has the wrong size.
-    #[error("an invalid tagged field")]
+    #[error("is a tagged field of another version")]
     Tag,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+impl From<Fault> for InvalidFrame {
+    fn from(fault: Fault) -> Self {
+        let field = String::new();
+        Self { field, fault }
+    }
+}
+
+impl InvalidFrame {
+    /// Puts `name` in front of the field's path.
+    fn within(self, name: &str) -> Self {
+        let dot = if self.field.is_empty() { "" } else { "." };
+        let field = format!("{name}{dot}{}", self.field);
+        Self { field, ..self }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Checked {
-    /// Upper bound, in bytes, on the memory for the decoded request and for the fields that its response copies from
-    /// it. The frame itself does not count.
+    /// Upper bound, in bytes, on the memory for the repaired body, for the decoded request, and for the fields that its
+    /// response copies from it. The frame itself does not count.
     pub memory: usize,
     /// The length of the request's body. The frame may have further bytes after the body.
-    pub len: usize,
+    len: usize,
+    /// Upper bound on the length of the repaired body. `None` if the body needs no repair.
+    repaired_len: Option<usize>,
+}
+
+impl Checked {
+    /// Whether the decoded request may have other strings than the client sent.
+    pub(crate) fn needs_repair(&self) -> bool {
+        self.repaired_len.is_some()
+    }
+
+    /// Turns the checked bytes into the body that the codec can decode. Copies them only if they need a repair.
+    pub(crate) fn body(&self, api: &Api, version: i16, mut checked: Bytes) -> Bytes {
+        checked.truncate(self.len);
+        let Some(capacity) = self.repaired_len else {
+            return checked;
+        };
+        let mut walk = FrameWalker::new(&checked, version, api.is_flexible(version));
+        walk.repairs.begin_copy(capacity);
+        let walked = walk.structure(api.layout);
+        debug_assert_eq!(walked, Ok(()), "these bytes have passed the same walk");
+        walk.repairs.finish_copy()
+    }
 }
 
 /// The fixed part of a request header.
@@ -76,27 +130,33 @@ pub(crate) fn header_rest(
     api: &Api,
     version: i16,
     frame: &[u8],
-) -> Result<(Option<std::ops::Range<usize>>, usize), InvalidFrame> {
+) -> Result<(Option<Range<usize>>, usize), InvalidFrame> {
     let flexible = false;
     let mut walk = FrameWalker::new(frame, version, flexible);
-    walk.skip(8)?;
-    let len = i16::from_be_bytes(walk.take()?);
-    // As in Kafka, any negative length means null.
-    let client = usize::try_from(len).ok().map(|len| walk.at..walk.at + len);
-    walk.skip(client.as_ref().map_or(0, |client| client.len()))?;
-    if api.is_flexible(version) {
-        walk.tagged(&[])?;
-    }
-    Ok((client, walk.at))
+    let mut read = || {
+        walk.skip(8)?;
+        let len = i16::from_be_bytes(walk.take()?);
+        // As in Kafka, any negative length means null.
+        let client = usize::try_from(len).ok().map(|len| walk.at..walk.at + len);
+        walk.skip(client.as_ref().map_or(0, |client| client.len()))?;
+        if api.is_flexible(version) {
+            walk.tagged(&[])?;
+        }
+        Ok((client, walk.at))
+    };
+    read().map_err(|invalid: InvalidFrame| invalid.within("the header"))
 }
 
+/// Checks the bytes that follow the request header.
 pub(crate) fn check(api: &Api, version: i16, body: &[u8]) -> Result<Checked, InvalidFrame> {
     let mut walk = FrameWalker::new(body, version, api.is_flexible(version));
     walk.entry_bytes = api.entry_bytes;
     walk.structure(api.layout)?;
+    let repaired_len = walk.repairs.added_bytes().map(|added| walk.at + added);
     Ok(Checked {
-        memory: walk.memory,
+        memory: walk.memory + repaired_len.unwrap_or(0),
         len: walk.at,
+        repaired_len,
     })
 }
 
@@ -109,6 +169,7 @@ struct FrameWalker<'a> {
     /// The memory in bytes that the handler and the response need for each list entry in the request
     /// ([`Api::entry_bytes`]).
     entry_bytes: usize,
+    repairs: Repairs<'a>,
 }
 
 impl<'a> FrameWalker<'a> {
@@ -120,72 +181,82 @@ impl<'a> FrameWalker<'a> {
             flexible,
             memory: 0,
             entry_bytes: 0,
+            repairs: Repairs::new(bytes, flexible),
         }
     }
 
-    fn left(&self) -> usize {
-        self.bytes.len() - self.at
+    /// Fails unless the frame has at least `n` more bytes.
+    fn expect(&self, n: usize) -> Result<(), Fault> {
+        if n > self.bytes.len() - self.at {
+            return Err(Fault::Beyond);
+        }
+        Ok(())
     }
 
-    fn skip(&mut self, n: usize) -> Result<(), InvalidFrame> {
-        if n > self.left() {
-            return Err(InvalidFrame::Beyond);
-        }
+    fn skip(&mut self, n: usize) -> Result<(), Fault> {
+        self.expect(n)?;
         self.at += n;
         Ok(())
     }
 
-    fn take<const N: usize>(&mut self) -> Result<[u8; N], InvalidFrame> {
-        let found = self.bytes[self.at..].first_chunk::<N>().ok_or(InvalidFrame::Beyond)?;
+    fn take<const N: usize>(&mut self) -> Result<[u8; N], Fault> {
+        let found = self.bytes[self.at..].first_chunk::<N>().ok_or(Fault::Beyond)?;
         self.at += N;
         Ok(*found)
     }
 
-    fn varint(&mut self) -> Result<u32, InvalidFrame> {
-        let mut value = 0u32;
+    /// Reads an unsigned varint as Kafka does: into a signed integer, without the bits that do not fit.
+    fn varint(&mut self) -> Result<i32, Fault> {
+        let mut value = 0;
         for shift in [0, 7, 14, 21, 28] {
             let [byte] = self.take::<1>()?;
-            if shift == 28 && byte > 0x0f {
-                return Err(InvalidFrame::Malformed);
-            }
-            value |= u32::from(byte & 0x7f) << shift;
+            value |= i32::from(byte & 0x7f) << shift;
             if byte < 0x80 {
                 return Ok(value);
             }
         }
-        Err(InvalidFrame::Malformed)
+        Err(Fault::LongVarint)
     }
 
-    fn charge(&mut self, bytes: usize) -> Result<(), InvalidFrame> {
+    /// Reads the number of tagged fields, or a tag. The codec can't handle a negative one, so it becomes `substitute`.
+    fn varint_or(&mut self, substitute: u32) -> Result<u32, Fault> {
+        let start = self.at;
+        Ok(u32::try_from(self.varint()?).unwrap_or_else(|_| {
+            self.repairs.replace_varint(start..self.at, substitute);
+            substitute
+        }))
+    }
+
+    fn charge(&mut self, bytes: usize) -> Result<(), Fault> {
         self.memory = self.memory.saturating_add(bytes);
         if self.memory > MAX_DECODED {
-            return Err(InvalidFrame::TooLarge);
+            return Err(Fault::TooLarge);
         }
         Ok(())
     }
 
-    /// Reads a length, and returns 0 for null. In flexible versions, the length is a varint. In other versions, it has
-    /// 32 bits if `wide` is set, and 16 bits if not.
-    fn length(&mut self, wide: bool) -> Result<usize, InvalidFrame> {
-        if self.flexible {
-            return Ok(self.varint()?.saturating_sub(1) as usize);
-        }
-        let len = if wide {
-            i32::from_be_bytes(self.take()?)
-        } else {
-            i16::from_be_bytes(self.take()?).into()
+    /// Reads the length of a string, of bytes or of an array, and returns 0 for null. Each byte or element needs at
+    /// least one byte of the frame.
+    fn length(&mut self, shape: &Shape, is_nullable: bool) -> Result<usize, Fault> {
+        let start = self.at;
+        let length = match shape {
+            _ if self.flexible => self.varint()?.wrapping_sub(1),
+            Shape::Text => i16::from_be_bytes(self.take()?).into(),
+            _ => i32::from_be_bytes(self.take()?),
         };
-        match len {
-            -1 => Ok(0),
-            0.. => Ok(len as usize),
-            _ => Err(InvalidFrame::Malformed),
+        match length {
+            0.. => self.expect(length as usize)?,
+            _ if !is_nullable => return Err(Fault::Null),
+            -1 => {}
+            _ => self.repairs.replace_null(start..self.at),
         }
+        Ok(length.max(0) as usize)
     }
 
     fn structure(&mut self, fields: &[Field]) -> Result<(), InvalidFrame> {
         for field in fields {
             if field.tag.is_none() && field.is_in(self.version) {
-                self.value(&field.shape)?;
+                self.field(field)?;
             }
         }
         if self.flexible {
@@ -194,73 +265,70 @@ impl<'a> FrameWalker<'a> {
         Ok(())
     }
 
-    fn value(&mut self, shape: &Shape) -> Result<(), InvalidFrame> {
-        match shape {
-            Shape::Fixed(n) => self.skip(*n)?,
-            Shape::Text | Shape::Blob => {
-                let n = self.length(matches!(shape, Shape::Blob))?;
-                self.skip(n)?;
-                if let Shape::Text = shape {
-                    self.text(n)?;
-                }
+    fn field(&mut self, field: &Field) -> Result<(), InvalidFrame> {
+        self.value(&field.shape, field.is_nullable_in(self.version))
+            .map_err(|invalid| invalid.within(field.name))
+    }
+
+    fn value(&mut self, shape: &Shape, is_nullable: bool) -> Result<(), InvalidFrame> {
+        let start = self.at;
+        match *shape {
+            Shape::Fixed(n) => self.skip(n)?,
+            Shape::Struct(fields) => self.structure(fields)?,
+            Shape::Blob => {
+                let length = self.length(shape, is_nullable)?;
+                self.skip(length)?;
             }
-            Shape::Values(of) => {
-                for _ in 0..self.count(decoded_size(of))? {
-                    self.value(of)?;
-                }
+            Shape::Text => {
+                let length = self.length(shape, is_nullable)?;
+                self.text(start, length)?;
+            }
+            Shape::Values(element) => {
+                let count = self.length(shape, is_nullable)?;
+                self.elements(element, count)?;
             }
             Shape::Structs(fields) => {
-                for _ in 0..self.count(decoded_size(&Shape::Struct(fields)))? {
-                    self.structure(fields)?;
-                }
+                let count = self.length(shape, is_nullable)?;
+                self.elements(&Shape::Struct(fields), count)?;
             }
-            Shape::Struct(fields) => self.structure(fields)?,
         }
         Ok(())
     }
 
-    fn text(&mut self, length: usize) -> Result<(), InvalidFrame> {
+    /// Reads the `length` bytes of a string whose length field begins at `start`.
+    fn text(&mut self, start: usize, length: usize) -> Result<(), Fault> {
         if length > MAX_TEXT {
-            return Err(InvalidFrame::LongText);
+            return Err(Fault::LongText);
         }
-        self.charge(TEXT_COPIES * length)
+        let text = &self.bytes[self.at..self.at + length];
+        self.at += length;
+        let decoded_length = match str::from_utf8(text) {
+            Ok(_) => length,
+            Err(_) => self.repairs.replace_text(start..self.at, text),
+        };
+        self.charge(TEXT_COPIES * decoded_length)
     }
 
-    /// Reads the number of elements of an array, and adds `size` bytes for each decoded element to the memory estimate.
-    /// Fails if the number exceeds the bytes left in the frame, because each element needs at least one byte.
-    fn count(&mut self, size: usize) -> Result<usize, InvalidFrame> {
-        let wide = true;
-        let count = self.length(wide)?;
-        if count > self.left() {
-            return Err(InvalidFrame::Beyond);
-        }
-        self.charge(count.saturating_mul(size + self.entry_bytes))?;
-        Ok(count)
+    fn elements(&mut self, element: &Shape, count: usize) -> Result<(), InvalidFrame> {
+        self.charge(count.saturating_mul(decoded_size(element) + self.entry_bytes))?;
+        let is_nullable = false;
+        (0..count).try_for_each(|_| self.value(element, is_nullable))
     }
 
     fn tagged(&mut self, fields: &[Field]) -> Result<(), InvalidFrame> {
-        let count = self.varint()? as usize;
-        if count > self.left() {
-            return Err(InvalidFrame::Beyond);
-        }
+        let count = self.varint_or(0)? as usize;
+        self.expect(count)?;
         if count > 0 {
             self.charge(TAG_NODE + count * TAG_ENTRY)?;
         }
         for _ in 0..count {
-            let tag = self.varint()?;
-            // Refuse a tag number that does not fit into an `i32`, because the Kafka codec can't represent it.
-            if tag > i32::MAX as u32 {
-                return Err(InvalidFrame::Tag);
-            }
-            let size = self.varint()? as usize;
-            let end = self.at + size;
-            match fields.iter().find(|f| f.tag == Some(tag) && f.is_in(self.version)) {
-                Some(known) => self.value(&known.shape)?,
-                None => self.skip(size)?,
-            }
-            // The codec ignores the declared size of a tagged field that it knows, so check the size here.
-            if self.at != end {
-                return Err(InvalidFrame::Tag);
+            let tag = self.varint_or(i32::MAX as u32)?;
+            let size = self.varint()? as u32;
+            match fields.iter().find(|field| field.tag == Some(tag)) {
+                // Both Kafka and the codec ignore the declared size of a field that they know.
+                Some(known) if known.is_in(self.version) => self.field(known)?,
+                Some(known) => return Err(InvalidFrame::from(Fault::Tag).within(known.name)),
+                None => self.skip(size as usize)?,
             }
         }
         Ok(())

@@ -56,6 +56,8 @@ pub use listener::{BoundListener, Listener};
 #[cfg(feature = "testing")]
 pub use probe::{DecodedFrame, Filling, decode_frame, largest_frames};
 pub use redirect::redirect_time;
+#[cfg(feature = "testing")]
+pub use schema::{Field, Shape, put_varint};
 pub use server::KafkaServer;
 pub use table::{Api, TABLE};
 pub use topic_configs::{DifferentDefault, adopt_settings, different_defaults, topic_setting, translate_settings};

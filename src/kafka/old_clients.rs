@@ -6,7 +6,7 @@ use kafka_protocol::messages::ApiKey;
 use std::net::SocketAddr;
 
 /// How many characters of a client's id are logged.
-const MAX_ID_CHARS: usize = 100;
+pub(crate) const MAX_ID_CHARS: usize = 100;
 
 /// Logs each client once, and at most one a second. Refused clients keep retrying, so each gets its turn.
 #[derive(Default)]

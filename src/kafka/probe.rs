@@ -26,6 +26,9 @@ pub struct DecodedFrame {
 ///
 /// # Errors
 /// The reason for which the connection would be closed.
+///
+/// # Panics
+/// The codec refuses a body that the guard has passed.
 pub fn decode_frame(frame: Bytes) -> Result<DecodedFrame, String> {
     read(frame).map_err(|refusal| refusal.to_string())
 }
@@ -38,14 +41,16 @@ fn read(frame: Bytes) -> Result<DecodedFrame, RequestError> {
             key: head.key,
             version: head.version,
         })?;
-    let (_, body) = header_rest(api, head.version, &frame)?;
+    let undecodable = |invalid| RequestError::undecodable("", api, head.version, invalid);
+    let (_, body) = header_rest(api, head.version, &frame).map_err(undecodable)?;
     let body = frame.slice(body..);
-    let checked = check(api, head.version, &body)?;
-    let body = body.slice(..checked.len);
+    let checked = check(api, head.version, &body).map_err(undecodable)?;
+    let body = checked.body(api, head.version, body);
+    let request = decode_body(body, |body| RequestKind::decode(api.key, body, head.version));
     Ok(DecodedFrame {
         api,
         version: head.version,
         memory: checked.memory,
-        request: decode_body(body, |body| RequestKind::decode(api.key, body, head.version))?,
+        request: request.expect("the codec decodes all that the guard passes"),
     })
 }

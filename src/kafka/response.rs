@@ -1,5 +1,7 @@
 //! Responses and their framing.
 
+use super::guard::InvalidFrame;
+use super::old_clients::MAX_ID_CHARS;
 use super::table::Api;
 use bytes::{BufMut, BytesMut};
 use connections::BytePermit;
@@ -32,8 +34,14 @@ pub(crate) enum RequestError {
     NoHeader,
     #[error("request {key} version {version} is not supported")]
     NotServed { key: i16, version: i16 },
-    #[error(transparent)]
-    InvalidFrame(#[from] super::guard::InvalidFrame),
+    #[error("can't decode {request} version {version} of client {client:?}: {invalid}")]
+    Undecodable {
+        client: String,
+        request: &'static str,
+        version: i16,
+        invalid: Box<InvalidFrame>,
+    },
+    /// The codec can't decode a body that the guard has passed: an internal error.
     #[error("invalid request body: {0}")]
     Body(String),
     /// The codec can't encode the response: an internal error.
@@ -70,6 +78,18 @@ pub(crate) enum RequestError {
     /// A produce with acks=0 failed. Closing makes the client refresh its metadata, as in Kafka.
     #[error("a produce with acks=0 failed")]
     Unacknowledged,
+}
+
+impl RequestError {
+    /// The error for a request that the guard has refused. `client` is empty if the header has no readable client id.
+    pub(crate) fn undecodable(client: &str, api: &Api, version: i16, invalid: InvalidFrame) -> Self {
+        Self::Undecodable {
+            client: client.chars().take(MAX_ID_CHARS).collect(),
+            request: api.name(),
+            version,
+            invalid: Box::new(invalid),
+        }
+    }
 }
 
 /// Starts a response: writes a placeholder for the length, and the header.

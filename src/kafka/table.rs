@@ -1,7 +1,11 @@
 //! The table of the Kafka requests that are served, with their versions and field layouts. The table is used to build
 //! the ApiVersions response, and to check requests before decoding (`guard`). The connections and the tests use it too.
 
-use super::schema::{BLOB, Field, I8, I8S, I16, I32, I32S, I64, TEXT, TEXTS, UUID, array, structure};
+mod requests;
+
+pub use requests::TABLE;
+
+use super::schema::Field;
 use kafka_protocol::messages::ApiKey;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -22,7 +26,7 @@ pub struct Api {
     /// First version with compact lengths and tagged fields (KIP-482).
     pub flexible_from: i16,
     /// The fields of the request body.
-    pub(super) layout: &'static [Field],
+    pub layout: &'static [Field],
     /// The memory that the handler and the response need for each entry of a list in the request, in bytes.
     pub(super) entry_bytes: usize,
     /// How up to date this member's catalog must be to serve the request. `barrier.rs` enforces this.
@@ -86,90 +90,6 @@ const fn api(key: ApiKey, min: i16, max: i16, flexible_from: i16, layout: &'stat
         consistency: consistency(key),
     }
 }
-
-const ACKNOWLEDGEMENTS: Field = array(&[UUID, array(&[I32, array(&[I64, I64, I8S])])]);
-
-/// All served requests. The fields are in the order of Kafka's message definitions.
-#[rustfmt::skip]
-pub const TABLE: &[Api] = &[
-    Api { decoded_from: 3, ..api(ApiKey::Produce, 0, 13, 9, &[
-        TEXT, I16, I32, array(&[TEXT.until(12), UUID.since(13), array(&[I32, BLOB])]),
-    ]) },
-    api(ApiKey::Fetch, 4, 17, 12, &[
-        I32.until(14), I32, I32, I32, I8, I32.since(7), I32.since(7),
-        array(&[TEXT.until(12), UUID.since(13), array(&[
-            I32, I32.since(9), I64, I32.since(12), I64.since(5), I32, UUID.since(17).tagged(0),
-        ])]),
-        array(&[TEXT.until(12), UUID.since(13), I32S]).since(7),
-        TEXT.since(11), TEXT.tagged(0), structure(&[I32, I64]).since(15).tagged(1),
-    ]),
-    api(ApiKey::ListOffsets, 1, 10, 6, &[
-        I32, I8.since(2), array(&[TEXT, array(&[I32, I32.since(4), I64])]), I32.since(10),
-    ]),
-    api(ApiKey::Metadata, 0, 13, 9, &[
-        array(&[UUID.since(10), TEXT]), I8.since(4), I8.since(8).until(10), I8.since(8),
-    ]),
-    api(ApiKey::OffsetCommit, 2, 10, 8, &[
-        TEXT, I32, TEXT, TEXT.since(7), I64.until(4),
-        array(&[TEXT.until(9), UUID.since(10), array(&[I32, I64, I32.since(6), TEXT])]),
-    ]),
-    api(ApiKey::OffsetFetch, 1, 10, 6, &[
-        TEXT.until(7), array(&[TEXT, I32S]).until(7),
-        array(&[TEXT, TEXT.since(9), I32.since(9), array(&[TEXT.until(9), UUID.since(10), I32S])]).since(8),
-        I8.since(7),
-    ]),
-    api(ApiKey::FindCoordinator, 0, 6, 3, &[TEXT.until(3), I8.since(1), TEXTS.since(4)]),
-    api(ApiKey::JoinGroup, 0, 9, 6, &[
-        TEXT, I32, I32.since(1), TEXT, TEXT.since(5), TEXT, array(&[TEXT, BLOB]), TEXT.since(8),
-    ]),
-    api(ApiKey::Heartbeat, 0, 4, 4, &[TEXT, I32, TEXT, TEXT.since(3)]),
-    api(ApiKey::LeaveGroup, 0, 5, 4, &[TEXT, TEXT.until(2), array(&[TEXT, TEXT, TEXT.since(5)]).since(3)]),
-    api(ApiKey::SyncGroup, 0, 5, 4, &[
-        TEXT, I32, TEXT, TEXT.since(3), TEXT.since(5), TEXT.since(5), array(&[TEXT, BLOB]),
-    ]),
-    api(ApiKey::DescribeGroups, 0, 6, 5, &[TEXTS, I8.since(3)]),
-    api(ApiKey::ListGroups, 0, 5, 3, &[TEXTS.since(4), TEXTS.since(5)]),
-    api(ApiKey::SaslHandshake, 0, 1, NEVER_FLEXIBLE, &[TEXT]),
-    api(ApiKey::ApiVersions, 0, 4, 3, &[TEXT.since(3), TEXT.since(3)]),
-    api(ApiKey::CreateTopics, 2, 7, 5, &[
-        array(&[TEXT, I32, I16, array(&[I32, I32S]), array(&[TEXT, TEXT])]), I32, I8,
-    ]),
-    api(ApiKey::DeleteTopics, 1, 6, 4, &[array(&[TEXT, UUID]).since(6), TEXTS.until(5), I32]),
-    api(ApiKey::DeleteRecords, 0, 2, 2, &[array(&[TEXT, array(&[I32, I64])]), I32]),
-    api(ApiKey::InitProducerId, 0, 5, 2, &[TEXT, I32, I64.since(3), I16.since(3)]),
-    api(ApiKey::OffsetForLeaderEpoch, 2, 4, 4, &[I32.since(3), array(&[TEXT, array(&[I32, I32, I32])])]),
-    api(ApiKey::DescribeAcls, 1, 3, 2, &[I8, TEXT, I8, TEXT, TEXT, I8, I8]),
-    api(ApiKey::CreateAcls, 1, 3, 2, &[array(&[I8, TEXT, I8, TEXT, TEXT, I8, I8])]),
-    api(ApiKey::DeleteAcls, 1, 3, 2, &[array(&[I8, TEXT, I8, TEXT, TEXT, I8, I8])]),
-    api(ApiKey::DescribeConfigs, 1, 4, 4, &[array(&[I8, TEXT, TEXTS]), I8, I8.since(3)]),
-    api(ApiKey::AlterConfigs, 0, 2, 2, &[array(&[I8, TEXT, array(&[TEXT, TEXT])]), I8]),
-    api(ApiKey::DescribeLogDirs, 1, 4, 2, &[array(&[TEXT, I32S])]),
-    api(ApiKey::SaslAuthenticate, 0, 2, 2, &[BLOB]),
-    api(ApiKey::CreatePartitions, 0, 3, 2, &[array(&[TEXT, I32, array(&[I32S])]), I32, I8]),
-    api(ApiKey::DeleteGroups, 0, 2, 2, &[TEXTS]),
-    api(ApiKey::ElectLeaders, 0, 2, 2, &[I8.since(1), array(&[TEXT, I32S]), I32]),
-    api(ApiKey::IncrementalAlterConfigs, 0, 1, 1, &[array(&[I8, TEXT, array(&[TEXT, I8, TEXT])]), I8]),
-    api(ApiKey::ListPartitionReassignments, 0, 0, 0, &[I32, array(&[TEXT, I32S])]),
-    api(ApiKey::OffsetDelete, 0, 0, NEVER_FLEXIBLE, &[TEXT, array(&[TEXT, array(&[I32])])]),
-    api(ApiKey::DescribeClientQuotas, 0, 1, 1, &[array(&[TEXT, I8, TEXT]), I8]),
-    api(ApiKey::AlterClientQuotas, 0, 1, 1, &[array(&[array(&[TEXT, TEXT]), array(&[TEXT, I64, I8])]), I8]),
-    api(ApiKey::DescribeUserScramCredentials, 0, 0, 0, &[array(&[TEXT])]),
-    api(ApiKey::DescribeQuorum, 0, 2, 0, &[array(&[TEXT, array(&[I32])])]),
-    api(ApiKey::DescribeCluster, 0, 2, 0, &[I8, I8.since(1), I8.since(2)]),
-    api(ApiKey::ConsumerGroupHeartbeat, 0, 1, 0, &[
-        TEXT, TEXT, I32, TEXT, TEXT, I32, TEXTS, TEXT.since(1), TEXT, array(&[UUID, I32S]),
-    ]),
-    api(ApiKey::ConsumerGroupDescribe, 0, 1, 0, &[TEXTS, I8]),
-    api(ApiKey::ShareGroupHeartbeat, 1, 1, 0, &[TEXT, TEXT, I32, TEXT, TEXTS]),
-    api(ApiKey::ShareGroupDescribe, 1, 1, 0, &[TEXTS, I8]),
-    api(ApiKey::ShareFetch, 1, 2, 0, &[
-        TEXT, TEXT, I32, I32, I32, I32, I32, I32, I8.since(2), I8.since(2), ACKNOWLEDGEMENTS, array(&[UUID, I32S]),
-    ]),
-    api(ApiKey::ShareAcknowledge, 1, 2, 0, &[TEXT, TEXT, I32, I8.since(2), ACKNOWLEDGEMENTS]),
-    api(ApiKey::DescribeShareGroupOffsets, 0, 1, 0, &[array(&[TEXT, array(&[TEXT, I32S])])]),
-    api(ApiKey::AlterShareGroupOffsets, 0, 0, 0, &[TEXT, array(&[TEXT, array(&[I32, I64])])]),
-    api(ApiKey::DeleteShareGroupOffsets, 0, 0, 0, &[TEXT, array(&[TEXT])]),
-];
 
 impl Api {
     /// The name of the request type, such as `Produce`.

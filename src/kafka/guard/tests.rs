@@ -1,4 +1,5 @@
 use super::*;
+use crate::schema::put_varint;
 use crate::table::TABLE;
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{ApiKey, RequestKind};
@@ -16,12 +17,8 @@ struct Writer {
 }
 
 impl Writer {
-    fn varint(&mut self, mut n: u32) {
-        while n >= 0x80 {
-            self.out.put_u8(n as u8 | 0x80);
-            n >>= 7;
-        }
-        self.out.put_u8(n as u8);
+    fn varint(&mut self, n: u32) {
+        put_varint(&mut self.out, n as usize);
     }
 
     fn len(&mut self, n: usize, wide: bool) {
@@ -144,36 +141,95 @@ fn every_cut_is_refused() {
     }
 }
 
+fn refusal(key: ApiKey, version: i16, body: &[u8]) -> String {
+    check(Api::of(key as i16).unwrap(), version, body)
+        .unwrap_err()
+        .to_string()
+}
+
+/// The request that a handler gets. Panics if the codec refuses what the guard has passed.
+fn decode(api: &Api, version: i16, bytes: &[u8]) -> Option<RequestKind> {
+    let checked = check(api, version, bytes).ok()?;
+    let mut body = checked.body(api, version, Bytes::copy_from_slice(bytes));
+    assert!(body.len() <= checked.repaired_len.unwrap_or(checked.len));
+    let request = RequestKind::decode(api.key, &mut body, version).unwrap();
+    assert_eq!(body.len(), 0);
+    Some(request)
+}
+
+/// The topic names in a Metadata request.
+fn topics(version: i16, body: &[u8]) -> Option<Vec<String>> {
+    let Some(RequestKind::Metadata(request)) = decode(Api::of(ApiKey::Metadata as i16).unwrap(), version, body) else {
+        panic!("refused");
+    };
+    let names = request.topics?.into_iter().map(|topic| topic.name.unwrap().to_string());
+    Some(names.collect())
+}
+
 #[test]
 fn four_bytes_claim_no_memory() {
-    let metadata = Api::of(3).unwrap();
-    assert_eq!(check(metadata, 1, &[0x7f, 0xff, 0xff, 0xff]), Err(InvalidFrame::Beyond));
+    let beyond = "topics reaches beyond the end of the frame";
+    assert_eq!(refusal(ApiKey::Metadata, 1, &[0x7f, 0xff, 0xff, 0xff]), beyond);
+    assert_eq!(refusal(ApiKey::Metadata, 9, &[0xff, 0xff, 0xff, 0xff, 0x07]), beyond);
+}
+
+#[test]
+fn a_refusal_names_the_field() {
     assert_eq!(
-        check(metadata, 9, &[0xff, 0xff, 0xff, 0xff, 0x0f]),
-        Err(InvalidFrame::Beyond)
+        refusal(ApiKey::Metadata, 1, &[0, 0, 0, 1, 0xff, 0xff]),
+        "topics.name is null, which this version does not allow"
     );
     assert_eq!(
-        check(metadata, 9, &[0xff, 0xff, 0xff, 0xff, 0x1f]),
-        Err(InvalidFrame::Malformed)
+        refusal(ApiKey::Metadata, 0, &[0xff; 4]),
+        "topics is null, which this version does not allow"
     );
-    assert_eq!(check(metadata, 1, &[0x80, 0, 0, 0]), Err(InvalidFrame::Malformed));
-    // Null means all topics.
-    assert_eq!(check(metadata, 1, &[0xff; 4]), Ok(Checked { memory: 0, len: 4 }));
+    assert_eq!(
+        refusal(ApiKey::Metadata, 9, &[0xff; 6]),
+        "topics has a varint of more than five bytes"
+    );
+}
+
+#[test]
+fn any_negative_length_means_null() {
+    assert_eq!(topics(1, &[0xff; 4]), None);
+    assert_eq!(topics(1, &[0x80, 0, 0, 0]), None);
+    assert_eq!(topics(9, &[0xff, 0xff, 0xff, 0xff, 0x0f, 0, 0, 0, 0]), None);
+}
+
+#[test]
+fn invalid_utf8_is_replaced_and_other_strings_stay() {
+    let expected = ["good", "caf\u{fffd}", "caf\u{e9}"].map(String::from).to_vec();
+    let body = b"\0\0\0\x03\0\x04good\0\x04caf\xe9\0\x05caf\xc3\xa9";
+    assert_eq!(topics(1, body), Some(expected.clone()));
+    let flexible = b"\x04\x05good\0\x05caf\xe9\0\x06caf\xc3\xa9\0\0\0\0\0";
+    assert_eq!(topics(9, flexible), Some(expected));
+}
+
+#[test]
+fn a_repaired_string_fits_its_field_and_never_equals_an_intact_part() {
+    for text in [vec![0xe9; MAX_TEXT], [vec![b'a'; MAX_TEXT - 1], vec![0xe9]].concat()] {
+        let body = [&[0, 0, 0, 1, 0x7f, 0xff], &text[..]].concat();
+        let name = topics(1, &body).unwrap().remove(0);
+        assert!(name.len() <= MAX_TEXT && name.ends_with('\u{fffd}'));
+    }
+}
+
+#[test]
+fn an_intact_body_is_not_copied() {
+    let produce = Api::of(ApiKey::Produce as i16).unwrap();
+    let sent = body(produce, 9, 1, true);
+    let checked = check(produce, 9, &sent).unwrap();
+    assert_eq!(checked.body(produce, 9, sent.clone()).as_ptr(), sent.as_ptr());
 }
 
 #[test]
 fn a_frame_full_of_tiny_elements_is_refused() {
-    let groups = Api::of(ApiKey::DeleteGroups as i16).unwrap();
     let count = 20 << 20;
     let mut body = BytesMut::new();
-    let mut n = count + 1u32;
-    while n >= 0x80 {
-        body.put_u8(n as u8 | 0x80);
-        n >>= 7;
-    }
-    body.put_u8(n as u8);
-    body.resize(body.len() + count as usize + 1, 1);
-    assert_eq!(check(groups, 2, &body), Err(InvalidFrame::TooLarge));
+    put_varint(&mut body, count + 1);
+    body.resize(body.len() + count + 1, 1);
+    let refusal = refusal(ApiKey::DeleteGroups, 2, &body);
+    assert!(refusal.starts_with("groups_names would take more than"), "{refusal}");
 }
 
 #[test]
@@ -184,7 +240,8 @@ fn a_null_client_id_in_a_flexible_header() {
     let named = [0, 0, 0, 9, 0, 0, 0, 1, 0, 2, b'm', b'e', 1, 5, 1, 9, 42];
     assert_eq!(header_rest(produce, 9, &named), Ok((Some(10..12), 16)));
     assert_eq!(header_rest(produce, 8, &named), Ok((Some(10..12), 12)));
-    assert_eq!(header_rest(produce, 9, &named[..11]), Err(InvalidFrame::Beyond));
+    let cut = header_rest(produce, 9, &named[..11]).unwrap_err();
+    assert_eq!(cut.to_string(), "the header reaches beyond the end of the frame");
 }
 
 fn any_version() -> impl Strategy<Value = (&'static Api, i16)> {
@@ -198,30 +255,18 @@ proptest! {
     fn what_passes_is_decoded_whole((api, version) in any_version(), bytes in prop::collection::vec(
         prop_oneof![4 => 0u8..4, 1 => any::<u8>()], 0..200))
     {
-        let bytes = Bytes::from(bytes);
-        if let Ok(checked) = check(api, version, &bytes) {
-            let mut rest = bytes.clone();
-            // The codec may refuse invalid UTF-8 and misplaced nulls. Otherwise the codec and the guard must find the
-            // same end of the body.
-            if RequestKind::decode(api.key, &mut rest, version).is_ok() {
-                prop_assert_eq!(bytes.len() - rest.len(), checked.len);
-            }
-        }
+        decode(api, version, &bytes);
     }
 
     #[test]
-    fn one_changed_byte_never_panics((api, version) in any_version(), seed: u64, at: prop::sample::Index, to: u8) {
+    fn what_passes_with_one_changed_byte_is_decoded_whole(
+        (api, version) in any_version(), seed: u64, at: prop::sample::Index, to: u8)
+    {
         let mut bytes = body(api, version, seed, true).to_vec();
         if !bytes.is_empty() {
             let at = at.index(bytes.len());
             bytes[at] = to;
         }
-        if let Ok(checked) = check(api, version, &bytes) {
-            let len = bytes.len();
-            let mut rest = Bytes::from(bytes);
-            if RequestKind::decode(api.key, &mut rest, version).is_ok() {
-                prop_assert_eq!(len - rest.len(), checked.len);
-            }
-        }
+        decode(api, version, &bytes);
     }
 }

@@ -161,6 +161,10 @@ fn check_creation<'s>(
              User:<name>"
         ))
     })?;
+    // The grant would be on another name than the one that was sent.
+    if call.has_repaired(&creation.resource_name) {
+        return Err(invalid_request("the name of the resource is not valid UTF-8".into()));
+    }
     let acl = Acl::of_creation(user, creation, state, &call.shared.names.for_scope(state, user.scope))
         .map_err(invalid_request)?;
     pending

@@ -1,7 +1,7 @@
 //! Generates the largest requests of each kind from their layouts. For tests.
 
 use crate::guard;
-use crate::schema::{Field, Shape};
+use crate::schema::{Field, Shape, put_varint};
 use crate::table::Api;
 use bytes::BufMut;
 
@@ -22,8 +22,8 @@ pub struct Filling<'t> {
     pub repeats: usize,
 }
 
-/// Generates frames of one request type, without their length prefixes. In the first frame, all lists are null. Each
-/// further frame fills one of the lists with a repeated entry, and gives the other lists one entry.
+/// Generates frames of one request type, without their length prefixes. In the first frame, all lists are null or
+/// empty. Each further frame fills one of the lists with a repeated entry, and gives the other lists one entry.
 pub fn largest_frames(api: &'static Api, version: i16, filling: Filling<'_>) -> impl Iterator<Item = Vec<u8>> {
     let body = move |full, repeats| {
         let mut writer = BodyWriter {
@@ -60,7 +60,7 @@ struct BodyWriter<'t> {
     version: i16,
     filling: Filling<'t>,
     /// Which list gets repeated entries, counting the body's lists from 0 in the order in which they begin. The other
-    /// lists get one entry each. With `None`, all lists are null.
+    /// lists get one entry each. With `None`, all lists are null, or empty where null is not allowed.
     full: Option<usize>,
     /// The number of lists written so far.
     lists: usize,
@@ -78,7 +78,12 @@ impl BodyWriter<'_> {
             .iter()
             .filter(|field| field.tag.is_none() && field.is_in(version))
         {
-            self.value(&field.shape);
+            match field.shape {
+                Shape::Values(_) | Shape::Structs(_) if self.full.is_none() => {
+                    self.length((!field.is_nullable_in(version)).then_some(0), 4);
+                }
+                _ => self.value(&field.shape),
+            }
         }
         if self.api.is_flexible(version) {
             self.out.push(0);
@@ -111,10 +116,7 @@ impl BodyWriter<'_> {
     }
 
     fn list(&mut self, entry: &Shape) {
-        let Some(full) = self.full else {
-            return self.length(None, 4);
-        };
-        let is_full = self.lists == full;
+        let is_full = self.full == Some(self.lists);
         let start = self.out.len();
         self.lists += 1;
         self.depth += 1;
@@ -134,11 +136,6 @@ impl BodyWriter<'_> {
         if !self.api.is_flexible(self.version) {
             return self.out.put_int(length.map_or(-1, |length| length as i64), width);
         }
-        let mut rest = length.map_or(0, |length| length + 1);
-        while rest >= 0x80 {
-            self.out.push(rest as u8 | 0x80);
-            rest >>= 7;
-        }
-        self.out.push(rest as u8);
+        put_varint(&mut self.out, length.map_or(0, |length| length + 1));
     }
 }

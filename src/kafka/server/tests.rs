@@ -30,6 +30,7 @@ fn anonymous_call(server: &KafkaServer, key: ApiKey) -> KafkaCall {
         client_id: None,
         throttle: Duration::ZERO,
         is_forwarded: false,
+        is_repaired: false,
         refused: None,
         reservation: Default::default(),
     }

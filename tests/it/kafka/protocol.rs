@@ -3,6 +3,7 @@
 mod connections;
 mod fetch;
 mod frames;
+mod odd_values;
 mod produce;
 mod topics;
 

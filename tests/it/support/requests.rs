@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use differential::batch::Codec as Compression;
+use harness::connection::request_frame;
 use harness::process::Process;
 use harness::wait::{TIMEOUT, until};
 use harness::wire::Wire;
@@ -12,7 +13,7 @@ use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::*;
-use kafka_protocol::protocol::StrBytes;
+use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use record::{BatchBuilder, NewRecord, batch_crc};
 use std::time::{Duration, Instant};
 use uuid::Uuid;
@@ -259,4 +260,19 @@ pub fn topic_id(wire: &mut Wire, name: &str) -> Uuid {
     let request = MetadataRequest::default().with_topics(Some(vec![requested]));
     let response: MetadataResponse = wire.call(ApiKey::Metadata, 12, &request);
     response.topics[0].topic_id
+}
+
+/// The name that [`call_in_latin1`] sends as the bytes `caf\xe9`.
+pub const LATIN1: &str = "caf\x7f";
+
+/// Sends `request` with each [`LATIN1`] in it replaced by bytes that are not UTF-8, and receives the response.
+pub fn call_in_latin1<R: Decodable>(wire: &mut Wire, key: ApiKey, version: i16, request: &impl Encodable) -> R {
+    let mut frame = request_frame(key, version, 0, request).expect("a request");
+    for end in LATIN1.len()..=frame.len() {
+        if frame[..end].ends_with(LATIN1.as_bytes()) {
+            frame[end - 1] = 0xe9;
+        }
+    }
+    wire.raw(&frame);
+    wire.receive(key, version, 0)
 }

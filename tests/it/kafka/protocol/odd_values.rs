@@ -1,0 +1,56 @@
+//! Values that Kafka ignores or repairs. The generated comparison in `tests/differential` tries them in every field.
+
+use super::*;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+
+/// The Erlang clients brod and wolff send this.
+#[test]
+fn an_empty_transactional_id_counts_as_none() {
+    let (_node, mut wire) = node();
+    create(&mut wire, "t", 1, &[]);
+    let mut code = |id, batch| {
+        let request = produce_request(-1, "t", &[(0, batch)]).with_transactional_id(Some(text(id).into()));
+        let response: ProduceResponse = wire.call(ApiKey::Produce, 7, &request);
+        response.responses[0].partition_responses[0].error_code
+    };
+    let mut transactional = batch(1).to_vec();
+    transactional[22] |= 0x10;
+    let crc = batch_crc(&transactional);
+    transactional[17..21].copy_from_slice(&crc.to_be_bytes());
+    assert_eq!(code("", batch(2)), 0);
+    assert_eq!(code(" ", batch(1)), 53);
+    assert_eq!(code("", transactional.into()), 53);
+    assert_eq!(batches(records(&fetch_one(&mut wire, "t", 0))).len(), 1);
+}
+
+/// A log shipper that takes the topic from each line sends such names.
+#[test]
+fn a_name_that_is_not_utf8_fails_alone() {
+    let (_node, mut wire) = node();
+    create(&mut wire, "good", 1, &[]);
+    let topics = ["good", LATIN1].map(|name| MetadataRequestTopic::default().with_name(Some(topic_name(name))));
+    let request = MetadataRequest::default().with_topics(Some(topics.into()));
+    for version in [1, 13] {
+        let response: MetadataResponse = call_in_latin1(&mut wire, ApiKey::Metadata, version, &request);
+        let topics = response.topics.into_iter().map(|topic| (topic.name, topic.error_code));
+        let expected = [("good", 0), ("caf\u{fffd}", 17)].map(|(name, code)| (Some(topic_name(name)), code));
+        assert_eq!(Vec::from_iter(topics), expected);
+    }
+
+    let mut request = produce_request(-1, LATIN1, &[(0, batch(1))]);
+    let good = produce_request(-1, "good", &[(0, batch(3))]);
+    request.topic_data.extend(good.topic_data);
+    let response: ProduceResponse = call_in_latin1(&mut wire, ApiKey::Produce, 9, &request);
+    let codes = response.responses.iter().map(|t| t.partition_responses[0].error_code);
+    assert_eq!(Vec::from_iter(codes), [17, 0]);
+    assert_eq!(list_offset(&mut wire, "good", -1).1, 3);
+}
+
+#[test]
+fn the_log_names_the_client_the_request_and_the_field_that_cannot_be_decoded() {
+    let (node, mut wire) = node();
+    // Metadata 1 from the client `old`, for one topic whose name is null.
+    wire.frame(b"\0\x03\0\x01\0\0\0\x01\0\x03old\0\0\0\x01\xff\xff");
+    assert!(wire.is_closed());
+    node.until_logged("can't decode Metadata version 1 of client \"old\": topics.name is null");
+}
