@@ -77,7 +77,7 @@ struct BatchRow {
 struct ConsumeCursor {
     /// The offset after the records that were written out.
     next: i64,
-    /// The offset at which to stop.
+    /// The offset at which to stop, or `i64::MAX` for no end.
     end: i64,
     committed: Option<i64>,
     /// When the partition last had records. The one that has waited longest is read first.
@@ -91,6 +91,11 @@ impl ConsumeCursor {
         committed: None,
         served: None,
     };
+
+    /// A partition without an end is never done, even if the group has committed the greatest offset.
+    fn is_done(&self) -> bool {
+        self.next >= self.end && self.end != i64::MAX
+    }
 }
 
 pub(super) struct Consumer<'c> {
@@ -181,7 +186,7 @@ impl<'c> Consumer<'c> {
     }
 
     fn is_done(&self) -> bool {
-        self.left == 0 || self.cursors.values().all(|cursor| cursor.next >= cursor.end)
+        self.left == 0 || self.cursors.values().all(|cursor| cursor.is_done())
     }
 
     fn send(&mut self, step: ConsumeStep) -> Result<Response> {
@@ -239,11 +244,7 @@ impl<'c> Consumer<'c> {
 
     /// Writes out the records of one response.
     fn read(&mut self) -> Result<()> {
-        let mut unfinished: Vec<_> = self
-            .cursors
-            .iter()
-            .filter(|(_, cursor)| cursor.next < cursor.end)
-            .collect();
+        let mut unfinished: Vec<_> = self.cursors.iter().filter(|(_, cursor)| !cursor.is_done()).collect();
         unfinished.sort_by_key(|(_, cursor)| cursor.served);
         let offsets = unfinished
             .iter()
