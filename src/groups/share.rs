@@ -107,6 +107,11 @@ impl Coordinator {
         }
     }
 
+    /// The offset at which a share group would begin each partition of `topic`, if it had no start offset there.
+    pub async fn initial_offsets(&self, address: &GroupAddress, topic: &Arc<Topic>) -> Result<Vec<i64>, GroupError> {
+        self.starts(topic, self.offset_reset(address).await?).await
+    }
+
     /// Drops the queues that a share group without members has on these topics.
     pub async fn delete_share_offsets(&self, address: &GroupAddress, topics: &[TopicId]) -> Result<(), GroupError> {
         self.check_empty_share_group(address).await?;
@@ -157,17 +162,7 @@ impl Coordinator {
         if topics.is_empty() {
             return Ok(());
         }
-        // Read the group's latest `share.auto.offset.reset`. With an outdated value, a new queue could begin at the end
-        // of its topic, and skip records permanently.
-        self.broker.catalog().read_barrier().await.map_err(refusal)?;
-        let settings = self
-            .broker
-            .catalog()
-            .view()
-            .group_settings(address.group_scope, &address.group);
-        let reset = settings
-            .get(&GroupSetting::OffsetReset)
-            .and_then(|value| OffsetReset::parse(&value.to_string()));
+        let reset = self.offset_reset(address).await?;
         let mut commands = Vec::new();
         for topic in topics {
             commands.push(CatalogCommand::DefineQueue(Box::new(Queue {
@@ -175,12 +170,24 @@ impl Coordinator {
                 topic: topic.id,
                 group: address.group.clone(),
                 kind: QueueKind::Share(address.group_scope),
-                starts: self.starts(topic, reset.unwrap_or_default()).await?,
+                starts: self.starts(topic, reset).await?,
                 stream_start: None,
                 account: address.account,
             })));
         }
         self.declare(CatalogCommand::Batch(commands)).await
+    }
+
+    /// The group's latest `share.auto.offset.reset`. With an outdated value, a new queue could begin at the end of its
+    /// topic, and skip records permanently.
+    async fn offset_reset(&self, address: &GroupAddress) -> Result<OffsetReset, GroupError> {
+        self.broker.catalog().read_barrier().await.map_err(refusal)?;
+        let view = self.broker.catalog().view();
+        let settings = view.group_settings(address.group_scope, &address.group);
+        let reset = settings.get(&GroupSetting::OffsetReset);
+        Ok(reset
+            .and_then(|value| OffsetReset::parse(&value.to_string()))
+            .unwrap_or_default())
     }
 
     async fn starts(&self, topic: &Arc<Topic>, reset: OffsetReset) -> Result<Vec<i64>, GroupError> {

@@ -29,6 +29,9 @@ use kafka_protocol::messages::*;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// The start offset of a partition in which the share group has not begun.
+const NO_START: i64 = -1;
+
 fn queue_of<'s>(access: &Access<'s>, address: &GroupAddress, topic: &Topic) -> Option<&'s Arc<Queue>> {
     access
         .state()
@@ -83,7 +86,7 @@ async fn describe(call: &KafkaCall, query: GroupQuery) -> Result<Vec<DescribedTo
             }
             let partition = DescribedPartition::default()
                 .with_partition_index(index)
-                .with_start_offset(-1);
+                .with_start_offset(NO_START);
             described
                 .partitions
                 .push(partition.with_error_code(forbidden.map_or(0, |error| error.code())));
@@ -154,6 +157,22 @@ async fn alter(call: &KafkaCall, request: AlterShareGroupOffsetsRequest) -> Resu
             .prepare_share_reset(&address, &topics)
             .await
             .map_err(refused)?;
+        // As in Kafka, a partition that loses its start offset follows `share.auto.offset.reset` again.
+        for topic in &topics {
+            let in_topic = starts.range_mut((topic.id, 0)..=(topic.id, u32::MAX));
+            let unset: Vec<_> = in_topic.filter(|(_, start)| **start == NO_START).collect();
+            if !unset.is_empty() {
+                let initial = call
+                    .shared
+                    .groups
+                    .initial_offsets(&address, topic)
+                    .await
+                    .map_err(refused)?;
+                unset
+                    .into_iter()
+                    .for_each(|((_, index), start)| *start = initial[*index as usize]);
+            }
+        }
         let state = call.view();
         let changes = starts.into_iter().map(|((topic, index), to)| {
             let queue = state.share_queue(address.group_scope, &address.group, topic)?;
