@@ -1,7 +1,7 @@
 //! The backup's access to the broker: it reads logs and committed offsets on their leaders, and restores them.
 
 use super::command::{RangeCommand, RangeResponse, RestoreBatches};
-use super::committed_offsets::store::changed;
+use super::committed_offsets::store::{changed, command};
 use super::ranges::{LocalRange, Ranges, not_leader};
 use super::{CommittedOffset, ConsumerOffsets, OffsetStoreError, ReaderChange, encode_clock};
 use cluster::catalog::{Account, Cleanup, ScopeKey, Topic};
@@ -233,13 +233,7 @@ impl BackupAccess {
             .coordinator_range(scope)
             .ok_or(OffsetStoreError::NoDatabase)?;
         changes.push(ReaderChange::ChargeTo(account));
-        let command = RangeCommand::ChangeOffsets {
-            scope,
-            reader,
-            changes,
-            max_bytes: u64::MAX,
-            term: None,
-        };
+        let command = command(&self.ranges.catalog, scope, &reader, changes, u64::MAX, None)?;
         changed(&RangeResponse::decode(&self.ranges.propose(range, command).await?))
     }
 }

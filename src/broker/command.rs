@@ -1,6 +1,7 @@
 //! A data range's commands and their responses. `proto/tessaridb/peer/v1/ranges.proto` has their encoding.
 
 use super::ReaderChange;
+use crate::committed_offsets::VERBATIM_COMMITS_VERSION;
 use crate::dropped_topics::{SPANS_VERSION, TopicSpan};
 use crate::queues::WindowCommand;
 use bytes::Bytes;
@@ -73,6 +74,7 @@ impl RangeCommand {
     /// command that sets a new field. Propose the command only once the catalog has reached that version.
     pub(super) fn store_version(&self) -> u32 {
         match self {
+            Self::ChangeOffsets { changes, .. } if changes.iter().any(is_verbatim_commit) => VERBATIM_COMMITS_VERSION,
             Self::Append(_)
             | Self::TrimLogStart(_)
             | Self::ChangeOffsets { .. }
@@ -189,7 +191,19 @@ impl RangeCommand {
     }
 }
 
+/// Whether the change needs [`VERBATIM_COMMITS_VERSION`].
+fn is_verbatim_commit(change: &ReaderChange) -> bool {
+    match change {
+        ReaderChange::SetIf(_, Some(Offset(..0)), _) => true,
+        ReaderChange::Set(_, committed) | ReaderChange::SetIf(_, _, committed) => {
+            committed.offset < 0 || committed.retention_seconds.is_some()
+        }
+        _ => false,
+    }
+}
+
 fn encode_change(change: ReaderChange) -> proto::ReaderChange {
+    let is_seen_negative = matches!(change, ReaderChange::SetIf(_, Some(Offset(..0)), _)).then_some(true);
     let (id, seen, kind) = match change {
         ReaderChange::Set(id, committed) => (Some(id), None, ChangeKind::Set(committed)),
         ReaderChange::SetIf(id, seen, committed) => (Some(id), Some(or_absent(seen)), ChangeKind::Set(committed)),
@@ -208,6 +222,7 @@ fn encode_change(change: ReaderChange) -> proto::ReaderChange {
         topic,
         index,
         seen,
+        is_seen_negative,
         kind,
     }
 }
@@ -216,6 +231,9 @@ fn decode_change(change: proto::ReaderChange) -> Option<ReaderChange> {
     let id = PartitionId::new(change.topic, change.index);
     Some(match (change.kind?, change.seen) {
         (ChangeKind::Set(committed), None) => ReaderChange::Set(id, committed),
+        (ChangeKind::Set(committed), Some(seen)) if change.is_seen_negative == Some(true) => {
+            ReaderChange::SetIf(id, Some(Offset(seen)), committed)
+        }
         (ChangeKind::Set(committed), Some(seen)) => ReaderChange::SetIf(id, present(seen), committed),
         (ChangeKind::Delete(_), _) => ReaderChange::Delete(id),
         (ChangeKind::SetGroup(group), None) => ReaderChange::SetGroup(group),

@@ -18,6 +18,13 @@ use std::ops::Bound;
 use storage::ids::{PartitionId, TopicId};
 use storage::planted::{self, Bug};
 
+/// The store version from which a commit is stored as the client has sent it: with a negative offset, and with its
+/// retention time.
+///
+/// A negative offset is no position. Only Kafka clients give it a meaning, such as "earliest" for -2. The store's own
+/// readers and its lag treat it like a missing offset, and so begin at the oldest record.
+pub const VERBATIM_COMMITS_VERSION: u32 = 3;
+
 /// A committed offset, as (reader's scope, reader's name, partition index, offset). The topic is left out, because the
 /// caller already knows it.
 pub type StoredOffset = (ScopeKey, String, u32, CommittedOffset);
@@ -391,6 +398,7 @@ mod tests {
             metadata: metadata.to_owned(),
             commit_ms: 1,
             has_short_name: None,
+            retention_seconds: None,
         };
         ReaderChange::Set(partition(topic, index), committed)
     }

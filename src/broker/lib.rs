@@ -87,7 +87,7 @@ pub use backup_access::{BackupAccess, ChangedReaders, LedRange};
 pub use checkpoint::{decode_clock, encode_clock, forget_range, given_up, log_checkpoints, range_marker, replay_trims};
 pub use command::{decode_account, encode_account};
 pub use committed_offsets::store::OffsetStore;
-pub use committed_offsets::{ConsumerOffsets, MemberRows, StoredOffset};
+pub use committed_offsets::{ConsumerOffsets, MemberRows, StoredOffset, VERBATIM_COMMITS_VERSION};
 pub use declare::{DeclarationTarget, Declarations, LiveMembers};
 pub use deleter::Deleter;
 pub use follower_reads::{FollowerReads, FollowerWatch};
@@ -239,6 +239,9 @@ pub enum OffsetStoreError {
     /// Invalid: there is no such database.
     #[error("the database does not exist")]
     NoDatabase,
+    /// Rejected: the change needs this store version, and this member's catalog has not reached it.
+    #[error("the committed offsets need store version {0}; complete the upgrade")]
+    NeedsStoreVersion(u32),
 }
 
 /// Why a partition can't be read on this node.

@@ -3,6 +3,7 @@
 //!
 //! The retention counts from the group's last activity: a commit, a new generation, or the departure of its last
 //! member. The time of that departure is stored in the group's metadata, so that it survives a change of coordinator.
+//! A commit may carry its own retention time. The offsets of a group expire together, after the longest of their times.
 
 use super::coordinator::{Coordinator, GroupKey};
 use super::placement::{group_of_reader, reader_name};
@@ -59,13 +60,10 @@ impl Coordinator {
     /// Deletes the groups and committed offsets that have expired at `now_ms`, in all group scopes that this node
     /// coordinates.
     pub(super) async fn expire(&self, now_ms: i64) {
-        // After a jump of the clock, a recent commit may seem old. Keep all offsets for one more retention time.
-        let is_certain = |retention: &Duration| !self.broker.has_clock_jumped_within(*retention);
-        self.sweep(now_ms, self.config.offsets_retention.filter(is_certain))
-            .await;
+        self.sweep(now_ms, self.config.offsets_retention).await;
     }
 
-    /// Like [`Self::expire`], but with the given retention of offsets. `None` keeps all offsets.
+    /// Like [`Self::expire`], but with the given default retention of offsets. `None` keeps all offsets.
     async fn sweep(&self, now_ms: i64, retention: Option<Duration>) {
         self.remove_moved();
         for (group_scope, (_, term)) in self.placement.coordinated_scopes() {
@@ -83,11 +81,15 @@ impl Coordinator {
         now_ms: i64,
         retention: Option<Duration>,
     ) -> Result<(), OffsetStoreError> {
+        // After a jump of the clock, a recent commit may seem old. Keep the offsets for one more retention time.
+        let is_certain = |retention: &Duration| !self.broker.has_clock_jumped_within(*retention);
         let is_old = |stored: &ConsumerOffsets| {
             let kept = if stored.committed_offsets.is_empty() {
                 Some(self.config.forget_empty)
             } else {
                 retention
+                    .and_then(|default| longest_retention(stored, default))
+                    .filter(is_certain)
             };
             let idle_ms = u128::try_from(now_ms.saturating_sub(stored.active_ms())).unwrap_or(0);
             stored.members.is_empty() && kept.is_some_and(|kept| idle_ms > kept.as_millis())
@@ -165,4 +167,12 @@ impl Coordinator {
 
         Ok(true)
     }
+}
+
+/// The longest retention time of a group's offsets. `None` if it has no offsets.
+fn longest_retention(stored: &ConsumerOffsets, default: Duration) -> Option<Duration> {
+    let requested = stored.committed_offsets.values().map(|offset| offset.retention_seconds);
+    requested
+        .map(|seconds| seconds.map_or(default, |seconds| Duration::from_secs(seconds.into())))
+        .max()
 }

@@ -11,7 +11,7 @@ use super::member::MemberClaim;
 use super::placement::{GroupAddress, reader_name};
 use super::results::{GroupDescription, GroupError, GroupState, GroupType};
 use broker::ConsumerOffsets;
-use broker::{CommittedOffset, MemberRows, OffsetStoreError, ReaderChange};
+use broker::{CommittedOffset, MemberRows, OffsetStoreError, ReaderChange, VERBATIM_COMMITS_VERSION};
 use cluster::catalog::Topic;
 use cluster::lease::Origin;
 use partition_log::Offset;
@@ -23,7 +23,8 @@ use storage::ids::{PartitionId, TopicId};
 #[derive(Clone, Debug)]
 pub struct PartitionCommit {
     pub partition: PartitionId,
-    /// The next offset to read; negative to delete the committed offset.
+    /// The next offset to read. A negative one is stored too. Before [`VERBATIM_COMMITS_VERSION`], it deletes the
+    /// committed offset instead.
     pub offset: Offset,
     /// The leader epoch of the last record read; -1 if unknown.
     pub leader_epoch: i32,
@@ -31,6 +32,8 @@ pub struct PartitionCommit {
     pub metadata: String,
     /// Whether the client named the topic without its database.
     pub has_short_name: bool,
+    /// Replaces `GroupConfig::offsets_retention` for this offset, from [`VERBATIM_COMMITS_VERSION`] on.
+    pub retention_seconds: Option<u32>,
 }
 
 impl Coordinator {
@@ -56,8 +59,9 @@ impl Coordinator {
         let pending_commit = self.commits.begin(scope, &address.group);
         self.check_commit(address, claim, &mut commits).await?;
         let now = self.broker.now_ms();
+        let is_verbatim = self.broker.catalog().view().store_version() >= VERBATIM_COMMITS_VERSION;
         let changes = commits.into_iter().map(|c| match c.offset {
-            Offset(..0) => ReaderChange::Delete(c.partition),
+            Offset(..0) if !is_verbatim => ReaderChange::Delete(c.partition),
             offset => ReaderChange::Set(
                 c.partition,
                 CommittedOffset {
@@ -66,6 +70,7 @@ impl Coordinator {
                     metadata: c.metadata,
                     commit_ms: now,
                     has_short_name: Some(c.has_short_name),
+                    retention_seconds: c.retention_seconds.filter(|_| is_verbatim),
                 },
             ),
         });

@@ -111,7 +111,9 @@ impl From<OffsetStoreError> for GroupError {
     fn from(error: OffsetStoreError) -> Self {
         match error {
             OffsetStoreError::Propose(error) => error.into(),
-            OffsetStoreError::Conflict | OffsetStoreError::LostDrop(_) => Self::CoordinatorNotAvailable,
+            OffsetStoreError::Conflict | OffsetStoreError::LostDrop(_) | OffsetStoreError::NeedsStoreVersion(_) => {
+                Self::CoordinatorNotAvailable
+            }
             OffsetStoreError::NoCapacity => Self::NoCapacityForOffsets,
             OffsetStoreError::NoDatabase => Self::NotCoordinator,
         }

@@ -56,6 +56,8 @@ pub(crate) struct KafkaContext {
     pub invalid_names_log: RateLimitedLog,
     /// Rate-limited log of missing topics that clients asked for, and that were not created automatically.
     pub missing_topics_log: RateLimitedLog,
+    /// Rate-limited log of requests that need a higher store version.
+    pub store_version_log: RateLimitedLog,
     pub old_clients: OldClientLog,
     /// Remembers the connections that have committed offsets for a group without being a member, so that only the first
     /// such commit is audited.

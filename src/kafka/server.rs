@@ -54,6 +54,7 @@ impl KafkaServer {
             names: config.names.clone(),
             missing_topics_log: RateLimitedLog::every(NAME_LOG_INTERVAL),
             invalid_names_log: RateLimitedLog::every(NAME_LOG_INTERVAL),
+            store_version_log: RateLimitedLog::default(),
             old_clients: OldClientLog::default(),
             committers: RepeatFilter::default(),
             buffers: Pool::new(POOL_BYTES.min(limits.budget.arriving.budget())),

@@ -68,6 +68,8 @@ impl MigrationService {
                     metadata: found.metadata.clone(),
                     commit_ms,
                     has_short_name: Some(true),
+                    // Kafka does not report it.
+                    retention_seconds: None,
                 };
                 wanted.insert(
                     (reader_name(group), PartitionId::new(topic.id.0, found.partition)),

@@ -4,6 +4,7 @@
 use crate::{MigrationService, Result, acls, blocking, defaults, ended};
 use auth::group_names::{full_name, is_full_name};
 use auth::topic_names::{INTERNAL_TOPICS, TopicNames, is_part};
+use broker::VERBATIM_COMMITS_VERSION;
 use cluster::catalog::{
     CatalogCommand, CatalogState, KafkaSource, MAX_GROUP_ID, MigratingTopic, MigrationCommand, Scope, Topic, TopicSpec,
 };
@@ -216,7 +217,13 @@ impl Review {
                 ),
             });
         }
-        for group in self.source.groups.keys() {
+        for (group, offsets) in &self.source.groups {
+            if state.store_version() < VERBATIM_COMMITS_VERSION && offsets.iter().any(|found| found.offset < 0) {
+                blocks.push(format!(
+                    "group {group:.200}: its negative committed offset needs store version {VERBATIM_COMMITS_VERSION}; \
+                     complete the store's upgrade, or reset the group in Kafka"
+                ));
+            }
             if group.len() > MAX_GROUP_ID {
                 blocks.push(format!(
                     "group {group:.200}: its id has more than {MAX_GROUP_ID} bytes; give its consumers a shorter one, \

@@ -150,6 +150,7 @@ pub struct Bounds {
 pub struct SourceOffset {
     pub topic: String,
     pub partition: u32,
+    /// May be negative, such as -2 after a reset to the earliest offset.
     pub offset: i64,
     pub metadata: String,
 }

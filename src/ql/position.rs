@@ -19,6 +19,11 @@ impl MessagePosition {
         Self(offset.0.unsigned_abs())
     }
 
+    /// The position of a reader with this committed offset. A negative offset is no position.
+    pub fn of_reader(committed: Offset) -> Option<Self> {
+        committed.0.try_into().ok().map(Self)
+    }
+
     /// The offset of the message after this position.
     pub fn next_offset(self) -> Offset {
         self.0.try_into().map_or(Offset::MAX, Offset)

@@ -4,6 +4,7 @@ mod differential;
 pub(crate) mod groups;
 mod listeners;
 mod names;
+mod odd_offsets;
 mod plain_names;
 mod producer_limit;
 mod protocol;

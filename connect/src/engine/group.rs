@@ -167,10 +167,12 @@ pub(super) fn accept(consumer: &ConnectorConsumer, partitions: &TopicPartitionLi
     }
 }
 
-/// The numeric offset, or `None` for a special value such as `Invalid` or `End`.
+/// The offset at which to read, or `None` for a negative value such as `Invalid` or `End`. The exception is `Beginning`
+/// (-2), which some tools commit to reset a group to the oldest record.
 pub(super) fn offset(of: Offset) -> Option<i64> {
     match of {
-        Offset::Offset(offset) => Some(offset),
+        Offset::Beginning => Some(0),
+        Offset::Offset(offset @ 0..) => Some(offset),
         _ => None,
     }
 }

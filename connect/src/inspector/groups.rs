@@ -5,6 +5,7 @@ use crate::config::{KafkaProperties, Purpose};
 use crate::engine::EngineError;
 use librdkafka::admin::{Admin, AdminError, GroupDescription, GroupOffsets, pipelined};
 use migration_api::SourceOffset;
+use rdkafka::Offset;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::producer::Producer;
@@ -146,7 +147,7 @@ impl KafkaGroup {
             for committed in group.offsets {
                 if committed.code == RDKafkaErrorCode::UnstableOffsetCommit {
                     self.unstable.insert(committed.topic);
-                } else if self.is_found(committed.code)? && committed.offset >= 0 {
+                } else if self.is_found(committed.code)? && !is_missing(committed.offset) {
                     self.committed_offsets.push(SourceOffset {
                         topic: committed.topic,
                         partition: committed.partition.cast_unsigned(),
@@ -159,5 +160,22 @@ impl KafkaGroup {
         self.committed_offsets
             .sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
         Ok(())
+    }
+}
+
+/// Whether a fetched offset means that the group has none: Kafka's -1, or librdkafka's substitute for it. Other
+/// negative offsets were committed, and clients may act on them.
+fn is_missing(offset: i64) -> bool {
+    matches!(Offset::from_raw(offset), Offset::End | Offset::Invalid)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_that_was_reset_to_the_earliest_offset_has_an_offset() {
+        assert_eq!([-1, -1001].map(is_missing), [true; 2]);
+        assert_eq!([i64::MIN, -2, 0, i64::MAX].map(is_missing), [false; 4]);
     }
 }

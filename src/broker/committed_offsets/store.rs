@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage::ids::{PartitionId, RangeId, TopicId};
 use storage::machine::Payload;
+use storage::version::FIRST_STORE_VERSION;
 
 /// The size limit, in bytes, of a list of a topic's committed offsets. Once the list exceeds it, further readers are
 /// left out, because no response could hold them.
@@ -57,18 +58,18 @@ impl OffsetStore {
         }
         let range = self.coordinator_range(scope)?;
         let propose = |changes, max_bytes| {
-            self.ranges
-                .propose(range, command(scope, reader, changes, max_bytes, None))
+            let command = command(&self.catalog, scope, reader, changes, max_bytes, None);
+            command.map(|command| self.ranges.propose(range, command))
         };
         let limit = self.limit_for(scope, reader);
         if limit < self.max_bytes {
-            let result = self.outcome(&propose(changes.clone(), limit).await?).await;
+            let result = self.outcome(&propose(changes.clone(), limit)?.await?).await;
             // This node's replica may lag or be absent, so only the leader can confirm that a refused reader is new.
             if result != Err(OffsetStoreError::NoCapacity) || self.of_reader(scope, reader).await?.is_empty() {
                 return result;
             }
         }
-        self.outcome(&propose(changes, self.max_bytes).await?).await
+        self.outcome(&propose(changes, self.max_bytes)?.await?).await
     }
 
     /// Like [`Self::change`], but applies the changes only if this node still leads the coordinator range in the Raft
@@ -91,7 +92,8 @@ impl OffsetStore {
         let replica = replica.ok_or(ProposeError::NotLeader { range, leader: None })?;
         // The command carries the term, so that replicas refuse it in any other term. A check here is not enough: this
         // node may lose and regain the leadership before the command is in the log.
-        let command = command(scope, reader, changes, self.limit_for(scope, reader), Some(term)).encode();
+        let limit = self.limit_for(scope, reader);
+        let command = command(&self.catalog, scope, reader, changes, limit, Some(term))?.encode();
         let response = replica.range.propose(Payload::head(command)).await?;
         self.outcome(&response).await
     }
@@ -330,20 +332,27 @@ impl OffsetStore {
     }
 }
 
-fn command(
+/// Builds the command for `changes`. Fails if the store version does not allow it yet.
+pub(crate) fn command(
+    catalog: &Catalog,
     scope: ScopeKey,
     reader: &str,
     changes: Vec<ReaderChange>,
     max_bytes: u64,
     term: Option<u64>,
-) -> RangeCommand {
-    RangeCommand::ChangeOffsets {
+) -> Result<RangeCommand, OffsetStoreError> {
+    let command = RangeCommand::ChangeOffsets {
         scope,
         reader: reader.to_owned(),
         changes,
         max_bytes,
         term,
+    };
+    let needed = command.store_version();
+    if needed > catalog.view().store_version().max(FIRST_STORE_VERSION) {
+        return Err(OffsetStoreError::NeedsStoreVersion(needed));
     }
+    Ok(command)
 }
 
 fn select(committed_offsets: &OffsetTable, query: &CommittedOffsetQuery) -> Vec<CommittedOffsetRow> {

@@ -299,6 +299,7 @@ async fn committed_offsets_are_the_same_from_every_member() {
         metadata: "as sent".into(),
         commit_ms: 77,
         has_short_name: None,
+        retention_seconds: None,
     };
     let id = PartitionId {
         topic: topic.id,

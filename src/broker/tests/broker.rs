@@ -436,6 +436,7 @@ fn committed(offset: i64) -> CommittedOffset {
         metadata: "m".into(),
         commit_ms: 5,
         has_short_name: None,
+        retention_seconds: None,
     }
 }
 

@@ -17,15 +17,17 @@ fn partition() -> impl Strategy<Value = PartitionId> {
 }
 
 fn committed() -> impl Strategy<Value = CommittedOffset> {
-    (0..=i64::MAX, any::<i32>(), any::<i64>(), "\\PC{0,40}").prop_map(|(offset, leader_epoch, commit_ms, metadata)| {
-        CommittedOffset {
+    let fields = (any::<(i64, i32, i64, Option<u32>)>(), "\\PC{0,40}");
+    fields.prop_map(
+        |((offset, leader_epoch, commit_ms, retention_seconds), metadata)| CommittedOffset {
             offset,
             leader_epoch,
             metadata,
             commit_ms,
             has_short_name: None,
-        }
-    })
+            retention_seconds,
+        },
+    )
 }
 
 fn group() -> impl Strategy<Value = GroupMetadata> {
@@ -40,11 +42,12 @@ fn group() -> impl Strategy<Value = GroupMetadata> {
 fn change() -> impl Strategy<Value = ReaderChange> {
     prop_oneof![
         (partition(), committed()).prop_map(|(id, p)| ReaderChange::Set(id, p)),
-        (partition(), proptest::option::of(0..=i64::MAX), committed()).prop_map(|(id, seen, p)| ReaderChange::SetIf(
-            id,
-            seen.map(Offset),
-            p
-        )),
+        (
+            partition(),
+            proptest::option::of(prop_oneof![-2..2_i64, any::<i64>()]),
+            committed()
+        )
+            .prop_map(|(id, seen, p)| ReaderChange::SetIf(id, seen.map(Offset), p)),
         partition().prop_map(ReaderChange::Delete),
         group().prop_map(ReaderChange::SetGroup),
         (0..=i32::MAX, group()).prop_map(|(seen, group)| ReaderChange::SetGroupIf(seen, group)),
@@ -160,4 +163,30 @@ proptest! {
 #[test]
 fn an_oversized_length_allocates_no_memory() {
     assert!(RangeCommand::decode(&[8, 1, 18, 0xff, 0xff, 0xff, 0xff, 0x0f]).is_none());
+}
+
+#[test]
+fn only_negative_offsets_and_retention_times_need_store_version_3() {
+    let version = |seen: Option<i64>, offset, retention_seconds| {
+        let committed = CommittedOffset {
+            offset,
+            retention_seconds,
+            ..CommittedOffset::default()
+        };
+        let command = RangeCommand::ChangeOffsets {
+            scope: ScopeKey(1),
+            reader: "r".to_owned(),
+            changes: vec![ReaderChange::SetIf(PartitionId::new(1, 0), seen.map(Offset), committed)],
+            max_bytes: 0,
+            term: None,
+        };
+        command.store_version()
+    };
+    assert_eq!([version(None, 0, None), version(Some(0), i64::MAX, None)], [1; 2]);
+    let newer = [
+        version(None, -1, None),
+        version(Some(-1), 0, None),
+        version(None, 0, Some(0)),
+    ];
+    assert_eq!(newer, [3; 3]);
 }

@@ -23,6 +23,7 @@ fn committed(offset: i64) -> CommittedOffset {
         metadata: "m".into(),
         commit_ms: 1,
         has_short_name: None,
+        retention_seconds: None,
     }
 }
 

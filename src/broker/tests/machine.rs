@@ -260,6 +260,7 @@ fn set(topic: u64, index: u32, offset: i64) -> RangeCommand {
                 metadata: String::new(),
                 commit_ms: 1,
                 has_short_name: None,
+                retention_seconds: None,
             },
         )],
     }

@@ -261,6 +261,7 @@ async fn committed_offsets_are_changed_from_any_member_and_by_a_coordinator_in_i
         metadata: String::new(),
         commit_ms: 0,
         has_short_name: None,
+        retention_seconds: None,
     };
     let partition = PartitionId {
         topic: topic.id,

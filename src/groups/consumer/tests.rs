@@ -139,6 +139,7 @@ impl Rig {
             leader_epoch: -1,
             metadata: String::new(),
             has_short_name: true,
+            retention_seconds: None,
         }];
         self.group
             .check_commit(&claim(member, epoch), &mut commits, &self.view, self.now)?;

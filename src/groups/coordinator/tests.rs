@@ -76,6 +76,7 @@ fn commit(topic: &Topic, index: u32, offset: i64) -> Vec<PartitionCommit> {
         leader_epoch: 3,
         metadata: "where I was".into(),
         has_short_name: false,
+        retention_seconds: None,
     }]
 }
 
@@ -223,7 +224,7 @@ async fn commits_need_a_current_member_or_an_empty_group() {
     }
     let offsets = groups.offsets(&address).await.unwrap();
     assert_eq!(offsets.values().map(|p| p.offset).collect::<Vec<_>>(), [1]);
-    // A negative offset deletes the committed offset.
+    // Before store version 3, a negative offset deletes the committed offset.
     let me = claim(&member, generation);
     groups.commit(&address, &me, commit(&topic, 0, -1)).await.unwrap();
     assert!(groups.offsets(&address).await.unwrap().is_empty());

@@ -93,7 +93,7 @@ impl ScriptRun<'_> {
         if let Some(name) = group {
             let group = self.idle_group(name, topic, permissions).boxed().await?;
             committed = self.stored_offsets(&group, topic).await?;
-            // A Kafka client may commit -1, which means "no offset".
+            // A Kafka client may commit a negative offset, which is no position.
             committed.retain(|_, offset| *offset >= 0);
         }
         let since_ms = since.map(|time| epoch_ms(broker, time));

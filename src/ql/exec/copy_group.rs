@@ -94,7 +94,11 @@ async fn copy_group(
         }
     }
     source.offsets.retain(|id, _| copied.contains(&id.topic));
-    let differs = |(id, new): (_, &CommittedOffset)| target.offsets.get(id).is_some_and(|old| old.offset != new.offset);
+    // A negative offset is no position, so the target loses no progress with it.
+    let differs = |(id, new): (_, &CommittedOffset)| {
+        let old = target.offsets.get(id);
+        old.is_some_and(|old| old.offset >= 0 && old.offset != new.offset)
+    };
     if !replace && source.offsets.iter().any(differs) {
         return Err(ErrorKind::GroupHasOffsets(to.to_owned()));
     }

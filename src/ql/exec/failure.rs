@@ -89,7 +89,9 @@ impl From<OffsetStoreError> for ErrorKind {
         match error {
             OffsetStoreError::Propose(error) => error.into(),
             OffsetStoreError::NoCapacity | OffsetStoreError::LostDrop(_) => Self::InvalidPosition(error.to_string()),
-            OffsetStoreError::Conflict | OffsetStoreError::NoDatabase => Self::Retry(error.to_string()),
+            OffsetStoreError::Conflict | OffsetStoreError::NoDatabase | OffsetStoreError::NeedsStoreVersion(_) => {
+                Self::Retry(error.to_string())
+            }
         }
     }
 }

@@ -134,7 +134,7 @@ impl GroupDirectory {
                     ("behind_since", part.behind_since.map(Value::from_millis).into()),
                     ("lag", part.lag.into()),
                     ("partition", part.partition.into()),
-                    ("position", part.position.map(MessagePosition::before).into()),
+                    ("position", part.position.and_then(MessagePosition::of_reader).into()),
                 ])
             });
             Value::object([

@@ -165,7 +165,7 @@ impl MessageReader {
         let stored = work
             .partitions
             .clone()
-            .map(|index| seen.get(&index).copied().unwrap_or(Offset(0)));
+            .map(|index| seen.get(&index).copied().unwrap_or_default().max(Offset(0)));
         let from = start.map_or_else(|| stored.collect(), <[Offset]>::to_vec);
         let scan = self.scanner.scan(work.scan(from)).await?;
 
@@ -184,8 +184,8 @@ impl MessageReader {
                 return Err(ErrorKind::InvalidPosition(message));
             }
             // Warn about skipped messages only if the read continued from a committed offset. A new reader begins with
-            // the oldest message, so it has missed nothing.
-            if start.is_none() && was.is_some() {
+            // the oldest message, so it has missed nothing. So does a reader with a negative offset.
+            if start.is_none() && was.and_then(MessagePosition::of_reader).is_some() {
                 if is_beyond {
                     notes.push(Note::BeyondEnd {
                         consumer: consumer.to_owned(),

@@ -63,8 +63,9 @@ async fn reset_once(
         let from = group
             .committed_offsets
             .binary_search_by_key(&(topic.id.0, index), |at| (at.topic, at.index));
+        let from = from.ok().map(|at| Offset(group.committed_offsets[at].offset));
         rows.push(Value::object([
-            ("from", from.ok().map(|at| group.committed_offsets[at].offset).into()),
+            ("from", from.and_then(MessagePosition::of_reader).into()),
             ("lag", offsets.unread(Some(to)).into()),
             ("partition", index.into()),
             ("to", MessagePosition::before(to).into()),

@@ -132,7 +132,10 @@ pub(super) async fn info_topic(
                 let lag = offsets.unread(position).into();
                 (
                     reader,
-                    Value::object([("lag", lag), ("position", position.map(MessagePosition::before).into())]),
+                    Value::object([
+                        ("lag", lag),
+                        ("position", position.and_then(MessagePosition::of_reader).into()),
+                    ]),
                 )
             }))
         });

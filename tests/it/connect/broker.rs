@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 /// A cluster, and how clients reach it.
 pub struct Broker {
     /// The test's own node, if it has one. It ends with the test.
-    node: Option<Process>,
+    pub node: Option<Process>,
     /// librdkafka's own brokers, if the test uses them.
     mock: Option<MockCluster<'static, DefaultProducerContext>>,
     properties: Vec<(String, String)>,

@@ -19,6 +19,23 @@ fn records(count: usize, value: &str) -> impl Iterator<Item = (String, &str)> {
     (0..count).map(move |n| (format!("k{n}"), value))
 }
 
+#[test]
+fn a_committed_minus_two_means_the_oldest_record_and_other_negative_offsets_mean_none() {
+    use crate::cluster::late::client::{GROUP, commit, committed};
+    for (offset, delivered) in [(-2, 3), (-5, 0), (i64::MIN, 0), (i64::MAX, 3)] {
+        let broker = Broker::own();
+        let node = broker.node.as_ref().expect("a node");
+        let topic = broker.topic("late", 1);
+        broker.produce(&topic, records(3, "1"));
+        commit(node, offset);
+        let run = Run::judging(|_| Reply::Status(202));
+        let file = file(&topic, &run).replace("[deliver]", "from = \"latest\"\n[deliver]");
+        let _connector = Connector::start(&broker, GROUP, &file);
+        until_some("the end is committed", || (committed(node) == 3).then_some(()));
+        assert_eq!(run.book().accepted.len(), delivered, "{offset}");
+    }
+}
+
 /// A connector that has finished 10 records of a topic.
 struct Reader {
     connector: Connector,

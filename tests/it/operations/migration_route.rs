@@ -202,6 +202,19 @@ fn a_topic_is_hidden_until_it_is_complete_and_finished() {
 }
 
 #[test]
+fn negative_and_huge_offsets_are_migrated_as_they_are() {
+    let (node, migrator) = start();
+    let kafka = with_committed_offset(source("paid", 0..1), "rewound", -2);
+    let kafka = with_committed_offset(kafka, "ahead", i64::MAX);
+    let id = migrator.declare(&kafka);
+    migrator.write(id, 0..1, &batch_at(&[0]));
+    migrator.finish(&kafka);
+    assert_says(&node, "INFO FOR GROUP 'rewound'", "lag: 1, partition: 0 }");
+    assert_says(&node, "INFO FOR GROUP 'ahead'", &format!("position: {}", i64::MAX));
+    assert_says(&node, "READ FROM paid FOR CONSUMER 'kafka:rewound'", "position: 1");
+}
+
+#[test]
 fn late_requests_change_no_finished_topic() {
     let (node, migrator) = start();
     let kafka = with_committed_offset(source("paid", 0..1), "billing", 1);

@@ -117,6 +117,42 @@ async fn offsets_of_groups_without_members_expire() {
     assert_eq!(kept(&busy).await, 0);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn offsets_expire_after_the_longest_requested_retention_even_if_negative() {
+    const DAY: u32 = 86_400;
+    let store = Store::new().await;
+    let topic = store.topic("orders", partitions(2)).await;
+    let groups = Coordinator::new(store.broker.clone(), quick());
+    let commit_for = async |group: &str, index, offset, retention_seconds| {
+        let mut commits = commit(&topic, index, offset);
+        commits[0].retention_seconds = retention_seconds;
+        let address = at(group, Some(&topic));
+        groups.commit(&address, &claim("", -1), commits).await.unwrap();
+    };
+    commit_for("before the upgrade", 0, 1, Some(30 * DAY)).await;
+    let catalog = store.broker.catalog();
+    let raise = catalog
+        .view()
+        .version_to_raise(|_| Some(broker::VERBATIM_COMMITS_VERSION));
+    let raise = cluster::catalog::CatalogCommand::Member(raise.unwrap());
+    catalog.propose(raise).await.unwrap();
+    commit_for("short", 0, -1, Some(DAY)).await;
+    commit_for("default", 0, -2, None).await;
+    commit_for("default", 1, i64::MAX, Some(DAY)).await;
+    commit_for("long", 0, i64::MIN, Some(30 * DAY)).await;
+    commit_for("long", 1, 1, None).await;
+    for (days, expected) in [(0, [1, 1, 2, 2]), (2, [0, 1, 2, 2]), (8, [0, 0, 0, 2]), (31, [0; 4])] {
+        groups
+            .expire(store.broker.now_ms() + days * i64::from(DAY) * 1000)
+            .await;
+        let mut kept = Vec::new();
+        for group in ["short", "before the upgrade", "default", "long"] {
+            kept.push(groups.offsets(&at(group, Some(&topic))).await.unwrap().len());
+        }
+        assert_eq!(kept, expected, "after {days} days");
+    }
+}
+
 /// Regression: TessariQL readers had no limit, and once they had filled the range, no new group could commit.
 #[tokio::test(flavor = "multi_thread")]
 async fn other_readers_leave_capacity_for_new_groups() {

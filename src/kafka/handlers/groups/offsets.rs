@@ -7,8 +7,8 @@ use crate::call::KafkaCall;
 use crate::errors;
 use crate::partitions;
 use auth::{AccessTarget, Action};
-use broker::CommittedOffset;
-use cluster::catalog::{CatalogState, Topic};
+use broker::{CommittedOffset, VERBATIM_COMMITS_VERSION};
+use cluster::catalog::{CatalogState, MAX_NAME, Topic};
 use consumer_groups::{GroupAddress, GroupError, PartitionCommit};
 use itertools::Itertools;
 use kafka_protocol::ResponseError;
@@ -28,6 +28,9 @@ use uuid::Uuid;
 /// The first version of OffsetCommit and OffsetFetch that identifies topics by id. A recreated topic has a new id, so
 /// an offset of the dropped topic can't be taken for one of its successor.
 const TOPIC_IDS_FROM: i16 = 10;
+
+/// The offset that some clients commit to reset a group to the oldest record.
+const EARLIEST: i64 = -2;
 
 /// Finds a partition and checks the permission to `action`. An invalid topic name is reported as an unknown topic.
 pub(super) fn partition(
@@ -83,6 +86,7 @@ pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest
     let access = Access::new(call, &state);
     let address = address(call, &access, Action::Read, &request.group_id);
     let longest = call.shared.groups.config().max_offset_metadata;
+    let retention_seconds = retention_seconds(request.retention_time_ms);
     let mut commits = Vec::new();
     // The error of each partition. `None` if it has passed the checks here, so that its result comes from the
     // coordinator.
@@ -95,6 +99,9 @@ pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest
             verdicts.push(match found.and_then(|topic| partition_of(topic, p.partition_index)) {
                 Err(error) => Some(error),
                 Ok(_) if metadata.encode_utf16().count() > longest => Some(ResponseError::OffsetMetadataTooLarge),
+                Ok(_) if p.committed_offset == EARLIEST && state.store_version() < VERBATIM_COMMITS_VERSION => {
+                    Some(refuse_earliest(call, &request.group_id))
+                }
                 Ok(partition) => {
                     commits.push(PartitionCommit {
                         partition,
@@ -102,6 +109,7 @@ pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest
                         leader_epoch: p.committed_leader_epoch,
                         metadata: metadata.to_owned(),
                         has_short_name,
+                        retention_seconds,
                     });
                     None
                 }
@@ -181,6 +189,27 @@ pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest
             .with_topic_id(topic.topic_id)
     });
     OffsetCommitResponse::default().with_topics(topics.collect())
+}
+
+/// Refuses a commit of [`EARLIEST`] that the store version does not allow. Deleting the offset instead could make the
+/// group skip to the end. The response has no field for a message, so the reason is logged.
+fn refuse_earliest(call: &KafkaCall, group: &str) -> ResponseError {
+    call.shared.store_version_log.log_limited(|more| {
+        tracing::warn!(
+            group = group.chars().take(MAX_NAME).collect::<String>(),
+            more,
+            "a commit of the offset {EARLIEST} needs store version {VERBATIM_COMMITS_VERSION}; complete the upgrade, \
+             or use `tessaridb group reset`"
+        );
+    });
+    ResponseError::UnsupportedVersion
+}
+
+/// Rounds the retention time of OffsetCommit 2 to 4 up to seconds. Only -1 means the default. As in Kafka, other
+/// negative times are already over.
+fn retention_seconds(ms: i64) -> Option<u32> {
+    let seconds = ms.max(0).unsigned_abs().div_ceil(1000);
+    (ms != -1).then(|| seconds.try_into().unwrap_or(u32::MAX))
 }
 
 /// Sets `has_short_name` in commits that identify their topics by id. A topic keeps the name of the group's earlier
@@ -376,4 +405,19 @@ fn before_version_8(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopi
     OffsetFetchResponseTopic::default()
         .with_partitions(partitions.collect())
         .with_name(topic.name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retention_time_is_never_shortened_and_only_minus_one_is_the_default() {
+        assert_eq!(
+            retention_seconds(OffsetCommitRequest::default().retention_time_ms),
+            None
+        );
+        let seconds = [i64::MIN, 0, 1, 1000, 1001, i64::MAX].map(retention_seconds);
+        assert_eq!(seconds, [0, 0, 1, 1, 2, u32::MAX].map(Some));
+    }
 }

@@ -63,6 +63,7 @@ async fn info_shows_a_groups_members_and_committed_offsets() {
         leader_epoch: 1,
         metadata: String::new(),
         has_short_name: false,
+        retention_seconds: None,
     };
     let commits = vec![commit(0, Offset(0)), commit(2, Offset(1))];
     groups.commit(&address, &claim, commits).await.unwrap();
@@ -166,6 +167,7 @@ async fn the_committed_offsets_of_a_kafka_group_with_members_are_not_moved() {
         leader_epoch: 1,
         metadata: String::new(),
         has_short_name: false,
+        retention_seconds: None,
     }];
     store
         .engine

@@ -64,6 +64,7 @@ async fn a_kafka_group_and_its_named_reader_share_their_committed_offsets() {
         metadata: "m".to_owned(),
         commit_ms: 5,
         has_short_name: None,
+        retention_seconds: None,
     };
     let change = vec![ReaderChange::Set(id, committed)];
     store
@@ -239,6 +240,7 @@ async fn a_committed_offset_beyond_the_end_is_reported_and_reset() {
         metadata: String::new(),
         commit_ms: 5,
         has_short_name: None,
+        retention_seconds: None,
     };
     let change = vec![ReaderChange::Set(id, position)];
     store

@@ -96,6 +96,30 @@ fn the_members_of_each_release_continue_their_store() {
 }
 
 #[test]
+fn a_reset_to_the_earliest_offset_is_refused_until_the_store_version_rises() {
+    let mut node = Process::stopped(&[KEEP_OFFSETS]);
+    unpack(&directory().join("0.2.0"), "node", &node.data());
+    node.restart();
+    let run = |line: &str| transcript::run(&node, line);
+    let commit = |offset| super::kafka::send(&node, "root", &["commit", "@logged:idle", "logged.db.batches", offset]);
+    let committed = || run("kafka committed @logged:idle").to_string();
+    assert!(committed().contains("[2,"), "{}", committed());
+    assert_eq!(commit("-2"), Err("error code 35".to_owned()));
+    node.until_logged("needs store version 3");
+    assert!(committed().contains("[2,"), "{}", committed());
+    commit("-1").unwrap();
+    assert_eq!(committed(), "{}");
+    run("kafka commit-for-ms @logged:idle logged.db.batches 1000");
+
+    run("ALTER STORE RELEASE VERSION");
+    node.terminate();
+    node.restart();
+    transcript::run(&node, "kafka commit @logged:idle logged.db.batches -2");
+    let committed = transcript::run(&node, "kafka committed @logged:idle").to_string();
+    assert!(committed.contains("[-2,"), "{committed}");
+}
+
+#[test]
 fn fixtures_are_never_renewed() {
     for (version, pinned) in RELEASES {
         let found = release_checksum(&directory().join(version));

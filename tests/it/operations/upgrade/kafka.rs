@@ -43,7 +43,9 @@ pub fn send(node: &Process, user: &str, words: &[&str]) -> Outcome {
         ["fetch", topic] => fetch(wire, topic),
         ["configure", kind, name, ref settings @ ..] => configure(wire, kind, name, settings),
         ["settings", kind, name] => settings(wire, kind, name),
-        ["commit", id, topic] => commit(wire, id, topic),
+        ["commit", id, topic] => commit(wire, id, topic, 2),
+        ["commit", id, topic, offset] => commit(wire, id, topic, offset.parse().expect("an offset")),
+        ["commit-for-ms", id, topic, ms] => commit_for(wire, id, topic, ms.parse().expect("a time")),
         ["committed", id] => committed(wire, id),
         ["join-classic", id, topic] => join_classic(wire, id, topic),
         ["classic-members", id] => classic_members(wire, id),
@@ -164,18 +166,28 @@ fn settings(wire: &mut Wire, kind: &str, name: &str) -> Outcome {
         .collect())
 }
 
-fn commit(wire: &mut Wire, id: &str, topic: &str) -> Outcome {
+fn commit_request(id: &str, topic: &str, offset: i64) -> OffsetCommitRequest {
     let partition = OffsetCommitRequestPartition::default()
-        .with_committed_offset(2)
+        .with_committed_offset(offset)
         .with_committed_leader_epoch(1)
         .with_committed_metadata(Some(text("a note")));
     let topic = OffsetCommitRequestTopic::default()
         .with_name(topic_name(topic))
         .with_partitions(vec![partition]);
-    let request = OffsetCommitRequest::default()
+    OffsetCommitRequest::default()
         .with_group_id(group(id))
-        .with_topics(vec![topic]);
-    let response: OffsetCommitResponse = wire.call(ApiKey::OffsetCommit, 8, &request);
+        .with_topics(vec![topic])
+}
+
+fn commit(wire: &mut Wire, id: &str, topic: &str, offset: i64) -> Outcome {
+    let response: OffsetCommitResponse = wire.call(ApiKey::OffsetCommit, 8, &commit_request(id, topic, offset));
+    check(response.topics[0].partitions[0].error_code)
+}
+
+/// Commits with a retention time. Version 4 is the last that has one.
+fn commit_for(wire: &mut Wire, id: &str, topic: &str, retention_ms: i64) -> Outcome {
+    let request = commit_request(id, topic, 2).with_retention_time_ms(retention_ms);
+    let response: OffsetCommitResponse = wire.call(ApiKey::OffsetCommit, 4, &request);
     check(response.topics[0].partitions[0].error_code)
 }
 
