@@ -78,7 +78,7 @@ pub struct Topic {
     /// Whether the topic is compacted, and how.
     pub cleanup: Cleanup,
     /// The topic configs that Kafka clients have set, under Kafka's names, so that clients read back what they have
-    /// set. This map is only for display: the other fields decide how the topic behaves.
+    /// set. Only the `compression.*` entries have an effect. For all others, the fields above decide.
     pub kafka_configs: BTreeMap<String, String>,
     /// When the topic was declared, in milliseconds since the epoch.
     pub created_ms: i64,

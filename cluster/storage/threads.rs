@@ -78,6 +78,15 @@ where
     })
 }
 
+/// Waits for the result of a [`blocking`] job, and passes its panic on. Never returns if the runtime is stopping.
+pub async fn finished<T>(job: JoinHandle<T>) -> T {
+    match job.await {
+        Ok(done) => done,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        Err(_) => std::future::pending().await,
+    }
+}
+
 /// Runs a long or blocking job on this thread. If this thread is a worker of the runtime, another thread takes over its
 /// tasks.
 ///

@@ -40,6 +40,7 @@ mod producers;
 pub mod queues;
 mod ranges;
 mod reads;
+mod recompressor;
 mod recovery;
 mod remote;
 mod snapshot;
@@ -109,6 +110,7 @@ pub use reads::offset_query::{OffsetMatch, OffsetQuery, OffsetQueryResult, Parti
 pub use reads::queries::Queries;
 pub use reads::record_watch::RecordWatch;
 pub use reads::wakeups::Subscription;
+pub use recompressor::{Recompressor, can_recompress, topic_encoding};
 pub use recovery::recover_child;
 pub use remote::{RemoteFetch, RemoteFetchPart, RemoteFetchRequest, RemoteReader, RemoteSession};
 
@@ -371,6 +373,7 @@ pub struct BrokerParts {
 /// work. Share it behind an `Arc`.
 pub struct Broker {
     pub appender: Appender,
+    pub recompressor: Recompressor,
     pub producer_ids: ProducerIds,
     pub local: Arc<LocalReader>,
     pub remote: RemoteReader,
@@ -433,6 +436,7 @@ impl Broker {
         };
         let broker = Self {
             appender: Appender::new(&parts, ranges.clone(), metrics.clone()),
+            recompressor: Recompressor::new(catalog.clone()),
             producer_ids: ProducerIds::new(&parts),
             deleter: Deleter {
                 catalog: catalog.clone(),

@@ -145,6 +145,15 @@ impl BytePool {
         }
     }
 
+    /// Returns a handle to the same pool, whose permits do not compete with those of `self` for the right to exceed the
+    /// budget.
+    pub(super) fn with_own_overdraft(&self) -> Self {
+        Self {
+            overdraft: Arc::new(Semaphore::new(1)),
+            ..self.clone()
+        }
+    }
+
     /// The size of the pool, in bytes.
     pub fn budget(&self) -> usize {
         self.budget
@@ -253,7 +262,7 @@ impl Drop for Waiting<'_> {
 
 impl BytePermit {
     /// Whether this permit is the one that may exceed its pool.
-    pub(super) fn has_overdraft(&self) -> bool {
+    pub fn has_overdraft(&self) -> bool {
         self.overdraft.is_some()
     }
 

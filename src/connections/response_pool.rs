@@ -111,6 +111,12 @@ impl ResponsePool {
         self.all.large.for_holder(holder)
     }
 
+    /// Returns the memory pool for converting batches to their topic's codec. One conversion may exceed the pool beside
+    /// one response, because a script that holds response memory may be waiting for the conversion.
+    pub fn for_recompression(&self) -> BytePool {
+        self.all.large.with_own_overdraft()
+    }
+
     /// True if a response waits for memory, or had to be shortened within the last two seconds.
     pub fn is_contended(&self) -> bool {
         let quotas = self.quotas.lock();

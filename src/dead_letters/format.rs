@@ -2,13 +2,13 @@
 //! letter has only the record's position.
 
 use crate::DeadLetterWriter;
-use broker::AppendBatch;
 use broker::queues::{FoundRecords, QueueError, QueueRecord, RecordState, Span};
+use broker::{AppendBatch, topic_encoding};
 use cluster::catalog::{CatalogState, GroupSetting, Queue, Topic};
 use ql::exec::{record_memory, record_value};
 use ql::json::{Document, TYPES_HEADER};
 use ql::{MessagePosition, Object};
-use record::{BatchBuilder, BatchHeader, BuildError, NewRecord, Offset};
+use record::{BatchBuilder, BatchHeader, BuildError, Compression, NewRecord, Offset, Recompression};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use storage::ids::PartitionId;
@@ -33,6 +33,8 @@ pub(crate) struct DeadLetterFormat {
     /// letter contains only a reference to the failed record, and no copy of it.
     stays_in_database: bool,
     topic: Arc<Topic>,
+    /// The topic's codec. Its level does not apply, because one writer serves the queues of all tenants.
+    codec: Option<Compression>,
     max_bytes: usize,
     now_ms: i64,
 }
@@ -103,6 +105,7 @@ impl DeadLetterFormat {
             layout,
             stays_in_database: source.database == topic.database,
             topic: topic.clone(),
+            codec: topic_encoding(state, topic).map(|encoding| encoding.codec),
             max_bytes: MAX_COPIED_BYTES.min(topic.max_bytes.unwrap_or(writer.max_message_bytes) as usize),
             now_ms: writer.broker.now_ms(),
         }
@@ -151,6 +154,12 @@ impl DeadLetterFormat {
             return Ok((None, end));
         }
         let bytes = builder.build().map_err(|_| QueueError::Unreadable)?;
+        let header = BatchHeader::parse(&bytes).map_err(|_| QueueError::Unreadable)?;
+        let job = self
+            .codec
+            .map(|codec| Recompression::of_uncompressed(header, codec.into()));
+        let compressed = job.and_then(|job| job.run(&bytes, || true).ok());
+        let (header, bytes) = compressed.unwrap_or((header, bytes));
         let index = self.partition % self.topic.partitions.len() as u32;
         let batch = AppendBatch {
             partition: PartitionId {
@@ -158,7 +167,7 @@ impl DeadLetterFormat {
                 index,
             },
             range: self.topic.partitions[index as usize],
-            header: BatchHeader::parse(&bytes).map_err(|_| QueueError::Unreadable)?,
+            header,
             bytes,
             log_append_time: true,
             resumes: false,

@@ -44,6 +44,16 @@ impl KafkaCall {
         Ok(())
     }
 
+    /// Charges the `bytes` by which recompression has enlarged a produce to the write quota. Returns how long the
+    /// client should wait. The connection pauses for these bytes when its next produce arrives.
+    pub fn charge_growth(&self, bytes: usize) -> Duration {
+        if bytes == 0 {
+            return self.throttle;
+        }
+        let quotas = &self.shared.auth.quotas;
+        quotas.charge(self.quota_client(&self.subject), QuotaKind::Write, bytes)
+    }
+
     /// Applies the read quota before a fetch, and returns how many bytes of records the fetch may return: one second's
     /// worth of the quota. If the client has exceeded its quota, first sleeps until the client may read again.
     ///

@@ -1,17 +1,20 @@
 //! Topic, broker and group configurations, as reported to Kafka clients and set by them.
 //!
 //! A topic accepts every topic key of Kafka, and keeps the value to report it back. Some keys also set a field of the
-//! topic ([`fields`]). The other keys have no effect. A valid value is refused only if the client would rely on a
-//! guarantee that the store does not give, as with a `min.insync.replicas` above the majority.
+//! topic ([`fields`]), and [`broker::topic_encoding`] reads those about compression. The other keys have no effect
+//! ([`ignored`]). A valid value is refused only if the client would rely on a guarantee that the store does not give,
+//! as with a `min.insync.replicas` above the majority.
 
 mod adoption;
 mod fields;
+mod ignored;
 mod keys;
 #[cfg(test)]
 pub(crate) mod tests;
 mod values;
 
 pub use adoption::{DifferentDefault, adopt_settings, different_defaults, translate_settings};
+pub(crate) use ignored::log_ignored;
 pub(crate) use keys::{ADVERTISED_LISTENERS, BROKER_KEYS, ConfigKey, GROUP_KEYS, TOPIC_KEYS};
 
 use super::config::KafkaConfig;

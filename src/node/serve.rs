@@ -105,6 +105,7 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
     ];
     node.load.set_certificates(expiries.into_iter().flatten().collect());
     let ready = watch::Sender::new(false);
+    node.broker.recompressor.use_memory_of(&ports.shared.budget.responses);
     let servers = ports.serve(config, &node, &ready)?;
     let mut tasks = JoinSet::new();
     tasks::spawn_in(

@@ -2,38 +2,100 @@
 
 use super::header::Compression;
 use super::snappy::XERIAL_MAGIC;
-use bytes::BufMut;
 use lz4_flex::frame::{BlockSize, FrameEncoder, FrameInfo};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
+use zstd::zstd_safe::{CCtx, CParameter};
 
 /// Bytes of records in a chunk of xerial's snappy framing.
-const SNAPPY_CHUNK_BYTES: usize = 32 << 10;
+const SNAPPY_CHUNK_BYTES: u64 = 32 << 10;
+/// Limits zstd's window to 8 MiB. Only the levels above [`ZSTD_LAST_REGULAR_LEVEL`] would use more: up to 128 MiB in
+/// each consumer, and over 600 MiB in the encoder.
+const ZSTD_WINDOW_LOG: u32 = 23;
+const ZSTD_LAST_REGULAR_LEVEL: i32 = 19;
+/// An upper bound on the memory of an encoder, apart from zstd's window and match tables.
+const ENCODER_BYTES: usize = 2 << 20;
 
-/// Appends the compressed form of `records` to `out`.
-pub(super) fn compress(codec: Compression, records: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
-    match codec {
-        Compression::None => out.extend_from_slice(records),
-        Compression::Gzip => {
-            let mut encoder = flate2::write::GzEncoder::new(out, flate2::Compression::default());
-            encoder.write_all(records)?;
-            encoder.finish()?;
-        }
-        Compression::Snappy => {
-            out.extend_from_slice(XERIAL_MAGIC);
-            out.put_u32(1); // version
-            out.put_u32(1); // least compatible version
-            for chunk in records.chunks(SNAPPY_CHUNK_BYTES) {
-                let block = snap::raw::Encoder::new().compress_vec(chunk)?;
-                out.put_u32(block.len() as u32);
-                out.extend_from_slice(&block);
+/// A codec with its compression level.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Encoding {
+    pub codec: Compression,
+    /// 1 to 9 for gzip, and at most 22 for zstd. `None` is the codec's default. The other encoders have no levels.
+    pub level: Option<i32>,
+}
+
+impl From<Compression> for Encoding {
+    fn from(codec: Compression) -> Self {
+        Self { codec, level: None }
+    }
+}
+
+impl Encoding {
+    /// Writes the compressed form of `records` to `out`. `records` must yield exactly `len` bytes.
+    pub(super) fn compress(self, mut records: impl Read, len: usize, mut out: impl Write) -> io::Result<()> {
+        match self.codec {
+            Compression::None => drop(io::copy(&mut records, &mut out)?),
+            Compression::Gzip => {
+                let level = self.level.and_then(|level| u32::try_from(level).ok());
+                let level = level.map(flate2::Compression::new).unwrap_or_default();
+                let mut encoder = flate2::write::GzEncoder::new(out, level);
+                io::copy(&mut records, &mut encoder)?;
+                encoder.finish()?;
+            }
+            Compression::Snappy => {
+                out.write_all(XERIAL_MAGIC)?;
+                out.write_all(&1u32.to_be_bytes())?; // version
+                out.write_all(&1u32.to_be_bytes())?; // least compatible version
+                let mut chunk = Vec::new();
+                while records.by_ref().take(SNAPPY_CHUNK_BYTES).read_to_end(&mut chunk)? > 0 {
+                    let block = snap::raw::Encoder::new().compress_vec(&chunk)?;
+                    out.write_all(&(block.len() as u32).to_be_bytes())?;
+                    out.write_all(&block)?;
+                    chunk.clear();
+                }
+            }
+            Compression::Lz4 => {
+                let mut encoder = FrameEncoder::with_frame_info(FrameInfo::new().block_size(BlockSize::Max64KB), out);
+                io::copy(&mut records, &mut encoder)?;
+                encoder.finish()?;
+            }
+            Compression::Zstd => {
+                let mut context = CCtx::create();
+                let mut encoder = self.zstd_encoder(&mut context, len, out)?;
+                io::copy(&mut records, &mut encoder)?;
+                encoder.finish()?;
             }
         }
-        Compression::Lz4 => {
-            let mut encoder = FrameEncoder::with_frame_info(FrameInfo::new().block_size(BlockSize::Max64KB), out);
-            encoder.write_all(records)?;
-            encoder.finish()?;
-        }
-        Compression::Zstd => out.extend(zstd::bulk::compress(records, zstd::DEFAULT_COMPRESSION_LEVEL)?),
+        Ok(())
     }
-    Ok(())
+
+    /// An upper bound on the memory that the encoder takes for `len` bytes of records.
+    pub(super) fn encoder_bytes(self, len: usize) -> usize {
+        // For each byte of the window, zstd keeps that byte, and up to two entries of 4 bytes in each of two tables.
+        let tables = 17 * len.min(1 << ZSTD_WINDOW_LOG).next_power_of_two();
+        match self.codec {
+            Compression::Zstd if self.zstd_level() > zstd::DEFAULT_COMPRESSION_LEVEL => ENCODER_BYTES + tables,
+            Compression::Zstd => ENCODER_BYTES + tables.min(2 << 20),
+            _ => ENCODER_BYTES,
+        }
+    }
+
+    fn zstd_level(self) -> i32 {
+        self.level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL)
+    }
+
+    /// Creates a zstd encoder for `len` bytes. Knowing the length, zstd makes its tables no larger than needed.
+    pub(super) fn zstd_encoder<'c, W: Write>(
+        self,
+        context: &'c mut CCtx<'static>,
+        len: usize,
+        out: W,
+    ) -> io::Result<zstd::Encoder<'c, W>> {
+        let mut encoder = zstd::Encoder::with_context(out, context);
+        encoder.set_parameter(CParameter::CompressionLevel(self.zstd_level()))?;
+        if self.zstd_level() > ZSTD_LAST_REGULAR_LEVEL {
+            encoder.window_log(ZSTD_WINDOW_LOG)?;
+        }
+        encoder.set_pledged_src_size(Some(len as u64))?;
+        Ok(encoder)
+    }
 }

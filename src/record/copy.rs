@@ -1,7 +1,7 @@
 //! Builds batches from the records of another cluster. The records keep their offsets and timestamps.
 
 use super::builder::put_record;
-use super::compress::compress;
+use super::compress::Encoding;
 use super::header::{BatchHeader, Compression, HEADER_LEN, TimestampType};
 use super::{HeaderView, Offset, RecordView};
 use bytes::Bytes;
@@ -130,7 +130,8 @@ impl CopiedBatch {
         if self.compression != Compression::None {
             let mut compressed = Vec::with_capacity(batch.len() + batch.len() / 1024 + 64);
             compressed.resize(HEADER_LEN, 0);
-            let result = compress(self.compression, &batch[HEADER_LEN..], &mut compressed);
+            let records = &batch[HEADER_LEN..];
+            let result = Encoding::from(self.compression).compress(records, records.len(), &mut compressed);
             if result.is_ok() {
                 self.header.attributes |= self.compression as i16;
                 batch = compressed;

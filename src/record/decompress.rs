@@ -9,7 +9,7 @@ use super::header::{BatchHeader, Compression};
 use super::lz4::{Lz4Frame, reserve};
 use super::snappy::Snappy;
 use flate2::bufread::GzDecoder;
-use std::io::Read;
+use std::io::{self, Read};
 
 /// The number of bytes that a streaming codec decompresses at a time.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -140,5 +140,13 @@ impl<'a> Decompressor<'a> {
         self.produced += got as u64;
         self.end = got;
         Ok(())
+    }
+}
+
+impl Read for Decompressor<'_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let len = self.chunk().map_err(io::Error::other)?.read(out)?;
+        self.at += len;
+        Ok(len)
     }
 }

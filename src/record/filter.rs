@@ -1,7 +1,7 @@
 //! Removes records from stored batches, for compaction.
 
 use super::builder::put_record;
-use super::compress::compress;
+use super::compress::Encoding;
 use super::decode::{RecordReader, RecordView};
 use super::header::{BatchHeader, Compression, HEADER_LEN, TimestampType};
 use super::validate::{BatchLimits, batch_crc};
@@ -139,11 +139,8 @@ pub fn filter_batch(
         each_kept(&mut |record| copy_record(&mut records, record, &header))?;
     }
     let mut filtered = vec![0; HEADER_LEN];
-    compress(
-        header.compression().unwrap_or(Compression::None),
-        &records,
-        &mut filtered,
-    )?;
+    let encoding = Encoding::from(header.compression().unwrap_or(Compression::None));
+    encoding.compress(&records[..], records.len(), &mut filtered)?;
     header.seal(&mut filtered);
     Ok(Some(filtered.into()))
 }

@@ -3,6 +3,7 @@ mod codecs;
 mod filtered;
 mod golden;
 mod oracle;
+mod recompressed;
 mod refuse;
 mod stored;
 

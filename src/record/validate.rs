@@ -73,6 +73,8 @@ pub struct Validated {
     /// The smallest timestamp of the records that have a timestamp, or `i64::MAX` if there are no such records. If the
     /// records are not validated, this is the header's `base_timestamp`.
     pub min_timestamp: i64,
+    /// The size of the records without compression, in bytes. `None` if the records are not validated.
+    pub records_bytes: Option<usize>,
 }
 
 /// Why a produced batch is refused. Class `Invalid`: nothing was stored, and a retry won't help.
@@ -102,6 +104,9 @@ pub enum RecordBatchError {
         /// The topic's limit in bytes.
         limit: usize,
     },
+    /// In the codec of its topic, the batch is larger than the topic's limit of this many bytes.
+    #[error("in the topic's compression.type, the record batch exceeds the topic's limit of {0} bytes")]
+    Grown(usize),
     /// The batch was damaged in transit.
     #[error("wrong CRC-32C {computed:#010x}, the header has {stored:#010x}")]
     Crc {
@@ -155,7 +160,7 @@ impl RecordBatchError {
             // Magic 0 or 1 means that the client chose an old format. Any other wrong magic means corruption.
             Self::Magic(0 | 1) => 87,
             Self::Length(_) | Self::Crc { .. } | Self::Magic(_) => 2,
-            Self::TooLarge { .. } => 10,
+            Self::TooLarge { .. } | Self::Grown(_) => 10,
             _ => 87,
         }
     }
@@ -194,14 +199,15 @@ pub fn validate(sent: &[u8], limits: &BatchLimits) -> Result<Validated, RecordBa
             without_key.push(index);
         }
     };
-    let max_timestamp = if limits.walk || limits.needs_keys {
-        walk(batch, &header, limits.max_decompressed_bytes, HeaderKeys::Utf8, note)
-            .map_err(|(index, fault)| RecordBatchError::Record { index, fault })?
+    let (max_timestamp, records_bytes) = if limits.walk || limits.needs_keys {
+        let (max_timestamp, bytes) = walk(batch, &header, limits.max_decompressed_bytes, HeaderKeys::Utf8, note)
+            .map_err(|(index, fault)| RecordBatchError::Record { index, fault })?;
+        (max_timestamp, Some(bytes))
     } else {
         let timestamp = header.base_timestamp;
         let has_key = true;
         note(0, RecordSummary { timestamp, has_key });
-        header.max_timestamp
+        (header.max_timestamp, None)
     };
     if !without_key.is_empty() {
         return Err(RecordBatchError::NoKey(without_key));
@@ -212,6 +218,7 @@ pub fn validate(sent: &[u8], limits: &BatchLimits) -> Result<Validated, RecordBa
         len: batch.len(),
         max_timestamp,
         min_timestamp,
+        records_bytes,
     })
 }
 
@@ -229,7 +236,7 @@ pub fn validate_migrated(batch: &[u8]) -> Result<(), RecordBatchError> {
     check_crc(batch, &header)?;
     check_header(&header, 1)?;
     let limit = BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES;
-    let max_timestamp = walk(batch, &header, limit, HeaderKeys::Any, |_, _| {})
+    let (max_timestamp, _) = walk(batch, &header, limit, HeaderKeys::Any, |_, _| {})
         .map_err(|(index, fault)| RecordBatchError::Record { index, fault })?;
     let has_producer = header.producer_id != -1 || header.is_transactional();
     if header.leader_epoch != 0 || has_producer || header.max_timestamp != max_timestamp {

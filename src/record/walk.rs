@@ -45,15 +45,15 @@ impl OffsetDeltas {
 }
 
 /// Validates the records of `batch`. `header` gives their count and codec, and `cap` limits their decompressed bytes.
-/// Calls `each` with every record and its index. Returns the largest timestamp, or the index of the first invalid
-/// record with its fault.
+/// Calls `each` with every record and its index. Returns the largest timestamp and the decompressed size of the
+/// records, or the index of the first invalid record with its fault.
 pub(super) fn walk(
     batch: &[u8],
     header: &BatchHeader,
     cap: u64,
     keys: HeaderKeys,
     mut each: impl FnMut(i32, RecordSummary),
-) -> Result<i64, (i32, RecordFault)> {
+) -> Result<(i64, usize), (i32, RecordFault)> {
     let mut plain = batch.get(HEADER_LEN..).unwrap_or_default();
     let mut decompressor = Decompressor::new(header, plain, cap).map_err(|fault| (0, fault))?;
     let mut max_timestamp = i64::MIN;
@@ -71,14 +71,18 @@ pub(super) fn walk(
         each(expected, record);
     }
     let last = header.record_count - 1;
+    let bytes = match &decompressor {
+        None => batch.len() - HEADER_LEN,
+        Some(input) => input.position() as usize,
+    };
     let rest = match &mut decompressor {
         None => plain,
         Some(input) => input.chunk().map_err(|fault| (last, fault))?,
     };
     match (rest.is_empty(), header.timestamp_type()) {
         (false, _) => Err((last, RecordFault::LeftOver)),
-        (true, TimestampType::LogAppendTime) => Ok(header.max_timestamp),
-        (true, TimestampType::CreateTime) => Ok(max_timestamp),
+        (true, TimestampType::LogAppendTime) => Ok((header.max_timestamp, bytes)),
+        (true, TimestampType::CreateTime) => Ok((max_timestamp, bytes)),
     }
 }
 

@@ -135,7 +135,8 @@ pub(crate) async fn append(
     let parts = entries
         .into_iter()
         .map(|entry| ((entry.stream, entry.trim, entry.audit), entry.batch));
-    let (targets, batches): (Vec<_>, Vec<_>) = parts.unzip();
+    let (targets, mut batches): (Vec<_>, Vec<_>) = parts.unzip();
+    shared.broker.recompressor.compress_built(&mut batches).await;
     let appended = shared.broker.appender.append(batches).await;
     let shared = shared.clone();
     async move {

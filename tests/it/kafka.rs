@@ -8,5 +8,6 @@ mod odd_offsets;
 mod plain_names;
 mod producer_limit;
 mod protocol;
+pub(crate) mod recompression;
 mod store_recreated;
 mod topic_recreated;

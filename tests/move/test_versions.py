@@ -90,9 +90,9 @@ class Kafka28(AnyVersion, MoveCase):
         for topic in ["a", "b"]:
             self.source.create(topic)
         output = self.move("plan")
-        expected = ["cleanup.policy", "max.message.bytes", "message.timestamp.type", "retention.ms"]
+        expected = ["cleanup.policy", "compression.type", "max.message.bytes", "message.timestamp.type", "retention.ms"]
         self.assertEqual(different_defaults(output), expected)
-        self.assert_lines(output, "--max-message-bytes 5000000", "set retention.ms=", "topics a, b: compression.type")
+        self.assert_lines(output, "--max-message-bytes 5000000", "set retention.ms=")
 
 
 class Kafka39(AnyVersion, MoveCase):

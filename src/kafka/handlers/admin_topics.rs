@@ -5,7 +5,7 @@ use crate::access::Access;
 use crate::call::KafkaCall;
 use crate::errors::{self, AdminError};
 use crate::new_topics::{self, IfExists};
-use crate::topic_configs::{TOPIC_KEYS, check, check_cleanup, set, topic_value};
+use crate::topic_configs::{TOPIC_KEYS, check, check_cleanup, log_ignored, set, topic_value};
 use auth::Action;
 use broker::DeclarationTarget;
 use cluster::catalog::identifier::Identifier;
@@ -163,6 +163,7 @@ async fn create(
     if let CatalogReply::Together(replies) = reply
         && let Some(CatalogReply::Topic(topic)) = replies.last()
     {
+        log_ignored(state, topic, |_| true);
         return Ok((result.with_topic_id(topic.uuid), Some(declared)));
     }
     let why = "the catalog returned no topic";

@@ -8,7 +8,7 @@ use crate::endpoints::{Brokers, Endpoint};
 use crate::errors::AdminError;
 use crate::topic_configs::{
     ADVERTISED_LISTENERS, BROKER_KEYS, ConfigKey, ConfigSource, TOPIC_KEYS, broker_value, changes, check,
-    check_cleanup, effective_settings, find, node_value, set, settings, topic_value,
+    check_cleanup, effective_settings, find, log_ignored, node_value, set, settings, topic_value,
 };
 use auth::Action;
 use cluster::catalog::{CatalogCommand, CatalogState, TopicSpec};
@@ -284,13 +284,25 @@ async fn alter_all(
             Ok(Some(command)) if !validate_only => call
                 .audited(audit_line(call, &resource), call.broker().declarations.declare(command))
                 .await
-                .map(drop),
+                .map(|_| log_ignored_configs(call, &resource)),
             checked => checked.map(drop),
         };
         let (kind, name) = id(&resource);
         outcomes.push((kind, name, AdminError::fields(outcome)));
     }
     outcomes
+}
+
+/// Logs the settings without effect that a successful request has given to a topic.
+fn log_ignored_configs(call: &KafkaCall, resource: &AlterConfigsResource) {
+    let state = call.view();
+    if resource.resource_type == TOPIC
+        && let Ok(topic) = Access::new(call, &state).names.topic(&state, &resource.resource_name)
+    {
+        log_ignored(&state, topic, |name| {
+            resource.configs.iter().any(|config| &*config.name == name)
+        });
+    }
 }
 
 /// Describes a change of a topic or a group for the audit log. Values are truncated, so that a long value can't hide

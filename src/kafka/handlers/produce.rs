@@ -1,13 +1,14 @@
 //! Produce (0): appends batches and returns their offsets.
 //!
 //! ```text
-//!   at once:  resolve names -> validate each batch -> admit its producer -> Appender::append (order fixed here)
+//!   at once:  resolve names -> validate -> recompress -> admit producers -> Appender::append (order fixed here)
 //!   later:    durable and applied -> offsets, in request order
 //! ```
 //!
 //! An error affects a single partition. The batches of the other partitions are still stored.
 
 mod admit;
+mod recompress;
 mod results;
 mod validate;
 
@@ -19,6 +20,7 @@ use crate::response::{KafkaResponse, RequestError};
 use crate::throttle;
 use admit::admit;
 use auth::Action;
+use broker::topic_encoding;
 use bytes::Bytes;
 use cluster::catalog::{CatalogState, Topic};
 use cluster::lease::renew_tickets_until;
@@ -27,6 +29,8 @@ use futures::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
+use recompress::recompress;
+use record::{BatchHeader, Encoding};
 use results::fill;
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,6 +66,10 @@ struct ReceivedBatch {
     target: Target,
     sent: Bytes,
     limit: usize,
+    /// The topic's codec, if the batch must be converted to it.
+    encoding: Option<Encoding>,
+    /// The size of the records without compression, once they are validated.
+    records_bytes: Option<usize>,
 }
 
 /// Validates the request's batches, and submits them for appending. When this function returns, batches of later
@@ -73,11 +81,13 @@ pub(crate) async fn submit(
     let acks = request.acks;
     let timeout = Duration::from_millis(request.timeout_ms.max(0) as u64).max(MIN_WAIT);
     let state = call.view();
-    let mut response = ProduceResponse::default().with_throttle_time_ms(throttle::millis(call.throttle));
+    let mut response = ProduceResponse::default();
     let received = resolve(&call, &state, request, &mut response);
     let is_local = leads_all(&call, &received);
     barrier::after(&call).await?;
-    let validated = validate(&call, received).await;
+    let mut validated = validate(&call, received).await;
+    let converted = recompress(&call, &mut validated).await;
+    response.throttle_time_ms = throttle::millis(call.charge_growth(converted.growth));
     let (batches, submitted) = admit(&call, &state, acks, validated, &mut response).await;
     let begun = Instant::now();
     let fence = call.broker().timing().ticket_validity();
@@ -96,6 +106,8 @@ pub(crate) async fn submit(
         let appended = renew_tickets_until(renewed_until, call.broker().appender.append(batches));
         timeout_at(deadline, appended).await.ok()
     };
+    // From here on, the batches count towards their ranges' bytes in flight.
+    drop(converted.memory);
     let completion = async move {
         if !submitted.is_empty() {
             let results = match pending {
@@ -103,6 +115,10 @@ pub(crate) async fn submit(
                 None => None,
             };
             fill(&call, &mut response, submitted, results);
+        }
+        // Note these batches again: an earlier batch of their producer, once stored, has cleared the first note.
+        for batch in converted.deferred {
+            call.peer.refused_batches.refused(batch);
         }
         if acks == 0 {
             return without_response(&response);
@@ -190,7 +206,10 @@ fn resolve(
                         topic: topic.clone(),
                         partition: PartitionId { topic: topic.id, index },
                     };
+                    let has_codec = |codec| BatchHeader::parse(&sent).is_ok_and(|h| h.compression() == Some(codec));
                     received.push(ReceivedBatch {
+                        encoding: topic_encoding(state, topic).filter(|encoding| !has_codec(encoding.codec)),
+                        records_bytes: None,
                         limit: topic.max_bytes.unwrap_or(call.shared.config.max_message_bytes) as usize,
                         sent,
                         target,

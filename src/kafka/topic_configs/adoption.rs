@@ -65,10 +65,12 @@ pub fn adopt_settings(
             Err(error) => warnings.push(format!("a setting is left out: {}", error.message)),
         }
     }
-    if let Some(codec) = settings.kafka_configs.get("compression.type") {
+    if let Some(codec) = settings.kafka_configs.get(COMPRESSION)
+        && !broker::can_recompress(state)
+    {
         warnings.push(format!(
-            "compression.type={codec} has no effect, so new batches keep their producer's codec. Check that the \
-             consumers have that codec"
+            "compression.type={codec} has no effect until the store version is 3, so new batches keep their \
+             producer's codec. Finish the store's upgrade first"
         ));
     }
     (settings, warnings)
@@ -133,7 +135,7 @@ pub fn different_defaults(
 fn has_effect(name: &str, settings: &BTreeMap<String, String>, config: &KafkaConfig) -> bool {
     let has = |key: &str, word: &str| settings.get(key).is_some_and(|value| value.contains(word));
     match name {
-        POLICY | MAX_BYTES | TIMESTAMP_TYPE => true,
+        POLICY | MAX_BYTES | TIMESTAMP_TYPE | COMPRESSION => true,
         RETAIN_MS | RETAIN_BYTES => has(POLICY, "delete"),
         MAX_AHEAD | MAX_BEHIND => has(TIMESTAMP_TYPE, "CreateTime"),
         DIRTY_RATIO | MIN_LAG | MAX_LAG | TOMBSTONE_MS | SEGMENT_MS => has(POLICY, "compact"),

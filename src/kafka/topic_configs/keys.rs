@@ -34,6 +34,7 @@ const INT_MAX: i32 = i32::MAX;
 pub(super) const LONG_MAX: &str = "9223372036854775807";
 
 pub(crate) const ADVERTISED_LISTENERS: &str = "advertised.listeners";
+pub(super) const COMPRESSION: &str = "compression.type";
 pub(super) const DIRTY_RATIO: &str = "min.cleanable.dirty.ratio";
 pub(super) const MAX_AHEAD: &str = "message.timestamp.after.max.ms";
 pub(super) const MAX_BEHIND: &str = "message.timestamp.before.max.ms";
@@ -50,8 +51,10 @@ pub(super) const SEGMENT_MS: &str = "segment.ms";
 pub(super) const TIMESTAMP_TYPE: &str = "message.timestamp.type";
 pub(super) const TOMBSTONE_MS: &str = "delete.retention.ms";
 
-const AS_SENT: &str = "No effect: batches are stored as the producer compressed them.";
-const NO_EFFECT: &str = "No effect.";
+/// The documentation of each key that never has an effect begins with these words.
+pub(super) const NO_EFFECT: &str = "No effect";
+const NO_INDEX: &str = "No effect: the store sizes its indexes itself.";
+const NO_THROTTLE: &str = "No effect: ALTER STORE MOVE RATE limits the copying of replicas.";
 const NO_TIERS: &str = "No effect: there is no tiered storage.";
 const SYNCED: &str = "No effect: every batch is on disk before it is acknowledged.";
 
@@ -60,11 +63,14 @@ const SYNCED: &str = "No effect: every batch is on disk before it is acknowledge
 pub(crate) const TOPIC_KEYS: &[ConfigKey] = &[
     key(POLICY, Policies, "delete", Some("log.cleanup.policy"),
         "delete: retention deletes old messages. compact: the newest message of each key is kept."),
-    key("compression.gzip.level", GzipLevel, "-1", Some("compression.gzip.level"), AS_SENT),
-    key("compression.lz4.level", Int(1, 17), "9", Some("compression.lz4.level"), AS_SENT),
-    key("compression.type", OneOf(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]), "producer",
-        Some("compression.type"), AS_SENT),
-    key("compression.zstd.level", Int(-131_072, 22), "3", Some("compression.zstd.level"), AS_SENT),
+    key("compression.gzip.level", GzipLevel, "-1", Some("compression.gzip.level"),
+        "The level for batches that compression.type converts to gzip."),
+    key("compression.lz4.level", Int(1, 17), "9", Some("compression.lz4.level"),
+        "No effect: batches are converted to lz4 in its fast mode, as with Kafka's default level."),
+    key(COMPRESSION, OneOf(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]), "producer",
+        Some(COMPRESSION), "The codec in which new batches are stored; producer: as they are sent."),
+    key("compression.zstd.level", Int(-131_072, 22), "3", Some("compression.zstd.level"),
+        "The level for batches that compression.type converts to zstd."),
     key(TOMBSTONE_MS, Long(0), "86400000", Some("log.cleaner.delete.retention.ms"),
         "How long a tombstone stays after its first compaction."),
     key("errors.deadletterqueue.group.enable", Boolean, "false", None,
@@ -73,16 +79,17 @@ pub(crate) const TOPIC_KEYS: &[ConfigKey] = &[
         "No effect: files are deleted at once, and readers keep what they hold."),
     key("flush.messages", Long(1), LONG_MAX, Some("log.flush.interval.messages"), SYNCED),
     key("flush.ms", Long(0), LONG_MAX, None, SYNCED),
-    key("follower.replication.throttled.replicas", Replicas, "", None, NO_EFFECT),
-    key("index.interval.bytes", Int(0, INT_MAX), "4096", Some("log.index.interval.bytes"), NO_EFFECT),
-    key("leader.replication.throttled.replicas", Replicas, "", None, NO_EFFECT),
+    key("follower.replication.throttled.replicas", Replicas, "", None, NO_THROTTLE),
+    key("index.interval.bytes", Int(0, INT_MAX), "4096", Some("log.index.interval.bytes"), NO_INDEX),
+    key("leader.replication.throttled.replicas", Replicas, "", None, NO_THROTTLE),
     key("local.retention.bytes", Long(-2), "-2", Some("log.local.retention.bytes"), NO_TIERS),
     key("local.retention.ms", Long(-2), "-2", Some("log.local.retention.ms"), NO_TIERS),
     key(MAX_LAG, Long(1), LONG_MAX, Some("log.cleaner.max.compaction.lag.ms"),
         "Older messages are compacted whatever the dirty ratio is."),
     key("max.decompressed.message.bytes", Int(1, INT_MAX), "2147483639", Some("max.decompressed.message.bytes"),
         "No effect: the node has one limit for decompressed batches."),
-    key(MAX_BYTES, Int(0, INT_MAX), "1048588", Some("message.max.bytes"), "Largest batch accepted, in bytes as sent."),
+    key(MAX_BYTES, Int(0, INT_MAX), "1048588", Some("message.max.bytes"),
+        "Largest batch accepted, in bytes: both as sent, and in the codec of compression.type."),
     key(MAX_AHEAD, Long(0), "3600000", Some("log.message.timestamp.after.max.ms"),
         "How far ahead of the node's clock a timestamp may be."),
     key(MAX_BEHIND, Long(0), LONG_MAX, Some("log.message.timestamp.before.max.ms"),
@@ -94,7 +101,7 @@ pub(crate) const TOPIC_KEYS: &[ConfigKey] = &[
     key(MIN_LAG, Long(0), "0", Some("log.cleaner.min.compaction.lag.ms"), "Newer messages are not compacted."),
     key(MIN_IN_SYNC, Int(1, INT_MAX), "1", Some(MIN_IN_SYNC), "Replicas that must have a write before it is \
         acknowledged, up to the majority that the store always waits for."),
-    key("preallocate", Boolean, "false", Some("log.preallocate"), NO_EFFECT),
+    key("preallocate", Boolean, "false", Some("log.preallocate"), "No effect: segments grow as they are written."),
     key("remote.copy.lag.bytes", Long(-1), "-1", Some("log.remote.copy.lag.bytes"), NO_TIERS),
     key("remote.copy.lag.ms", Long(-1), "0", Some("log.remote.copy.lag.ms"), NO_TIERS),
     key("remote.log.copy.disable", Boolean, "false", None, NO_TIERS),
@@ -103,11 +110,11 @@ pub(crate) const TOPIC_KEYS: &[ConfigKey] = &[
     key(RETAIN_BYTES, Long(i64::MIN), "-1", Some("log.retention.bytes"),
         "Size of a partition in bytes above which old messages are deleted; -1: unlimited."),
     key(RETAIN_MS, Long(-1), "-1", Some("log.retention.ms"),
-        "Milliseconds after which messages are deleted; -1: unlimited."),
+        "Milliseconds from a message's arrival until it is deleted; -1: unlimited."),
     key(SEGMENT_BYTES, Int(1 << 20, INT_MAX), "536870912", Some("log.segment.bytes"), "Bytes after which a segment is \
         closed. A topic's own value applies if it is compacted, up to the node's."),
-    key("segment.index.bytes", Int(4, INT_MAX), "10485760", Some("log.index.size.max.bytes"), NO_EFFECT),
-    key("segment.jitter.ms", Long(0), "0", None, NO_EFFECT),
+    key("segment.index.bytes", Int(4, INT_MAX), "10485760", Some("log.index.size.max.bytes"), NO_INDEX),
+    key("segment.jitter.ms", Long(0), "0", None, "No effect: segments are closed without a random delay."),
     key(SEGMENT_MS, Long(1), "604800000", None, "Age at which the active segment of a compacted topic is closed."),
     key("unclean.leader.election.enable", Boolean, "false", Some("unclean.leader.election.enable"),
         "No effect: a leader always has all acknowledged records."),

@@ -95,7 +95,9 @@ impl MessageWriter {
 
     /// Stores the batches of a statement. Returns where each batch was appended, or fails if any batch was not stored.
     pub(super) async fn store(&self, batches: &[AppendBatch]) -> Result<Vec<Appended>, ErrorKind> {
-        let results = with_commit_timeout(&self.broker, self.append_with_retry(batches)).await?;
+        let mut batches = batches.to_vec();
+        self.broker.recompressor.compress_built(&mut batches).await;
+        let results = with_commit_timeout(&self.broker, self.append_with_retry(&batches)).await?;
         let partitions: Vec<u32> = batches.iter().map(|batch| batch.partition.index).collect();
         match failure(&partitions, &results) {
             Some(failure) => Err(failure),

@@ -7,6 +7,7 @@ use broker::{AppendBatch, MAX_AHEAD_MS};
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use record::{BatchHeader, BatchLimits, Compression, RecordBatchError, RecordFault, TimestampType, restamp_time};
+use storage::threads::{blocking, finished};
 
 /// Maximum decompressed size of a batch, as a protection against decompression bombs.
 const MAX_DECOMPRESSED: u64 = BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES;
@@ -36,8 +37,8 @@ pub(super) async fn validate(
     let work = move |items: Vec<ReceivedBatch>, cap: u64| -> Vec<_> {
         items
             .into_iter()
-            .map(|item| {
-                let outcome = check(&item, version, walk, now_ms, cap);
+            .map(|mut item| {
+                let outcome = check(&mut item, version, walk, now_ms, cap);
                 (item, outcome)
             })
             .collect()
@@ -46,18 +47,18 @@ pub(super) async fn validate(
         work(items, INLINE_DECOMPRESSED)
     } else {
         let _permit = call.shared.validators.acquire().await;
-        on_blocking_thread(move || work(items, USUAL_DECOMPRESSED)).await
+        finished(blocking(move || work(items, USUAL_DECOMPRESSED))).await
     };
     if outcomes.iter().any(|(_, outcome)| exceeds_cap(outcome)) {
         let _permit = call.shared.large_validations.acquire().await;
-        outcomes = on_blocking_thread(move || {
+        outcomes = finished(blocking(move || {
             for (item, outcome) in &mut outcomes {
                 if exceeds_cap(outcome) {
                     *outcome = check(item, version, walk, now_ms, MAX_DECOMPRESSED);
                 }
             }
             outcomes
-        })
+        }))
         .await;
     }
     outcomes
@@ -70,16 +71,6 @@ fn exceeds_cap(outcome: &Result<AppendBatch, BatchError>) -> bool {
         _ => None,
     };
     matches!(fault, Some(RecordFault::Expansion(_)))
-}
-
-async fn on_blocking_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match storage::threads::blocking(work).await {
-        Ok(done) => done,
-        // If the validation panicked, pass the panic on, which ends the connection. Any other error means that the
-        // runtime is stopping.
-        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        Err(_) => std::future::pending().await,
-    }
 }
 
 fn is_light(items: &[ReceivedBatch]) -> bool {
@@ -98,13 +89,13 @@ fn is_light(items: &[ReceivedBatch]) -> bool {
 }
 
 /// Validates one batch, and prepares it for the append. If `walk` is false, only the batch header is validated, and not
-/// the records. In a compacted topic, the records are always validated. `cap` is the maximum decompressed size in
-/// bytes.
-fn check(item: &ReceivedBatch, version: i16, walk: bool, now_ms: i64, cap: u64) -> Result<AppendBatch, BatchError> {
+/// the records. They are always validated in a compacted topic, and before a recompression. `cap` is the maximum
+/// decompressed size in bytes. Sets `item.records_bytes`.
+fn check(item: &mut ReceivedBatch, version: i16, walk: bool, now_ms: i64, cap: u64) -> Result<AppendBatch, BatchError> {
     let limits = BatchLimits {
         max_batch_bytes: item.limit,
         max_decompressed_bytes: cap,
-        walk,
+        walk: walk || item.encoding.is_some(),
         needs_keys: item.target.topic.cleanup.policy.compacts(),
     };
     let valid = record::validate(&item.sent, &limits)?;
@@ -114,6 +105,7 @@ fn check(item: &ReceivedBatch, version: i16, walk: bool, now_ms: i64, cap: u64) 
     if valid.compression == Compression::Zstd && version < 7 {
         return Err(ResponseError::UnsupportedCompressionType.into());
     }
+    item.records_bytes = valid.records_bytes;
     let topic = &item.target.topic;
     let mut header = valid.header;
     let mut bytes = item.sent.slice(..valid.len);

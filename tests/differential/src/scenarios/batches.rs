@@ -3,6 +3,7 @@
 use super::requests::*;
 use super::{Scenario, scenario};
 use crate::batch::{Batch, Codec, Record, varint, zstd_bomb};
+use crate::normal::Projection;
 use crate::session::Session;
 use anyhow::{Result, ensure};
 use bytes::Bytes;
@@ -270,23 +271,34 @@ fn codecs(s: &mut Session) -> Result<()> {
 
 /// The topic setting `compression.type`.
 fn recompressed(s: &mut Session) -> Result<()> {
-    let good = Batch::of(s.time(), &["a", "b"]);
-    for setting in ["producer", "uncompressed", "gzip"] {
-        let Some(name) = s.topic_or_refusal(setting, 1, &[("compression.type", setting)])? else {
-            continue;
-        };
+    let good = Batch::of(s.time(), &["a", "b"]).with(|b| b.records[1].headers = vec![(b"h".to_vec(), None)]);
+    let grows = Batch::of(s.time(), &[&"abcdefghij".repeat(100)]).codec(Codec::Zstd);
+    for setting in ["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"] {
+        let configs = [("compression.type", setting), ("max.message.bytes", "1000")];
+        let name = s.topic_with(setting, 1, &configs)?;
         let topic = Topic {
             id: s.topic_id(&name)?,
             name,
         };
-        for codec in [Codec::None, Codec::Gzip] {
-            let records = good.clone().codec(codec).encode()?;
-            s.call(
-                format!("{codec:?} to compression.type={setting}"),
-                9,
-                &produce(&topic, 0, records),
-            )?;
+        // Produce 7 and Fetch 10 are the first versions whose clients know zstd.
+        let batches = [
+            ("plain", 6, good.clone()),
+            ("gzip", 6, good.clone().codec(Codec::Gzip)),
+            ("zstd", 6, good.clone().codec(Codec::Zstd)),
+            ("snappy", 9, good.clone().codec(Codec::SnappyRaw)),
+            ("1 kB in zstd", 9, grows.clone()),
+        ];
+        for (what, version, batch) in batches {
+            let step = format!("v{version} {what} to compression.type={setting}");
+            s.call(step, version, &produce(&topic, 0, batch.encode()?))?;
         }
+        s.look(Projection {
+            decoded: true,
+            ..Projection::default()
+        });
+        let held = fetch(&topic, 0, 0);
+        s.call(format!("v9 fetch of compression.type={setting}"), 9, &held)?;
+        s.look(Projection::default());
     }
     Ok(())
 }

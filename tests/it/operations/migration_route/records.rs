@@ -1,6 +1,7 @@
 //! Batches, gaps, times and space.
 
 use super::{Migrator, batch_at, batch_with, source, start, with_committed_offset, write};
+use crate::kafka::recompression::codecs;
 use crate::support::requests::{batch, fetch_one, list_offset, produce_one, records, until_led};
 use crate::support::scripts::until_says;
 use bytes::Bytes;
@@ -9,7 +10,7 @@ use harness::process::Process;
 use harness::wait::until;
 use harness::wire::Wire;
 use migration_api::{Bounds, MigrationRequest};
-use record::{RecordReader, batch_crc, split_batches};
+use record::{Compression, RecordReader, batch_crc, split_batches};
 
 fn offsets_in(batches: Bytes) -> Vec<i64> {
     let mut offsets = Vec::new();
@@ -37,6 +38,22 @@ impl Migrator {
             .1,
         )
     }
+}
+
+#[test]
+fn migrated_batches_keep_their_codec_and_new_batches_get_that_of_the_topic() {
+    let (node, migrator) = start();
+    let mut kafka = source("paid", 0..1);
+    kafka.topics[0]
+        .settings
+        .insert("compression.type".to_owned(), "gzip".to_owned());
+    let id = migrator.declare(&kafka);
+    assert_eq!(migrator.write(id, 0..1, &batch_at(&[0])), 1);
+    migrator.finish(&kafka);
+    let mut wire = Wire::connect(node.kafka);
+    until_led(&mut wire, "paid");
+    assert_eq!(produce_one(&mut wire, "paid", batch(1)), (0, 1));
+    assert_eq!(codecs(&mut wire, "paid"), [Compression::None, Compression::Gzip]);
 }
 
 #[test]

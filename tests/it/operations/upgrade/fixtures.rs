@@ -2,12 +2,16 @@
 //!
 //! If one of these tests fails, users would lose data in an upgrade. Fix the build, and leave the fixtures as they are.
 
-use super::{bucket_url, checksum, define_root, file_checksums, transcript};
+use super::{PASSWORD, bucket_url, checksum, define_root, file_checksums, transcript};
+use crate::kafka::recompression::{codecs, configure};
+use crate::support::requests::{batch, produce_one, until_led};
 use harness::cluster::{Cluster, ClusterFlags};
 use harness::daemon::free_port;
 use harness::paths;
 use harness::process::Process;
 use harness::program::piped;
+use harness::wire::Wire;
+use record::Compression;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -117,6 +121,29 @@ fn a_reset_to_the_earliest_offset_is_refused_until_the_store_version_rises() {
     transcript::run(&node, "kafka commit @logged:idle logged.db.batches -2");
     let committed = transcript::run(&node, "kafka committed @logged:idle").to_string();
     assert!(committed.contains("[-2,"), "{committed}");
+}
+
+#[test]
+fn recompression_waits_for_store_version_3() {
+    const TOPIC: &str = "files.db.packed";
+    let mut node = Process::stopped(&[KEEP_OFFSETS]);
+    unpack(&directory().join("0.2.0"), "node", &node.data());
+    node.restart();
+    node.set_user("root", PASSWORD);
+    node.script("USE files.db; DEFINE TOPIC packed");
+    let mut wire = Wire::authenticated(node.kafka, "root", PASSWORD);
+    until_led(&mut wire, TOPIC);
+    configure(&mut wire, TOPIC, &[("compression.type", "gzip")]);
+    node.until_logged("compression.type: No effect until the store version is 3");
+    assert_eq!(produce_one(&mut wire, TOPIC, batch(1)), (0, 0));
+    node.script("ALTER STORE RELEASE VERSION");
+    // A node without other members raises the version when it starts.
+    assert!(node.terminate().success());
+    node.restart();
+    let mut wire = Wire::authenticated(node.kafka, "root", PASSWORD);
+    until_led(&mut wire, TOPIC);
+    assert_eq!(produce_one(&mut wire, TOPIC, batch(1)), (0, 1));
+    assert_eq!(codecs(&mut wire, TOPIC), [Compression::None, Compression::Gzip]);
 }
 
 #[test]
