@@ -5,6 +5,7 @@ mod golden;
 mod oracle;
 mod recompressed;
 mod refuse;
+mod repaired;
 mod stored;
 
 use super::*;

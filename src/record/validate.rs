@@ -154,13 +154,18 @@ pub enum RecordBatchError {
 }
 
 impl RecordBatchError {
-    /// Kafka's error code: CORRUPT_MESSAGE (2), MESSAGE_TOO_LARGE (10) or INVALID_RECORD (87).
+    /// Kafka's error code: CORRUPT_MESSAGE (2), MESSAGE_TOO_LARGE (10), INVALID_TIMESTAMP (32) or
+    /// INVALID_RECORD (87).
     pub fn error_code(&self) -> i16 {
         match self {
             // Magic 0 or 1 means that the client chose an old format. Any other wrong magic means corruption.
             Self::Magic(0 | 1) => 87,
             Self::Length(_) | Self::Crc { .. } | Self::Magic(_) => 2,
             Self::TooLarge { .. } | Self::Grown(_) => 10,
+            Self::Record {
+                fault: RecordFault::Timestamp,
+                ..
+            } => 32,
             _ => 87,
         }
     }
@@ -245,7 +250,7 @@ pub fn validate_migrated(batch: &[u8]) -> Result<(), RecordBatchError> {
     Ok(())
 }
 
-fn parse_header(batch: &[u8]) -> Result<BatchHeader, RecordBatchError> {
+pub(super) fn parse_header(batch: &[u8]) -> Result<BatchHeader, RecordBatchError> {
     BatchHeader::parse(batch).map_err(|error| match error {
         HeaderError::Short(len) => RecordBatchError::Length((len - LENGTH_END) as i32),
         HeaderError::Magic(magic) => RecordBatchError::Magic(magic),
@@ -266,7 +271,7 @@ pub fn batch_crc(batch: &[u8]) -> u32 {
     crc_fast::crc32_iscsi(&batch[21..])
 }
 
-fn first_batch(sent: &[u8]) -> Result<&[u8], RecordBatchError> {
+pub(super) fn first_batch(sent: &[u8]) -> Result<&[u8], RecordBatchError> {
     let none = RecordBatchError::NoBatch { sent: sent.len() };
     let Some(head) = sent.first_chunk::<LENGTH_END>() else {
         return Err(none);

@@ -236,13 +236,18 @@ fn record_rules() {
     for (what, records) in &cases {
         let refusal = refusal(&with_records(&one, records));
         assert!(matches!(refusal, RecordBatchError::Record { .. }), "{what}: {refusal}");
-        assert_eq!(refusal.error_code(), INVALID, "{what}");
+        let code = if *what == "timestamp beyond 64 bits" {
+            32
+        } else {
+            INVALID
+        };
+        assert_eq!(refusal.error_code(), code, "{what}");
         // Repeat the check with compressed records, which take a separate code path.
         let packed = zstd::encode_all(&records[..], 1).unwrap();
         let mut batch = with_records(&one, &packed);
         batch[22] = 4;
         seal(&mut batch);
-        assert_eq!(super::refusal(&batch).error_code(), INVALID, "{what}, compressed");
+        assert_eq!(super::refusal(&batch).error_code(), code, "{what}, compressed");
     }
 }
 

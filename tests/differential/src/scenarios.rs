@@ -12,6 +12,7 @@ mod configs;
 mod consumer_groups;
 mod fetches;
 mod groups;
+mod habits;
 mod metadata;
 mod offset_queries;
 mod offsets;
@@ -85,6 +86,7 @@ pub fn all() -> Vec<Scenario> {
         bodies::SCENARIOS,
         compaction_configs::SCENARIOS,
         compaction::SCENARIOS,
+        habits::SCENARIOS,
         auto_create::SCENARIOS,
     ]
     .concat()

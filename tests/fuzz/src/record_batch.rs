@@ -11,7 +11,7 @@ use kafka_protocol::records::RecordBatchDecoder;
 use record::Offset;
 use record::{
     BatchHeader, BatchLimits, Compression, HEADER_LEN, RecordBatchError, RecordReader, TimestampType, batch_crc,
-    find_by_timestamp, restamp_time, split_batches, validate, validate_migrated,
+    find_by_timestamp, restamp_time, split_batches, validate, validate_migrated, validate_or_repair,
 };
 use std::io::Write;
 
@@ -32,6 +32,9 @@ pub(crate) fn run(data: &[u8]) {
     read(data, CAP);
     let Some(sealed) = seal(data, None) else { return };
     judge_migrated(data);
+    if let Ok((repaired, _)) = validate_or_repair(&Bytes::copy_from_slice(&sealed), &limits()) {
+        judge(&repaired).expect("a repaired batch is valid");
+    }
     let plain = judge(&sealed);
     let header = BatchHeader::parse(&sealed).expect("sealed");
     if header.compression() == Some(Compression::None) {

@@ -98,7 +98,7 @@ fn check(item: &mut ReceivedBatch, version: i16, walk: bool, now_ms: i64, cap: u
         walk: walk || item.encoding.is_some(),
         needs_keys: item.target.topic.cleanup.policy.compacts(),
     };
-    let valid = record::validate(&item.sent, &limits)?;
+    let (mut bytes, valid) = record::validate_or_repair(&item.sent, &limits)?;
     if valid.header.is_transactional() {
         return Err(ResponseError::TransactionalIdAuthorizationFailed.into());
     }
@@ -108,7 +108,6 @@ fn check(item: &mut ReceivedBatch, version: i16, walk: bool, now_ms: i64, cap: u
     item.records_bytes = valid.records_bytes;
     let topic = &item.target.topic;
     let mut header = valid.header;
-    let mut bytes = item.sent.slice(..valid.len);
     let mut max_timestamp = valid.max_timestamp;
     if header.timestamp_type() == TimestampType::LogAppendTime {
         if topic.log_append_time {
