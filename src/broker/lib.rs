@@ -293,7 +293,9 @@ impl PartitionOffsets {
     /// Checks the caller's leader epoch (KIP-320). An epoch of -1 means unknown, and is accepted.
     pub fn check_epoch(&self, known: i32) -> Result<(), AccessError> {
         match known.cmp(&self.leader_epoch) {
-            _ if known < 0 => Ok(()),
+            // Raft terms begin at 1. A client that sends 0 has left the field unset, which works with a new topic in
+            // Kafka.
+            _ if known <= 0 => Ok(()),
             std::cmp::Ordering::Equal => Ok(()),
             std::cmp::Ordering::Less => Err(AccessError::FencedEpoch),
             std::cmp::Ordering::Greater => Err(AccessError::UnknownEpoch),

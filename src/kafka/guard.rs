@@ -218,12 +218,12 @@ impl<'a> FrameWalker<'a> {
         Err(Fault::LongVarint)
     }
 
-    /// Reads the number of tagged fields, or a tag. The codec can't handle a negative one, so it becomes `substitute`.
-    fn varint_or(&mut self, substitute: u32) -> Result<u32, Fault> {
+    /// Reads a tag. The codec can't encode a negative one again, so it becomes the highest tag, which is unknown too.
+    fn tag(&mut self) -> Result<u32, Fault> {
         let start = self.at;
         Ok(u32::try_from(self.varint()?).unwrap_or_else(|_| {
-            self.repairs.replace_varint(start..self.at, substitute);
-            substitute
+            self.repairs.replace_varint(start..self.at, i32::MAX as u32);
+            i32::MAX as u32
         }))
     }
 
@@ -316,13 +316,13 @@ impl<'a> FrameWalker<'a> {
     }
 
     fn tagged(&mut self, fields: &[Field]) -> Result<(), InvalidFrame> {
-        let count = self.varint_or(0)? as usize;
+        let count = self.varint()? as u32 as usize;
         self.expect(count)?;
         if count > 0 {
             self.charge(TAG_NODE + count * TAG_ENTRY)?;
         }
         for _ in 0..count {
-            let tag = self.varint_or(i32::MAX as u32)?;
+            let tag = self.tag()?;
             let size = self.varint()? as u32;
             match fields.iter().find(|field| field.tag == Some(tag)) {
                 // Both Kafka and the codec ignore the declared size of a field that they know.

@@ -142,3 +142,8 @@ pub fn put_varint(out: &mut impl BufMut, mut n: usize) {
     }
     out.put_u8(n as u8);
 }
+
+/// Removes spaces and ASCII control characters from both ends, as Java's `String.trim` does for Kafka.
+pub(super) fn trim(text: &str) -> &str {
+    text.trim_matches(|character| character <= ' ')
+}

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | a string that is not UTF-8 | the string with U+FFFD for each invalid sequence |
 //! | a length below -1 | null |
-//! | a negative number of tagged fields; a negative tag | no tagged fields; an unknown tag |
+//! | a negative tag | an unknown tag |
 //!
 //! The guard walks such a body twice. The first walk only measures the repairs, so that the memory for the copy can be
 //! reserved. The second walk makes the copy.

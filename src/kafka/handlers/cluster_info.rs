@@ -5,7 +5,7 @@ use crate::call::KafkaCall;
 use crate::errors::AdminError;
 use crate::partitions::listing_bytes;
 use crate::partitions::{self, LeaderLookup};
-use auth::Action;
+use auth::{AccessTarget, Action};
 use cluster::catalog::Topic;
 use connections::NoMemory;
 use kafka_protocol::ResponseError;
@@ -99,11 +99,16 @@ pub(crate) async fn describe_log_dirs(
         .topics
         .map(|topics| topics.into_iter().map(|one| (one.topic, one.partitions)));
     let topics = selected(&access, requested).into_iter().map(describe);
-    Ok(DescribeLogDirsResponse::default().with_results(vec![
-        DescribeLogDirsResult::default()
-            .with_log_dir(StrBytes::from_string(call.shared.config.log_dir.clone()))
-            .with_topics(topics.filter(|t| !t.partitions.is_empty()).collect()),
-    ]))
+    let mut directory = DescribeLogDirsResult::default()
+        .with_log_dir(StrBytes::from_string(call.shared.config.log_dir.clone()))
+        .with_topics(topics.filter(|t| !t.partitions.is_empty()).collect());
+    // KIP-827. The free space shows what other tenants write, so a user of one database does not get it.
+    if call.version >= 4 && access.may(Action::Describe, AccessTarget::Store) {
+        let space = call.catalog().disk_space();
+        directory.total_bytes = i64::try_from(space.size).unwrap_or(i64::MAX);
+        directory.usable_bytes = i64::try_from(space.free).unwrap_or(i64::MAX);
+    }
+    Ok(DescribeLogDirsResponse::default().with_results(vec![directory]))
 }
 
 /// Lists the partitions whose ranges are being reassigned to other members (KIP-455).

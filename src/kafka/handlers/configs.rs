@@ -346,6 +346,7 @@ fn alter_command(
     let access = Access::new(call, &state);
     let by = Some(access.requester());
     match resource.resource_type {
+        TOPIC if resource.resource_name.is_empty() => return Err(invalid_request("the topic name is empty".into())),
         TOPIC => {}
         BROKER => {
             access.store(Action::Administer)?;

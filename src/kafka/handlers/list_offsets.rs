@@ -204,6 +204,10 @@ pub(crate) async fn offset_for_leader_epoch(
 /// Returns the newest leader epoch that is not above the requested one, and the offset at which that epoch ends. The
 /// current epoch ends at the log end. A future epoch gives (-1, -1). An epoch older than all known epochs ends at the
 /// log start.
+///
+/// The exception is epoch 0 in a log without migrated batches. No leader has had that epoch, so a client has committed
+/// it instead of -1. It ends at the log end, as in a new topic of Kafka. Otherwise the group's next consumer would
+/// assume a truncation, and read the partition again.
 fn epoch_end(requested: &OffsetForLeaderPartition, result: &OffsetQueryResult) -> (i32, i64) {
     let offsets = &result.offsets;
     let epoch = requested.leader_epoch;
@@ -214,7 +218,10 @@ fn epoch_end(requested: &OffsetForLeaderPartition, result: &OffsetQueryResult) -
         return (NO_EPOCH, -1);
     }
     let end = result.found.and_then(|end| Some((end.leader_epoch?, end.offset.0)));
-    end.unwrap_or((epoch, offsets.log_start.0))
+    match end.unwrap_or((epoch, offsets.log_start.0)) {
+        (0, end) if end <= offsets.log_start.0 => (0, offsets.log_end.0),
+        end => end,
+    }
 }
 
 #[cfg(test)]

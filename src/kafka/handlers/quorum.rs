@@ -9,7 +9,7 @@ use auth::Action;
 use cluster::catalog::{CatalogState, Member};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_quorum_response::{Node, PartitionData, ReplicaState, TopicData};
-use kafka_protocol::messages::{BrokerId, DescribeQuorumRequest, DescribeQuorumResponse};
+use kafka_protocol::messages::{BrokerId, DescribeQuorumRequest, DescribeQuorumResponse, describe_quorum_request};
 use storage::ids::{NodeId, SYSTEM_RANGE};
 
 /// The topic of Kafka's metadata log. It has one partition.
@@ -23,26 +23,36 @@ pub(crate) async fn describe_quorum(call: &KafkaCall, request: DescribeQuorumReq
     if let Err(error) = Access::new(call, &state).store(Action::Describe) {
         return response.with_error_code(error.code());
     }
-    let [topic] = &request.topics[..] else {
-        return response.with_error_code(ResponseError::InvalidRequest.code());
+    let requested = match &request.topics[..] {
+        [topic] => matches!(&topic.partitions[..], [only] if only.partition_index == 0).then_some(&topic.topic_name),
+        _ => None,
     };
-    let [requested] = &topic.partitions[..] else {
-        return response.with_error_code(ResponseError::InvalidRequest.code());
+    // As in Kafka, a request for anything but the one partition fails for all that it names.
+    let Some(name) = requested.filter(|name| name.as_str() == METADATA_TOPIC) else {
+        return response.with_topics(request.topics.into_iter().map(unknown).collect());
     };
-    let described = match (topic.topic_name.as_str(), requested.partition_index) {
-        (METADATA_TOPIC, 0) => describe(call, &state).ok_or(ResponseError::NotLeaderOrFollower),
-        _ => Err(ResponseError::UnknownTopicOrPartition),
-    };
-    let partition = described.unwrap_or_else(|error| PartitionData::default().with_error_code(error.code()));
+    let partition = describe(call, &state)
+        .unwrap_or_else(|| PartitionData::default().with_error_code(ResponseError::NotLeaderOrFollower.code()));
     // List each voter by its id only, without addresses: members have no controller listeners that a client could use.
     let voters = partition.current_voters.iter().filter(|_| call.version >= 2);
     let nodes = voters
         .map(|voter| Node::default().with_node_id(voter.replica_id))
         .collect();
     let topic = TopicData::default()
-        .with_topic_name(topic.topic_name.clone())
-        .with_partitions(vec![partition.with_partition_index(requested.partition_index)]);
+        .with_topic_name(name.clone())
+        .with_partitions(vec![partition]);
     response.with_topics(vec![topic]).with_nodes(nodes)
+}
+
+fn unknown(requested: describe_quorum_request::TopicData) -> TopicData {
+    let partitions = requested.partitions.iter().map(|partition| {
+        PartitionData::default()
+            .with_partition_index(partition.partition_index)
+            .with_error_code(ResponseError::UnknownTopicOrPartition.code())
+    });
+    TopicData::default()
+        .with_topic_name(requested.topic_name)
+        .with_partitions(partitions.collect())
 }
 
 /// Describes the voters and observers of the catalog's range. `None` if the catalog has no leader.

@@ -77,7 +77,7 @@ impl<'s> ShareAccess<'s> {
 
 /// Whether `id` is valid as the id of a share group member.
 pub(crate) fn is_member_id(id: &str) -> bool {
-    !id.trim().is_empty() && id.len() <= MAX_WORKER_NAME
+    !id.is_empty() && id.len() <= MAX_WORKER_NAME
 }
 
 fn group_id(id: Option<&GroupId>) -> Result<&str, ResponseError> {

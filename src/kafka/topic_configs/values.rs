@@ -1,5 +1,6 @@
 //! The values that a configuration key takes, as in Kafka's `ConfigDef`.
 
+use crate::schema::trim;
 use consumer_groups::OffsetReset;
 use itertools::Itertools;
 
@@ -50,7 +51,7 @@ impl Values {
 
     /// Converts a value to the form that Kafka reports; `None` if the value is invalid.
     pub(super) fn normalise(self, text: &str) -> Option<String> {
-        let text = Some(text.trim()).filter(|text| text.len() <= MAX_VALUE)?;
+        let text = Some(trim(text)).filter(|text| text.len() <= MAX_VALUE)?;
         let number = |is_valid: &dyn Fn(i64) -> bool| text.parse().ok().filter(|n| is_valid(*n)).map(|n| n.to_string());
         let items = || text.split(',').map(str::trim).filter(|_| !text.is_empty());
         match self {

@@ -7,6 +7,7 @@ use super::{address, error, string};
 use crate::access::Access;
 use crate::call::KafkaCall;
 use crate::errors;
+use crate::schema::trim;
 use auth::group_names::is_full_name;
 use auth::{AccessTarget, Action};
 use cluster::catalog::{Scope, Topic};
@@ -128,7 +129,7 @@ async fn listed_groups(call: &KafkaCall, request: &ListGroupsRequest) -> Result<
     let lowercase = |filter: &[StrBytes]| {
         filter
             .iter()
-            .map(|name| name.to_ascii_lowercase())
+            .map(|name| trim(name).to_ascii_lowercase())
             .collect::<HashSet<_>>()
     };
     let states = lowercase(&request.states_filter);

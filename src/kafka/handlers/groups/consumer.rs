@@ -5,6 +5,7 @@ use super::{address, error, instance, string, text};
 use crate::access::Access;
 use crate::call::KafkaCall;
 use crate::errors::AdminError;
+use crate::schema::trim;
 use auth::{AccessTarget, Action};
 use cluster::catalog::CatalogState;
 use consumer_groups::{
@@ -22,6 +23,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage::ids::PartitionId;
 use uuid::Uuid;
+
+/// The rebalance timeout of a heartbeat that does not set one.
+const UNCHANGED: i32 = -1;
 
 pub(super) fn refused(refusal: GroupError) -> AdminError {
     AdminError::new(error(refusal), refusal.to_string())
@@ -60,7 +64,10 @@ async fn heartbeat(
         instance: instance(&request.instance_id),
         rack: request.rack_id.as_ref().map(text),
         client: call.client(),
-        rebalance_timeout: request.rebalance_timeout_ms.try_into().ok(),
+        rebalance_timeout: match request.rebalance_timeout_ms {
+            UNCHANGED => None,
+            ms => Some(ms.max(0) as u32),
+        },
         topics: subscribed.map(|_| names().map(str::to_owned).collect()),
         assignor: request.server_assignor.as_deref().map(assignor).transpose()?,
         pattern: request.subscribed_topic_regex.as_deref().map(pattern).transpose()?,
@@ -95,11 +102,12 @@ pub(super) fn subscriber_address<'a>(
 /// The reason why a heartbeat is malformed, or `None` if it is well formed.
 fn malformed(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Option<&'static str> {
     let is_join = request.member_epoch == 0;
-    let is_invalid = |text: &StrBytes| text.trim().is_empty();
-    let gets_id = version == 0 && is_join && request.member_id.is_empty();
+    let is_invalid = |text: &StrBytes| trim(text).is_empty();
+    // In version 0, the coordinator generates the id of a member that joins without one.
+    let may_lack_id = version == 0 && is_join;
     let has_subscription = request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
     let owns_nothing = request.topic_partitions.as_ref().is_some_and(Vec::is_empty);
-    if is_invalid(&request.member_id) && !gets_id {
+    if is_invalid(&request.member_id) && !may_lack_id {
         Some("the member id is empty")
     } else if is_invalid(&request.group_id) {
         Some("the group id is empty")
@@ -107,7 +115,7 @@ fn malformed(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Option<&'
         Some("the instance id is empty")
     } else if request.rack_id.as_ref().is_some_and(is_invalid) {
         Some("the rack is empty")
-    } else if is_join && request.rebalance_timeout_ms < 0 {
+    } else if is_join && request.rebalance_timeout_ms == UNCHANGED {
         Some("a join needs a rebalance timeout")
     } else if is_join && !owns_nothing {
         Some("a join needs an empty list of partitions")

@@ -6,6 +6,7 @@ use crate::access::Access;
 use crate::call::KafkaCall;
 use crate::errors::AdminError;
 use crate::handlers::share::is_member_id;
+use crate::schema::trim;
 use consumer_groups::{ConsumerHeartbeat, DescribedConsumer, GroupType};
 use itertools::Itertools;
 use kafka_protocol::ResponseError;
@@ -64,11 +65,11 @@ async fn heartbeat(
 
 /// The reason why a heartbeat is malformed, or `None` if it is well formed.
 fn malformed(request: &ShareGroupHeartbeatRequest) -> Option<&'static str> {
-    if !is_member_id(&request.member_id) {
+    if trim(&request.member_id).is_empty() || !is_member_id(&request.member_id) {
         Some("the member id is empty, or too long")
-    } else if request.group_id.trim().is_empty() {
+    } else if trim(&request.group_id).is_empty() {
         Some("the group id is empty")
-    } else if request.rack_id.as_ref().is_some_and(|rack| rack.trim().is_empty()) {
+    } else if request.rack_id.as_ref().is_some_and(|rack| trim(rack).is_empty()) {
         Some("the rack is empty")
     } else if request.member_epoch == 0 && request.subscribed_topic_names.as_ref().is_none_or(Vec::is_empty) {
         Some("a join needs topic names")

@@ -25,6 +25,10 @@ fn end(written: &[(i32, i64)], current: i32, log_end: i64, requested: i32) -> (i
     if requested > current {
         return (-1, -1);
     }
+    // No leader has had this epoch.
+    if requested == 0 {
+        return (0, log_end);
+    }
     let after = written.iter().find(|(epoch, _)| *epoch > requested);
     let end = after.map_or(log_end, |(_, first)| *first);
     let last = written.iter().rev().find(|(epoch, _)| *epoch <= requested);
@@ -70,7 +74,8 @@ async fn every_member_reports_the_ends_of_earlier_epochs() {
                     );
                 }
                 // A client with the wrong current epoch gets an error for any requested epoch.
-                for (known, error) in [(current - 1, 74), (current, 0), (current + 1, 75)] {
+                let outdated = (current > 1).then_some((current - 1, 74));
+                for (known, error) in [(0, 0), (current, 0), (current + 1, 75)].into_iter().chain(outdated) {
                     let response = client.call(version, &ask(&name, 1, known)).await;
                     assert_eq!(
                         response.topics[0].partitions[0].error_code, error,

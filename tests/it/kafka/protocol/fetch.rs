@@ -256,7 +256,7 @@ fn leader_epochs_are_checked() {
     for (requested, code) in [
         (epoch, 0),
         (epoch + 1, 75),
-        (epoch - 1, if epoch > 0 { 74 } else { 0 }),
+        (epoch - 1, if epoch > 1 { 74 } else { 0 }),
         (-1, 0),
     ] {
         let partition = fetch_partition(0, 0, 1000).with_current_leader_epoch(requested);

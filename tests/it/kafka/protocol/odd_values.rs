@@ -2,6 +2,7 @@
 
 use super::*;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
 
 /// The Erlang clients brod and wolff send this.
 #[test]
@@ -53,4 +54,24 @@ fn the_log_names_the_client_the_request_and_the_field_that_cannot_be_decoded() {
     wire.frame(b"\0\x03\0\x01\0\0\0\x01\0\x03old\0\0\0\x01\xff\xff");
     assert!(wire.is_closed());
     node.until_logged("can't decode Metadata version 1 of client \"old\": topics.name is null");
+}
+
+/// A client that leaves a leader epoch unset sends 0. In Kafka, that is the epoch of a new topic.
+#[test]
+fn the_leader_epoch_0_is_neither_fenced_nor_truncated() {
+    let (_node, mut wire) = node();
+    create(&mut wire, "t", 1, &[]);
+    produce_one(&mut wire, "t", batch(3));
+    let partition = fetch_partition(0, 1, 1 << 20).with_current_leader_epoch(0);
+    let request = fetch_request(vec![fetch_topic("t", vec![partition])]);
+    let response: FetchResponse = wire.call(ApiKey::Fetch, 11, &request);
+    assert_eq!(batches(records(&response.responses[0].partitions[0])).len(), 1);
+
+    let partition = OffsetForLeaderPartition::default().with_leader_epoch(0);
+    let topic = OffsetForLeaderTopic::default()
+        .with_topic(topic_name("t"))
+        .with_partitions(vec![partition]);
+    let request = OffsetForLeaderEpochRequest::default().with_topics(vec![topic]);
+    let response: OffsetForLeaderEpochResponse = wire.call(ApiKey::OffsetForLeaderEpoch, 4, &request);
+    assert_eq!(response.topics[0].partitions[0].end_offset, 3);
 }
