@@ -255,7 +255,8 @@ pub(crate) fn check_epochs(partition: &ServedPartition, from: &FetchFrom) -> Res
     }
     let offsets = partition.offsets();
     offsets.check_epoch(from.leader_epoch)?;
-    if from.last_fetched_epoch < 0 {
+    // Epoch 0 counts as unset here too.
+    if from.last_fetched_epoch <= 0 {
         return Ok(None);
     }
     let end = partition.epoch_end(from.last_fetched_epoch);

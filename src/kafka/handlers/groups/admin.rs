@@ -126,14 +126,9 @@ pub(crate) async fn list_groups(call: &KafkaCall, request: ListGroupsRequest) ->
 async fn listed_groups(call: &KafkaCall, request: &ListGroupsRequest) -> Result<Vec<ListedGroup>, ResponseError> {
     let state = call.view();
     let access = Access::new(call, &state);
-    let lowercase = |filter: &[StrBytes]| {
-        filter
-            .iter()
-            .map(|name| trim(name).to_ascii_lowercase())
-            .collect::<HashSet<_>>()
-    };
-    let states = lowercase(&request.states_filter);
-    let types = lowercase(&request.types_filter);
+    // As in Kafka, only the states are trimmed.
+    let states = HashSet::from_iter(request.states_filter.iter().map(|name| trim(name).to_ascii_lowercase()));
+    let types = HashSet::from_iter(request.types_filter.iter().map(|name| name.to_ascii_lowercase()));
     let wanted =
         |filter: &HashSet<String>, value: &str| filter.is_empty() || filter.contains(&value.to_ascii_lowercase());
     let mut groups = Vec::new();

@@ -63,8 +63,8 @@ fn the_leader_epoch_0_is_neither_fenced_nor_truncated() {
     create(&mut wire, "t", 1, &[]);
     produce_one(&mut wire, "t", batch(3));
     let partition = fetch_partition(0, 1, 1 << 20).with_current_leader_epoch(0);
-    let request = fetch_request(vec![fetch_topic("t", vec![partition])]);
-    let response: FetchResponse = wire.call(ApiKey::Fetch, 11, &request);
+    let request = fetch_request(vec![fetch_topic("t", vec![partition.with_last_fetched_epoch(0)])]);
+    let response: FetchResponse = wire.call(ApiKey::Fetch, 12, &request);
     assert_eq!(batches(records(&response.responses[0].partitions[0])).len(), 1);
 
     let partition = OffsetForLeaderPartition::default().with_leader_epoch(0);
