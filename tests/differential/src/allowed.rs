@@ -188,13 +188,20 @@ pub fn document(rows: &[Row], scenarios: usize, exchanges: usize) -> Result<Stri
          | topic names with dots | with `--kafka-plain-names` |\n\
          | [log compaction](../use/compaction.md) | yes |\n\n\
          {NOT_SERVED}\n\
-         The differences below were found with {exchanges} requests in {scenarios} scenarios. \
-         They cover the served requests in each version, with good,\n\
-         unusual and broken bodies. Both servers get the same bytes, and their responses are compared field by field, \
-         except for\n\
-         generated ids, times, addresses, leader epochs, the text of error messages, and the order of elements.\n\
+         Each difference has a reason: the store's own model, or harm that Kafka's way does to data or to clients.\n\n\
+         The differences were found with {exchanges} steps in {scenarios} scenarios. Both servers get the same bytes. \
+         The hand-written scenarios\n\
+         cover the served requests in each version, and the habits of clients in other languages. Their responses are \
+         compared field by field,\n\
+         except for generated ids, times, addresses, leader epochs, the text of error messages, and the order of \
+         elements.\n\
          The scenarios about names, lists, creation and settings run a second time with plain names and \
          auto-creation.\n\n\
+         The scenarios `odd_*` are generated. They send odd values in each field of each served request, in its oldest \
+         and newest version:\n\
+         null, empty, negative, extreme, not UTF-8, repeated, and unknown tags. They compare whether the connection \
+         survives, the error codes,\n\
+         and what a later read returns.\n\n\
          This page is generated from `tests/differential/differences.json`: `cargo run -p differential -- document`."
     )?;
     let headings = [

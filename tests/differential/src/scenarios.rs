@@ -11,6 +11,7 @@ mod compaction_configs;
 mod configs;
 mod consumer_groups;
 mod fetches;
+mod generated;
 mod groups;
 mod habits;
 mod metadata;
@@ -88,6 +89,8 @@ pub fn all() -> Vec<Scenario> {
         compaction::SCENARIOS,
         habits::SCENARIOS,
         auto_create::SCENARIOS,
+        // These come last, because they leave thousands of topics and groups behind.
+        generated::SCENARIOS,
     ]
     .concat()
 }

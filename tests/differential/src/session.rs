@@ -22,7 +22,7 @@ use uuid::Uuid;
 /// The default connection of a step.
 pub const MAIN: &str = "main";
 /// Timeout of a response.
-const WAIT: Duration = Duration::from_secs(20);
+pub const WAIT: Duration = Duration::from_secs(20);
 
 /// A request and its normalised response.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -102,6 +102,23 @@ impl Session {
     /// The name of the scenario's group `suffix`.
     pub fn group(&self, suffix: &str) -> StrBytes {
         StrBytes::from_string(format!("{}_{suffix}", self.scenario))
+    }
+
+    /// Opens a connection that the scenario uses by itself.
+    pub fn connect(&self) -> Result<Connection> {
+        Connection::open(self.address, TIMEOUT)
+    }
+
+    /// Records a step whose requests the scenario has sent by itself.
+    pub fn record(&mut self, step: String, api: i16, version: i16, body: Value) -> Result<()> {
+        let step = self.unique(step)?;
+        self.exchanges.push(Exchange {
+            step,
+            api,
+            version,
+            response: serde_json::json!({ "body": body }),
+        });
+        Ok(())
     }
 
     /// Sets the projection for the following steps.

@@ -1,6 +1,6 @@
 //! Share groups (KIP-932): members, sessions, acknowledgements, the requests of tools, settings and dead letters.
 
-mod member;
+pub(super) mod member;
 
 use super::requests::*;
 use super::{Scenario, scenario};

@@ -53,17 +53,27 @@ impl Member {
             s.quiet(9, &produce(&topic, 0, Batch::of(s.time(), &["a", "b", "c"]).encode()?))?;
         }
         let group = s.group("g").into();
+        Self::of_group(s, group, topic, settings)
+    }
+
+    /// The member `a` of a new group that reads `topic` from its beginning.
+    pub fn of_group(s: &mut Session, group: GroupId, topic: Topic, settings: &[(&str, &str)]) -> Result<Self> {
         for (name, value) in [("share.auto.offset.reset", "earliest")].iter().chain(settings) {
             set(s, &group, name, value)?;
         }
-        let mut member = Self {
+        let mut member = Self::new(group, topic);
+        member.join(s).map(|()| member)
+    }
+
+    /// The member `a`, before it joins.
+    pub fn new(group: GroupId, topic: Topic) -> Self {
+        Self {
             group,
             topic,
             id: text("a"),
             epoch: 0,
             session_epoch: -1,
-        };
-        member.join(s).map(|()| member)
+        }
     }
 
     /// Joins, and waits for the partition.
