@@ -9,6 +9,7 @@
 //! - `PortMetrics` counts why connections were closed.
 
 mod activity;
+mod alongside;
 mod connection_share;
 mod disconnect;
 mod limits;
@@ -31,6 +32,7 @@ pub use listen::{ListenSocket, SimulatedConnection};
 pub use memory::MemoryBudget;
 
 pub use activity::{ConnectionActivity, EvictionGuard, RequestMemoryGuard};
+pub use alongside::write_alongside;
 pub use connection_share::{ConnectionShare, TooManyConnections};
 pub use memory::{BytePermit, BytePool};
 pub use metrics::CloseReason;

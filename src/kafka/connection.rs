@@ -25,7 +25,7 @@ use auth::Subject;
 use bytes::{Bytes, BytesMut};
 use cluster::lease::Origin;
 use connections::{BytePermit, BytePool, ConnectionActivity, ReceiveBuffer};
-use connections::{RequestMemoryGuard, ResponseReservation};
+use connections::{RequestMemoryGuard, ResponseReservation, write_alongside};
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
 use kafka_protocol::messages::ApiKey;
@@ -380,7 +380,16 @@ impl<S: ResponseSink> ResponsePipeline<S> {
                 open && self.running.is_none() && self.waiting.is_none() && self.pending.len() < self.max_pending;
             tokio::select! {
                 biased;
-                response = front(&mut self.pending), if !self.pending.is_empty() => self.write(response).await?,
+                response = front(&mut self.pending), if !self.pending.is_empty() => {
+                    let mut running = self.running.take();
+                    let work = OptionFuture::from(running.as_mut());
+                    let (written, slot) = write_alongside(self.write(response), work).await;
+                    written?;
+                    match slot.flatten() {
+                        Some(slot) => self.pending.push_back(slot),
+                        None => self.running = running,
+                    }
+                }
                 Some(slot) = OptionFuture::from(self.running.as_mut()) => {
                     self.running = None;
                     self.pending.push_back(slot);

@@ -19,7 +19,7 @@ use auth::{AboveQuota, QuotaClient};
 use bytes::{BufMut, BytesMut};
 use cluster::catalog::QuotaKind;
 use cluster::lease::Origin;
-use connections::{BytePermit, ConnectionActivity, TooManyConnections, TrackedStream, send_last};
+use connections::{BytePermit, ConnectionActivity, TooManyConnections, TrackedStream, send_last, write_alongside};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::collections::VecDeque;
@@ -445,7 +445,11 @@ impl RespConnection<'_> {
                 reply = front(&mut self.pending), if !self.pending.is_empty() => reply,
             };
             self.push_reply(reply);
-            self.flush().await?;
+            let (flushed, output) = write_alongside(self.flush(), &mut work).await;
+            flushed?;
+            if let Some(output) = output {
+                return Ok(output);
+            }
         }
     }
 

@@ -11,3 +11,4 @@ mod protocol;
 pub(crate) mod recompression;
 mod store_recreated;
 mod topic_recreated;
+mod unread_responses;
