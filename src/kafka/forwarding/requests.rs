@@ -224,6 +224,7 @@ impl GroupRequest for ShareGroupDescribeRequest {
 
 impl GroupRequest for AlterShareGroupOffsetsRequest {
     type Response = AlterShareGroupOffsetsResponse;
+    const ACTION: Action = Action::Move;
 
     fn groups(&self, _version: i16) -> Vec<&GroupId> {
         vec![&self.group_id]

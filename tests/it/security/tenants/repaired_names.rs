@@ -3,6 +3,7 @@
 use super::*;
 use crate::support::requests::{LATIN1, call_in_latin1};
 use cluster::catalog::{Operation, ResourceKind};
+use harness::cluster::Cluster;
 
 const REPAIRED: &str = "caf\u{fffd}";
 
@@ -29,6 +30,32 @@ fn a_repaired_group_id_needs_a_grant_that_covers_all_its_originals() {
     assert_eq!(delete_group(&mut app, REPAIRED), 69, "the valid name keeps its grant");
     grant(PREFIXED, "caf");
     assert_eq!(describe_latin1_group(&mut app), 0);
+}
+
+/// The coordinator gets the repaired id, so the member that has repaired it must check the request's whole permission.
+#[test]
+#[ignore = "slow"]
+fn a_repaired_group_id_gets_no_grant_through_another_member() {
+    let cluster = Cluster::form(3);
+    cluster.define_topic("t", 1);
+    let first = &cluster.nodes[0];
+    first.script(&format!("DEFINE USER root ROLE owner PASSWORD '{PASSWORD}'"));
+    let define = format!("DEFINE USER app ON shop.orders ROLE viewer PASSWORD '{PASSWORD}'");
+    first.script_as("root", PASSWORD, &define);
+    let grant = acl("app", Operation::Read, ResourceKind::Group, LITERAL, REPAIRED);
+    let mut owner = Wire::authenticated(first.kafka, "root", PASSWORD);
+    assert_eq!(create_acls(&mut owner, vec![grant]), 0);
+    let key = ApiKey::AlterShareGroupOffsets;
+    let reset = |id| AlterShareGroupOffsetsRequest::default().with_group_id(group(id));
+    for node in &cluster.nodes {
+        let mut app = Wire::authenticated(node.kafka, "app", PASSWORD);
+        until("the valid name has its grant", || {
+            let response: AlterShareGroupOffsetsResponse = app.call(key, 0, &reset(REPAIRED));
+            response.error_code == 0
+        });
+        let response: AlterShareGroupOffsetsResponse = call_in_latin1(&mut app, key, 0, &reset(LATIN1));
+        assert_eq!(response.error_code, 30);
+    }
 }
 
 #[test]
