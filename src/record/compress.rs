@@ -72,11 +72,17 @@ impl Encoding {
     pub(super) fn encoder_bytes(self, len: usize) -> usize {
         // For each byte of the window, zstd keeps that byte, and up to two entries of 4 bytes in each of two tables.
         let tables = 17 * len.min(1 << ZSTD_WINDOW_LOG).next_power_of_two();
-        match self.codec {
-            Compression::Zstd if self.zstd_level() > zstd::DEFAULT_COMPRESSION_LEVEL => ENCODER_BYTES + tables,
-            Compression::Zstd => ENCODER_BYTES + tables.min(2 << 20),
-            _ => ENCODER_BYTES,
-        }
+        // Lower levels have smaller tables. A reservation above a database's share of the memory would wait for the
+        // conversions of other tenants, so the bound must be close.
+        let max_tables = match self.zstd_level() {
+            _ if self.codec != Compression::Zstd => 0,
+            ..=3 => 2 << 20,
+            4..=8 => 8 << 20,
+            9..=12 => 48 << 20,
+            13..=ZSTD_LAST_REGULAR_LEVEL => 88 << 20,
+            _ => usize::MAX,
+        };
+        ENCODER_BYTES + tables.min(max_tables)
     }
 
     fn zstd_level(self) -> i32 {

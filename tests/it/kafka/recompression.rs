@@ -2,7 +2,7 @@
 
 use crate::resp;
 use crate::support::requests::{
-    create, elect_preferred_leaders, fetch_one, list_offset, new_producer_id, node, produce, produce_one,
+    create, elect_preferred_leaders, fetch_one, list_offset, memory_kib, new_producer_id, node, produce, produce_one,
     produce_request, records, until_led,
 };
 use bytes::Bytes;
@@ -266,6 +266,30 @@ fn a_high_level_delays_neither_another_tenant_nor_the_shutdown() {
     }
     assert_eq!(list_offset(&mut wire, PAID, -1).1, 0);
     assert!(node.terminate().success());
+}
+
+/// Only one conversion on a member may exceed its share of the memory, and the slow one here does.
+#[test]
+#[ignore = "slow"]
+fn a_large_batch_at_a_regular_level_waits_for_no_other_tenant() {
+    let (node, mut wire) = node();
+    node.script("DEFINE NAMESPACE far; USE NAMESPACE far; DEFINE DATABASE far; DEFINE TOPIC far.far.t");
+    let far = "far.far.t";
+    until_led(&mut wire, far);
+    configure(&mut wire, far, &[(TYPE, "zstd"), ("compression.zstd.level", "19")]);
+    let limit = ("max.message.bytes", "9000000");
+    let configs = [(TYPE, "zstd"), ("compression.zstd.level", "22"), limit];
+    create(&mut wire, "paid", 1, &configs);
+    let slow = produce_request(-1, PAID, &[(0, encode(&letters(8_000_000), Codec::None))]);
+    let before = memory_kib(&node);
+    let mut busy = Wire::connect(node.kafka);
+    busy.send(ApiKey::Produce, 9, &slow);
+    until("zstd's tables are allocated", || {
+        memory_kib(&node) > before + (100 << 10)
+    });
+    let large = encode(&"a".repeat(5 << 20), Codec::Lz4);
+    assert_eq!(produce_one(&mut wire, far, large), (0, 0));
+    assert_eq!(list_offset(&mut wire, PAID, -1).1, 0);
 }
 
 #[test]
