@@ -9,7 +9,7 @@ use super::endpoints::Brokers;
 use super::error_counts::{ErrorCounts, ResponseBody};
 use super::errors::AdminError;
 use super::fetch_sessions::FetchSessions;
-use super::guard::InvalidFrame;
+use super::guard::{InvalidFrame, MAX_TEXT};
 use super::listener::Listener;
 use super::old_clients::OldClientLog;
 use super::pool::Pool;
@@ -308,8 +308,10 @@ impl KafkaCall {
 
     /// Describes the caller for the group coordinator. The host has Kafka's form, `/10.1.2.3`.
     pub fn client(&self) -> Client {
+        // An id that was not UTF-8 may have outgrown the string field in which DescribeGroups returns it.
+        let id = self.client_id.as_deref().unwrap_or_default();
         Client {
-            id: self.client_id.as_deref().unwrap_or_default().into(),
+            id: id[..id.floor_char_boundary(MAX_TEXT)].into(),
             host: format!("/{}", self.peer.remote.ip().to_canonical()).into(),
             user: self.subject.user_id(),
         }

@@ -3,6 +3,7 @@
 //! A write with an unknown outcome never gets UNKNOWN_SERVER_ERROR (-1): the Java client would drop the batch and shift
 //! its sequences (KAFKA-14034). It gets REQUEST_TIMED_OUT (7), which every producer retries.
 
+use crate::guard::MAX_TEXT;
 use auth::topic_names::NameError;
 use broker::queues::QueueError;
 use broker::{AccessError, AppendError, DeleteError};
@@ -27,8 +28,10 @@ pub(crate) struct AdminError {
 }
 
 impl AdminError {
+    /// Truncates `message` to fit into a string field, because it may quote a value of that length.
     pub(crate) fn new(code: ResponseError, message: impl Into<String>) -> Self {
-        let message = message.into();
+        let mut message: String = message.into();
+        message.truncate(message.floor_char_boundary(MAX_TEXT));
         Self { code, message }
     }
 

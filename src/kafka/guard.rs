@@ -20,7 +20,7 @@ use std::ops::Range;
 const MAX_DECODED: usize = 128 << 20;
 /// The maximum length of a string in bytes. Kafka applies this limit to compact strings too, although their encoding
 /// allows more.
-const MAX_TEXT: usize = i16::MAX as usize;
+pub(crate) const MAX_TEXT: usize = i16::MAX as usize;
 /// The memory estimate of a request counts each string this many times. A handler may copy a string, and the response
 /// may repeat it in a field and in an error message.
 const TEXT_COPIES: usize = 4;

@@ -222,7 +222,8 @@ pub(crate) async fn join_group(call: &KafkaCall, request: JoinGroupRequest) -> J
     let prefix = instance.as_deref().unwrap_or(&client.id);
     let join = JoinRequest {
         member_id: text(&request.member_id),
-        fresh_id: Arc::from(format!("{prefix}-{}", uuid::Uuid::new_v4())),
+        // Shorten the prefix, so that the member id fits into a string field.
+        fresh_id: Arc::from(format!("{prefix:.1000}-{}", uuid::Uuid::new_v4())),
         instance: instance.clone(),
         client,
         session_timeout,

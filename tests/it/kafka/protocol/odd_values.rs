@@ -75,3 +75,39 @@ fn the_leader_epoch_0_is_neither_fenced_nor_truncated() {
     let response: OffsetForLeaderEpochResponse = wire.call(ApiKey::OffsetForLeaderEpoch, 4, &request);
     assert_eq!(response.topics[0].partitions[0].end_offset, 3);
 }
+
+#[test]
+fn an_error_message_that_quotes_the_longest_name_fits_into_the_response() {
+    let (_node, mut wire) = node();
+    let broker = describe_configs_request::DescribeConfigsResource::default()
+        .with_resource_type(4)
+        .with_resource_name(text(&"x".repeat(i16::MAX as usize)));
+    let request = DescribeConfigsRequest::default().with_resources(vec![broker]);
+    let response: DescribeConfigsResponse = wire.call(ApiKey::DescribeConfigs, 1, &request);
+    assert_eq!(response.results[0].error_code, 42);
+}
+
+/// Otherwise one member would close the connections of the group's leader, and of each tool that describes the group.
+#[test]
+fn a_member_with_the_longest_client_id_fits_into_responses() {
+    let (_node, mut wire) = node();
+    create(&mut wire, "t", 1, &[]);
+    let protocol = join_group_request::JoinGroupRequestProtocol::default().with_name(text("plain"));
+    let join = JoinGroupRequest::default()
+        .with_group_id(text("g").into())
+        .with_session_timeout_ms(300_000)
+        .with_rebalance_timeout_ms(300_000)
+        .with_protocol_type(text("connect"))
+        .with_protocols(vec![protocol]);
+    // JoinGroup 2 from a client whose id is not UTF-8.
+    let mut frame = BytesMut::from(&b"\0\x0b\0\x02\0\0\0\0\x7f\xff"[..]);
+    frame.put_bytes(0xe9, i16::MAX as usize);
+    kafka_protocol::protocol::Encodable::encode(&join, &mut frame, 2).unwrap();
+    harness::wait::until("the member has joined", || {
+        wire.frame(&frame);
+        wire.receive::<JoinGroupResponse>(ApiKey::JoinGroup, 2, 0).error_code == 0
+    });
+    let request = DescribeGroupsRequest::default().with_groups(vec![join.group_id]);
+    let response: DescribeGroupsResponse = wire.call(ApiKey::DescribeGroups, 2, &request);
+    assert_eq!(response.groups[0].members.len(), 1);
+}
