@@ -58,7 +58,7 @@ fn renumber_record(rest: &mut &[u8], index: i32, out: &mut Vec<u8>) -> Result<()
     let byte = |bytes: &mut &[u8]| bytes.split_off_first().copied().ok_or(RecordFault::End);
     let len = varint::read_i32(|| byte(rest))?;
     let record = usize::try_from(len).ok().and_then(|len| rest.split_off(..len));
-    let record = record.ok_or(RecordFault::Length(len.into()))?;
+    let record = record.ok_or_else(|| RecordFault::Length(len.into()))?;
     let mut tail = record;
     byte(&mut tail)?; // attributes
     varint::read_i64(|| byte(&mut tail))?; // timestamp delta

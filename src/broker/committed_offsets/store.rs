@@ -57,19 +57,18 @@ impl OffsetStore {
             return Ok(());
         }
         let range = self.coordinator_range(scope)?;
-        let propose = |changes, max_bytes| {
-            let command = command(&self.catalog, scope, reader, changes, max_bytes, None);
-            command.map(|command| self.ranges.propose(range, command))
-        };
+        let with_limit = |changes, max_bytes| command(&self.catalog, scope, reader, changes, max_bytes, None);
         let limit = self.limit_for(scope, reader);
         if limit < self.max_bytes {
-            let result = self.outcome(&propose(changes.clone(), limit)?.await?).await;
+            let command = with_limit(changes.clone(), limit)?;
+            let result = self.outcome(&self.ranges.propose(range, command).await?).await;
             // This node's replica may lag or be absent, so only the leader can confirm that a refused reader is new.
             if result != Err(OffsetStoreError::NoCapacity) || self.of_reader(scope, reader).await?.is_empty() {
                 return result;
             }
         }
-        self.outcome(&propose(changes, self.max_bytes)?.await?).await
+        let command = with_limit(changes, self.max_bytes)?;
+        self.outcome(&self.ranges.propose(range, command).await?).await
     }
 
     /// Like [`Self::change`], but applies the changes only if this node still leads the coordinator range in the Raft

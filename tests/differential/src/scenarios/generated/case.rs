@@ -165,12 +165,11 @@ impl Case<'_> {
     /// has applied a change, so this makes one more change and waits for that.
     pub fn wait_for_metadata(&mut self) -> Result<()> {
         const KEY: &str = "max.message.bytes";
+        let marker = std::slice::from_ref(&self.marker);
         let value = (1_000_000 + self.number).to_string();
-        let altered = self
-            .session
-            .quiet(1, &alter_setting(&[self.marker.clone()], KEY, &value))?;
+        let altered = self.session.quiet(1, &alter_setting(marker, KEY, &value))?;
         ensure!(altered.responses[0].error_code == 0, "{altered:?}");
-        let describe = describe_setting(&[self.marker.clone()], KEY);
+        let describe = describe_setting(marker, KEY);
         self.session.until("the metadata is applied", |s| {
             let described = s.quiet(4, &describe)?;
             Ok(described.results[0].configs[0].value.as_deref() == Some(&value))
