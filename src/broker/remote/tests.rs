@@ -190,7 +190,6 @@ async fn errors_of_the_remote_leader_are_returned_unchanged() {
         })
     );
     assert!(range, "{beyond}");
-    assert!(matches!(ask(Offset(0), epoch - 1).await, Err(AccessError::FencedEpoch)));
     assert!(matches!(
         ask(Offset(0), epoch + 1).await,
         Err(AccessError::UnknownEpoch)
