@@ -535,7 +535,7 @@ pub(super) const MATRIX: &[Row] = &[
                 wire.ask(ApiKey::DescribeQuorum, 2, &DescribeQuorumRequest::default());
             response.map_or(CLOSED, |a| a.error_code)
         },
-        [X, 31, 31, 42, 31, 31, 31, 31],
+        [X, 31, 31, 0, 31, 31, 31, 31],
     ),
     (
         ApiKey::DescribeClientQuotas,
