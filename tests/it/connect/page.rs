@@ -58,6 +58,19 @@ fn changes_of_a_table_arrive_as_the_page_says() {
 }
 
 #[test]
+#[ignore = "needs Python, PostgreSQL, user namespaces"]
+fn a_new_column_is_explained_and_its_change_arrives_as_the_page_says() {
+    let machine = Machine::with_database();
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let registry = runtime.block_on(RegistryServer::start());
+    runtime.block_on(registry.serve_at(&machine.directory.path().join("registry")));
+    let steps = ["Before you begin", "Publish the changes of a PostgreSQL table"];
+    let before = steps.map(|title| documented(EXAMPLES, title, "sh")).concat();
+    let title = "Add a column to the published table";
+    machine.follow(&format!("{REGISTRY_PORT}{before}"), EXAMPLES, title);
+}
+
+#[test]
 fn the_page_shows_the_files_of_the_examples() {
     let page = page(EXAMPLES);
     let file = |name: &str| read(&paths::root().join("examples").join(name));
