@@ -222,6 +222,17 @@ groups:
           description: Raise --max-producer-pairs on all members, or let applications reuse their producers.
           runbook: docs/operate/operations.md#respond-to-an-alert
 
+      # A connector may report a loss before its first scrape, which increase() alone would miss.
+      - alert: TessaridbConnectorLostRecords
+        expr: |
+          increase(tessari_connect_lost_records_total[1h]) > 0
+          or (tessari_connect_lost_records_total > 0 unless tessari_connect_lost_records_total offset 1h)
+        labels: {severity: critical}
+        annotations:
+          summary: "Records were deleted before the connector {{ $labels.instance }} had read them."
+          description: Its log names the partition and the offsets. Raise the retention, or speed up the handler.
+          runbook: docs/operate/operations.md#respond-to-an-alert
+
       - alert: TessaridbMetricsLeftOut
         expr: tessaridb_topics_left_out > 0 or tessaridb_groups_left_out > 0
         for: 5m

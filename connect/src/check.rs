@@ -68,6 +68,9 @@ struct Permissions {
 /// Checks everything that `connect run` needs. Prints the result of each check when it ends, and finally the commands
 /// that grant missing permissions.
 pub async fn run(config: &ConnectorConfig) -> Result<(), ConnectError> {
+    for warning in &config.warnings {
+        println!("warning {warning}");
+    }
     let mut denied = 0;
     let mut failed = 0;
     let mut show = |probe: Probe| {

@@ -3,6 +3,7 @@
 //! [`ConnectorConfig::load`] reads and validates the file. It makes every check that needs no network, so that an
 //! invalid file stops the process before it joins a group.
 
+mod handover;
 mod java;
 mod kafka;
 mod migration_file;
@@ -39,6 +40,9 @@ pub struct ConnectorConfig {
     /// The file's name without its extension. It names the connector in dead letters and metrics.
     #[serde(skip)]
     pub name: String,
+    /// Settings that are valid, but put a guarantee at risk or were overridden.
+    #[serde(skip)]
+    pub warnings: Vec<String>,
 }
 
 /// `[source]`: what is consumed, and in which order it reaches the handler.
@@ -66,9 +70,11 @@ pub struct Source {
     #[serde(default = "default_key_format")]
     pub key: Format,
     /// How long the connector waits for a partition's deliveries in flight before it gives up the partition, for
-    /// example in a rebalance.
-    #[serde(default = "default_drain", deserialize_with = "duration")]
+    /// example in a rebalance. By default, this is `deliver.timeout`.
+    #[serde(skip)]
     pub drain: Duration,
+    #[serde(default, rename = "drain", deserialize_with = "optional_duration")]
+    given_drain: Option<Duration>,
 }
 
 /// Where a group begins in a topic that it has not read before. A partition that is added to the topic later is always
@@ -263,6 +269,7 @@ impl ConnectorConfig {
         let mut config = Self::parse(&read_file(path)?, path)?;
         config.kafka.resolve()?;
         config.kafka.verify()?;
+        config.fit_handover();
         Ok(config)
     }
 
@@ -452,6 +459,10 @@ fn duration<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Duratio
         .ok_or_else(|| serde::de::Error::custom(format!("{text:?} is not a duration: write 500ms, 30s or 5m")))
 }
 
+fn optional_duration<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
+    duration(deserializer).map(Some)
+}
+
 /// Appends a suggestion of the most similar valid name to serde's error about an unknown field or variant.
 fn with_hint(message: &str) -> String {
     let names: Vec<&str> = message.split('`').skip(1).step_by(2).collect();
@@ -486,10 +497,6 @@ fn default_buffer() -> ByteSize {
 
 fn default_key_format() -> Format {
     Format::Auto
-}
-
-fn default_drain() -> Duration {
-    Duration::from_secs(5)
 }
 
 fn default_timeout() -> Duration {

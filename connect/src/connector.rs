@@ -5,7 +5,7 @@ use crate::config::{ConfigError, ConnectorConfig, Deliver, Produce, Source};
 use crate::dead_letter::{self, DeadLetters};
 use crate::decode::Decoder;
 use crate::deliver::Run;
-use crate::engine::{EngineError, RunningEngine, Work};
+use crate::engine::{COMMIT_TIMEOUT, EngineError, RunningEngine, Work};
 use crate::event::EventOrigin;
 use crate::exit::{ConnectError, exit_on_panic, stop_signal};
 use crate::inspector::ClusterInspector;
@@ -20,6 +20,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// Runs a connector until SIGTERM, SIGINT or a permanent error. Shows progress on `terminal`, if given.
 pub async fn run(config: ConnectorConfig, terminal: Option<Terminal>) -> Result<(), ConnectError> {
+    for warning in &config.warnings {
+        tracing::warn!("{warning}");
+    }
     let observer = Arc::new(Observer::new(Trace::new(&config.observe)?));
     let mut helpers = tokio::task::JoinSet::new();
     if let Some(address) = config.observe.listen {
@@ -103,7 +106,7 @@ async fn start(
     let decoder = Decoder::new(source.key, source.value, registry);
     let run = Run::new(deliver, source.concurrency, terminal)?;
     let dead_letters = dead_letters.transpose()?;
-    let cluster = inspect_cluster(config).await?;
+    let cluster = inspect_cluster(config, observer).await?;
     let group = config.group().to_owned();
     let work = Work::new(decoder, run, dead_letters, EventOrigin { cluster, group });
     tracing::info!("{}", title(config));
@@ -113,7 +116,7 @@ async fn start(
 
 /// Waits until a broker responds, checks the dead-letter topic, and returns the cluster's id. Every event for the
 /// handler includes that id, so delivery can't begin without it.
-async fn inspect_cluster(config: &ConnectorConfig) -> Result<String, ConnectError> {
+async fn inspect_cluster(config: &ConnectorConfig, observer: &Observer) -> Result<String, ConnectError> {
     loop {
         let kafka = config.kafka.clone();
         let dead_letter_topic = config.dead_letter().map(str::to_owned);
@@ -126,7 +129,9 @@ async fn inspect_cluster(config: &ConnectorConfig) -> Result<String, ConnectErro
             Ok(id)
         });
         match query.await {
-            Ok(Err(ConnectError::Engine(EngineError::Client(reason)))) => tracing::warn!("{reason}; trying again"),
+            Ok(Err(ConnectError::Engine(EngineError::Client(reason)))) => {
+                observer.cluster_trouble(&format!("{reason}; trying again"))
+            }
             Ok(result) => return result,
             Err(_) => tracing::warn!("asking for the cluster's id failed; trying again"),
         }
@@ -157,9 +162,9 @@ async fn stop_at_signal(stop_engine: impl FnOnce(), drain: Duration) -> String {
     /// session expires.
     const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
     stop_signal().await;
-    tracing::info!("stopping: deliveries in flight are finished first");
+    tracing::info!("stopping: deliveries in flight are finished first, for up to {drain:?}");
     stop_engine();
-    let limit = drain + LEAVE_TIMEOUT;
+    let limit = drain + COMMIT_TIMEOUT + LEAVE_TIMEOUT;
     let consequence = "records that were accepted last may be delivered again";
     tokio::select! {
         () = tokio::time::sleep(limit) => format!("the cluster did not respond while stopping: {consequence}"),

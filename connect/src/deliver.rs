@@ -3,12 +3,14 @@
 mod breaker;
 mod evidence;
 mod exec;
+mod gate;
 mod http;
 mod refusals;
 mod verdict;
 
 pub use breaker::{Breaker, Outage};
 pub use evidence::{Evidence, FailureMark};
+pub use gate::Gate;
 pub use refusals::{Blame, Refusals};
 pub use verdict::{Failure, Verdict};
 
@@ -49,10 +51,13 @@ impl Run {
     }
 
     /// Makes one attempt to deliver an event, and returns the outcome. `attempt` counts from 1.
-    pub async fn deliver(&self, event: &Event, attempt: u32) -> Verdict {
+    pub async fn deliver(&self, event: &Event, attempt: u32, gate: &Gate) -> Verdict {
         match self {
-            Self::Http(run) => run.deliver(event, attempt).await,
-            Self::Exec(run) => run.deliver(event).await,
+            Self::Http(run) => {
+                gate.pass().await;
+                run.deliver(event, attempt).await
+            }
+            Self::Exec(run) => run.deliver(event, gate).await,
         }
     }
 }

@@ -12,6 +12,7 @@ mod dispatcher;
 mod driver;
 mod group;
 mod item;
+mod losses;
 mod membership;
 mod monitor;
 mod partition;
@@ -21,6 +22,7 @@ mod snapshot;
 mod starts;
 
 pub use item::{Attempt, Item, StepOutcome, Work};
+pub use membership::COMMIT_TIMEOUT;
 
 use crate::config::{KafkaProperties, Purpose, Retry, Source};
 use crate::observe::Observer;
@@ -28,6 +30,7 @@ use driver::{Driver, Signal};
 use group::{Callbacks, ConnectorConsumer};
 use librdkafka::error_message;
 use monitor::Monitor;
+use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::Consumer;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use std::sync::{Arc, mpsc};
@@ -108,6 +111,8 @@ impl RunningEngine {
         let (sender, signals) = mpsc::channel();
         let mut group: ConnectorConsumer = kafka
             .client(Purpose::Consume)
+            // Lost records are detected by a warning of librdkafka, so the filter of the log must not turn it off.
+            .set_log_level(RDKafkaLogLevel::Debug)
             .create_with_context(Callbacks::new(sender.clone()))?;
         let events = sender.clone();
         group.set_nonempty_callback(move || drop(events.send(Signal::Events)));

@@ -1,6 +1,7 @@
 //! Observability of a connector: metrics, readiness, state, the trace, and progress on a terminal.
 
 mod metrics;
+mod obstacles;
 mod progress;
 mod server;
 mod state;
@@ -14,6 +15,7 @@ pub use trace::Trace;
 
 use crate::deliver::Verdict;
 use crate::engine::{Attempt, StepOutcome};
+use obstacles::Obstacles;
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
@@ -41,6 +43,7 @@ pub struct Observer {
     trace: Option<Trace>,
     /// The last cluster error that was logged, and when.
     last_logged: Mutex<Option<(String, Instant)>>,
+    obstacles: Mutex<Obstacles>,
 }
 
 impl Observer {
@@ -63,11 +66,38 @@ impl Observer {
     pub fn show(&self, snapshot: Snapshot) {
         self.metrics.set(&snapshot);
         *self.snapshot.lock() = snapshot;
+        self.obstacles.lock().forget_ended(Instant::now());
     }
 
     /// The engine's state, a quarter of a second old at most.
     pub fn snapshot(&self) -> Snapshot {
         self.snapshot.lock().clone()
+    }
+
+    /// The reasons why the connector is not ready, followed by a recent error of the cluster, which may be their cause.
+    /// Empty if the connector is ready.
+    pub fn why_not_ready(&self) -> Vec<String> {
+        const RECENT: Duration = Duration::from_secs(120);
+        let mut reasons = self.snapshot().obstacles();
+        reasons.extend(self.obstacles.lock().lasting());
+        if let Some((error, at)) = &*self.last_logged.lock()
+            && !reasons.is_empty()
+            && at.elapsed() < RECENT
+        {
+            reasons.push(format!(
+                "the last Kafka error, {} s ago: {error}",
+                at.elapsed().as_secs()
+            ));
+        }
+        reasons
+    }
+
+    /// Notes a problem that keeps the connector from reading or committing. Repeat the call with the same text every
+    /// second or two while the problem exists. If it lasts, it is logged, and the connector is not ready.
+    pub fn obstacle(&self, reason: &str) {
+        if self.obstacles.lock().report(reason, Instant::now()) {
+            tracing::warn!("kafka: {reason}");
+        }
     }
 
     /// Logs a transient cluster error. Consecutive repeats of one error are logged at most every 30 seconds.

@@ -126,6 +126,6 @@ connectors: {}
 #      authentication: ""
 #    # An image that is built on tessaridb's, and contains the command of deliver.exec.
 #    image: registry.example/fraud:1
-#    # Must exceed source.drain.
+#    # By default 30 seconds more than source.drain, which by default is deliver.timeout.
 #    terminationGracePeriodSeconds: 60
 #    # Each connector also has its own `resources`, and the values from `env` to `serviceAccountName` above.

@@ -40,6 +40,8 @@ tests:
       - {series: 'tessaridb_authentications_total{job="tessaridb", instance="a", outcome="refused"}', values: 0+60x500}
       - {series: 'tessaridb_queue_unwritten_dead_letters{job="tessaridb", instance="a", group="g", topic="t"}', values: 3x500}
       - {series: 'tessaridb_queue_dead_letters{job="tessaridb", instance="a", group="g", topic="t"}', values: 7x500}
+      - {series: 'tessari_connect_lost_records_total{job="connectors", instance="running"}', values: 0x470 7900x30}
+      - {series: 'tessari_connect_lost_records_total{job="connectors", instance="started"}', values: _x470 7900x30}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 8h
@@ -47,6 +49,7 @@ tests:
           - {labels: '{alertname="TessaridbBackupLate"}', value: 1}
           - {labels: '{alertname="TessaridbCertificateExpires"}', value: 1}
           - {labels: '{alertname="TessaridbConnectionsRefused"}', value: 1}
+          - {labels: '{alertname="TessaridbConnectorLostRecords"}', value: 2}
           - {labels: '{alertname="TessaridbConsumerLagGrows"}', value: 1}
           - {labels: '{alertname="TessaridbDamagedDataDir"}', value: 1}
           - {labels: '{alertname="TessaridbDamagedSegments"}', value: 1}
@@ -89,6 +92,8 @@ tests:
       - {series: 'tessaridb_write_ahead_log_sync_seconds_count{job="tessaridb", instance="a"}', values: 0+1000x460 460000x40}
       - {series: 'tessaridb_certificate_expiry_timestamp_seconds{job="tessaridb", instance="b", for="members"}', values: 2000000x500}
       - {series: 'tessaridb_early_producer_evictions_total{job="tessaridb", instance="a"}', values: 0x400 80x100}
+      - {series: 'tessari_connect_lost_records_total{job="connectors", instance="a"}', values: 0x400 7900x100}
+      - {series: 'tessari_connect_lost_records_total{job="connectors", instance="b"}', values: _x470 0x30}
       # A member that has received ranges.
       - {series: 'tessaridb_disk_free_bytes{job="tessaridb", instance="b"}', values: 500000000000x300 500000000000-6000000000x40 260000000000x160}
       - {series: 'tessaridb_disk_headroom_bytes{job="tessaridb", instance="b"}', values: 268435456x500}

@@ -57,8 +57,24 @@ def invalid_values():
         ("connectors.orders.userSecret=", "KEDA can't authenticate"),
         ("connectors.fraud.keda.enabled=true,connectors.fraud.config.kafka.properties=/p", "repeat bootstrap.servers"),
         ("connectors.orders.keda.minReplicas=101", "raise maxReplicas"),
+        ("connectors.fraud.terminationGracePeriodSeconds=20", "must exceed the 30s"),
+        ("connectors.fraud.config.deliver.timeout=00:01:30", "write it like 90s"),
     ]:
         assert advice in refused(f"{TEMPLATE} {examples} --set '{settings}'"), settings
+
+
+def grace_period():
+    for settings, seconds in [
+        ("replicas=1", 60),
+        ("config.deliver.timeout=5m", 330),
+        ("config.deliver.timeout=1h 2 minutes 1500ms", 3752),
+        ("config.deliver.timeout=PT1.5M", 120),
+        ("config.source.drain=10s", 40),
+        ("terminationGracePeriodSeconds=45", 45),
+    ]:
+        objects = render(f"{values('Run connectors')} --set 'connectors.fraud.{settings}'")
+        pod = objects["Deployment db-connect-fraud"]["spec"]["template"]["spec"]
+        assert pod["terminationGracePeriodSeconds"] == seconds, (settings, pod)
 
 
 def keda_triggers():

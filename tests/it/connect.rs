@@ -10,9 +10,12 @@ mod connector;
 mod console;
 mod dead_letters;
 pub mod file;
+mod handover;
 #[cfg(target_os = "linux")]
 mod hangs;
+mod losses;
 mod migration;
+mod obstacles;
 mod on_kafka;
 mod order;
 mod page;

@@ -38,6 +38,16 @@ pub fn position(consumer: &Client<impl ClientContext>, topic: &str, partition: i
     }
 }
 
+/// The log start offset in the last fetch response for a partition, if that had one. Does not block.
+pub fn log_start_offset(consumer: &Client<impl ClientContext>, topic: &str, partition: i32) -> Option<i64> {
+    let topic = c_string(topic);
+    let mut start = -1;
+    let mut end = -1;
+    // SAFETY: all arguments outlive the call. After an error, the offsets stay negative.
+    unsafe { rd_kafka_get_watermark_offsets(consumer.native_ptr(), topic.as_ptr(), partition, &mut start, &mut end) };
+    (start >= 0).then_some(start)
+}
+
 /// A token for SASL OAUTHBEARER.
 pub struct BearerToken<'a> {
     pub value: &'a str,

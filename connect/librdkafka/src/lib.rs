@@ -15,7 +15,7 @@ mod simple_consumer;
 
 #[cfg(feature = "testing")]
 pub use client::raise_fatal_error;
-pub use client::{BearerToken, commit_in_background, position, set_token, set_token_failure};
+pub use client::{BearerToken, commit_in_background, log_start_offset, position, set_token, set_token_failure};
 pub use errors::{LoggingContext, error_message, is_authentication_failure, log};
 pub use message::{FetchedMessage, headers, may_be_persisted};
 pub use simple_consumer::{FetchKey, PartitionFetch, SimpleConsumer};

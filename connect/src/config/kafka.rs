@@ -108,6 +108,12 @@ impl KafkaProperties {
         }
     }
 
+    /// Overrides a property after `resolve`.
+    pub(super) fn set(&mut self, name: &str, value: String) {
+        self.given.remove(name);
+        self.resolved.insert(name.to_owned(), value);
+    }
+
     /// Whether the group uses the protocol of KIP-848, instead of the classic one.
     pub(crate) fn uses_consumer_protocol(&self) -> bool {
         self.get("group.protocol") == Some("consumer")

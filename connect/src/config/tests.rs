@@ -113,3 +113,32 @@ fn a_conflict_names_the_java_file_and_the_connector_file_overrides_it() {
     let config = ConnectorConfig::parse(&text.replace("[kafka]", overrides), Path::new("t")).unwrap();
     assert_eq!(config.kafka.get("sasl.mechanism"), Some("PLAIN"));
 }
+
+#[test]
+fn the_group_waits_longer_than_a_hand_over_takes() {
+    for (property, timeout, interval, warning) in [
+        ("", "30s", None, None),
+        ("", "10m", Some("630000"), None),
+        ("max.poll.interval.ms = 900000", "10m", Some("900000"), None),
+        (
+            "max.poll.interval.ms = 10000",
+            "30s",
+            Some("60000"),
+            Some("raised from 10000 to 60000"),
+        ),
+        ("", "48h", Some("82830000"), Some("source.drain is limited")),
+    ] {
+        let text = SMALLEST.replace("[source]", &format!("{property}\n[source]")) + &format!("timeout = '{timeout}'");
+        let mut config = ConnectorConfig::parse(&text, Path::new("t")).unwrap();
+        config.kafka.resolve().unwrap();
+        config.fit_handover();
+        let client = config.kafka.client(Purpose::Consume);
+        client.create_native_config().unwrap();
+        assert_eq!(client.get("max.poll.interval.ms"), interval);
+        let warnings = config.warnings.concat();
+        assert!(
+            warning.map_or(warnings.is_empty(), |text| warnings.contains(text)),
+            "{warnings}"
+        );
+    }
+}

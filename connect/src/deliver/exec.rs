@@ -6,8 +6,8 @@
 
 mod pending_events;
 
-use super::Verdict;
 use super::verdict::any_text;
+use super::{Gate, Verdict};
 use crate::event::Event;
 use crate::exit::ExitOnPanic;
 use crate::observe::Terminal;
@@ -83,19 +83,20 @@ impl ExecRun {
         }
     }
 
-    pub(super) async fn deliver(&self, event: &Event) -> Verdict {
+    pub(super) async fn deliver(&self, event: &Event, gate: &Gate) -> Verdict {
         let permit = self.permits.acquire().await;
-        if let Ok(verdict) = self.send(event).await {
+        if let Ok(verdict) = self.send(event, gate).await {
             return verdict;
         }
         drop(permit);
+        gate.step_back();
         let _alone = self.permits.acquire_many(ALL_PERMITS).await;
         // The command's process died, and it is unknown which event caused that. Retry this event with no other event
         // in flight. An event is blamed only if it is the only one that the dead process ever received. The first retry
         // may go to a process that has had other events. If that dies too, the second retry gets a new process, and is
         // final.
         loop {
-            if let Ok(verdict) = self.send(event).await {
+            if let Ok(verdict) = self.send(event, gate).await {
                 return verdict;
             }
         }
@@ -109,7 +110,8 @@ impl ExecRun {
         }
     }
 
-    async fn send(&self, event: &Event) -> Result<Verdict, Interrupted> {
+    async fn send(&self, event: &Event, gate: &Gate) -> Result<Verdict, Interrupted> {
+        gate.pass().await;
         let start = || {
             let (sender, receiver) = mpsc::channel(1);
             let command = self.command.clone();

@@ -107,6 +107,8 @@ impl Committer {
             Committed::Failed(reason) => {
                 self.observer.metrics.commit_failures.inc();
                 self.observer.cluster_trouble(&format!("commit: {reason}"));
+                self.observer
+                    .obstacle(&format!("offsets cannot be committed: {reason}"));
                 reason
             }
         };
@@ -117,9 +119,10 @@ impl Committer {
     }
 }
 
-/// The offset and metadata to commit for `partition`. `None` if they equal its last commit, or if the partition no
-/// longer exists.
+/// The offset and metadata to commit for `partition`. `None` if they equal its last commit, if the partition no
+/// longer exists, or if its start offset is not known yet.
 fn uncommitted(partition: &Partition) -> Option<(i64, String)> {
     let progress = (partition.ledger.frontier(), partition.ledger.metadata());
-    (!partition.absent && partition.committed.as_ref() != Some(&progress)).then_some(progress)
+    let has_offset = progress.0 > 0 || partition.log_start.is_zero();
+    (has_offset && !partition.absent && partition.committed.as_ref() != Some(&progress)).then_some(progress)
 }

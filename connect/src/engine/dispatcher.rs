@@ -7,7 +7,7 @@ use super::item::{Attempt, Item, ItemStep, StepOutcome, Work};
 use super::partition::Partition;
 use super::probes;
 use crate::dead_letter::Stage;
-use crate::deliver::{Blame, Breaker, Evidence, Failure, Outage, Refusals, Verdict};
+use crate::deliver::{Blame, Breaker, Evidence, Failure, Gate, Outage, Refusals, Verdict};
 use crate::record::Failures;
 use crate::scheduler::{Assignment, QueueId, Scheduler};
 use futures::FutureExt;
@@ -25,7 +25,7 @@ pub(super) struct Dispatcher {
     work: Arc<Work>,
     runtime: Handle,
     scheduler: Scheduler<Item>,
-    in_flight: HashMap<QueueId, AbortHandle>,
+    in_flight: HashMap<QueueId, (AbortHandle, Gate)>,
     breaker: Breaker,
     evidence: Evidence,
     /// Since when the handler seems misconfigured (wrong URL or credentials, say), and why. The circuit breaker does
@@ -99,7 +99,16 @@ impl Dispatcher {
     /// Drops a partition's records that wait for delivery, and aborts its deliveries and dead-letter writes in flight.
     pub fn abort(&mut self, assignment: Assignment) {
         self.revoke(assignment);
-        for (_, step) in self.in_flight.extract_if(|(of, _), _| *of == assignment) {
+        for (_, (step, _)) in self.in_flight.extract_if(|(of, _), _| *of == assignment) {
+            step.abort();
+            self.breaker.abandoned();
+        }
+    }
+
+    /// Aborts the deliveries from these partitions that have not reached the handler.
+    pub fn abort_waiting(&mut self, assignments: &[Assignment]) {
+        let waiting = (self.in_flight).extract_if(|(of, _), (_, gate)| assignments.contains(of) && gate.close());
+        for (_, (step, _)) in waiting {
             step.abort();
             self.breaker.abandoned();
         }
@@ -144,15 +153,20 @@ impl Dispatcher {
         let work = self.work.clone();
         let signals = self.environment.signals.clone();
         let queue = item.queue;
+        let gate = match item.step {
+            ItemStep::Deliver => Gate::default(),
+            ItemStep::DeadLetter(_) => Gate::passed(),
+        };
+        let task_gate = gate.clone();
         let task = self.runtime.spawn(async move {
             // Catch panics: a bug that one record triggers must not stop the other records.
-            let step = AssertUnwindSafe(work.step(&mut item)).catch_unwind().await;
+            let step = AssertUnwindSafe(work.step(&mut item, &task_gate)).catch_unwind().await;
             let outcome =
                 step.unwrap_or_else(|_| StepOutcome::Undecodable("the connector failed on this record".into()));
             let took = item.started.elapsed();
             let _ = signals.send(Signal::Finished(Box::new(Attempt { item, outcome, took })));
         });
-        self.in_flight.insert(queue, task.abort_handle());
+        self.in_flight.insert(queue, (task.abort_handle(), gate));
     }
 
     /// Handles the outcome of a delivery or dead-letter write for a record of `partition`.

@@ -7,6 +7,7 @@
 use super::committer::Committer;
 use super::dispatcher::Dispatcher;
 use super::group::{Committed, ConnectorConsumer, Rebalance};
+use super::losses::OffsetReset;
 use super::membership::{Membership, Pipeline};
 use super::monitor::{Monitor, TopicStatus};
 use super::partitions::Partitions;
@@ -42,6 +43,10 @@ pub(super) enum Signal {
         code: Option<RDKafkaErrorCode>,
         reason: String,
     },
+    /// librdkafka could not continue to read a partition at its position.
+    OffsetReset(OffsetReset),
+    /// The cluster has no topic of this name.
+    MissingTopic(String),
     /// librdkafka's statistics, sent once a second.
     Statistics(Box<Statistics>),
     /// The cluster reported the end of a partition.
@@ -113,6 +118,7 @@ impl Driver {
                 committer,
             } = &mut self.pipeline;
             let is_stopping = self.membership.is_stopping();
+            partitions.report_losses();
             if !is_stopping {
                 partitions.read(dispatcher)?;
             }
@@ -154,7 +160,15 @@ impl Driver {
                 check_fatal(code, &reason)?;
                 self.observer.cluster_trouble(&reason);
             }
+            Signal::OffsetReset(reset) => partitions.on_reset(&reset),
+            Signal::MissingTopic(name) => self.observer.obstacle(&format!(
+                "the cluster has no topic {name}: create it, or correct source.topics"
+            )),
             Signal::Statistics(statistics) => {
+                let brokers = &statistics.brokers;
+                if !brokers.is_empty() && brokers.values().all(|broker| broker.state != "UP") {
+                    self.observer.obstacle("no broker is reachable");
+                }
                 self.membership.on_statistics(&statistics, partitions);
                 self.monitor.poll(partitions.on_statistics(&statistics));
             }
@@ -171,7 +185,7 @@ impl Driver {
                     partitions.wake(assignment);
                 }
             }
-            Signal::Stop => self.membership.stop(),
+            Signal::Stop => self.membership.stop(&mut self.pipeline),
         }
         Ok(())
     }

@@ -4,6 +4,7 @@
 //! drained, so that no callback ever blocks librdkafka.
 
 use super::driver::Signal;
+use super::losses::OffsetReset;
 use crate::watchdog::Watchdog;
 use librdkafka::error_message;
 use rdkafka::client::ClientContext;
@@ -94,6 +95,11 @@ impl Callbacks {
 impl ClientContext for Callbacks {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, message: &str) {
         librdkafka::log(level, facility, message);
+        if matches!(level, RDKafkaLogLevel::Warning)
+            && let Some(reset) = OffsetReset::parse(message)
+        {
+            self.signal(Signal::OffsetReset(reset));
+        }
     }
 
     fn error(&self, error: KafkaError, reason: &str) {

@@ -2,7 +2,7 @@
 
 use crate::dead_letter::{DeadLetters, Stage};
 use crate::decode::Decoder;
-use crate::deliver::{FailureMark, Run, Verdict};
+use crate::deliver::{FailureMark, Gate, Run, Verdict};
 use crate::event::{Event, EventOrigin};
 use crate::record::{Failures, Record};
 use crate::scheduler::QueueId;
@@ -138,7 +138,7 @@ impl Work {
     }
 
     /// Performs the next step of `item`: a delivery, or a write to the dead-letter topic.
-    pub async fn step(self: Arc<Self>, item: &mut Item) -> StepOutcome {
+    pub async fn step(self: Arc<Self>, item: &mut Item, gate: &Gate) -> StepOutcome {
         match (item.step, &self.dead_letters) {
             (ItemStep::DeadLetter(stage), Some(dead_letters)) => {
                 match dead_letters.write(&item.record, stage, item.failures.as_ref()).await {
@@ -146,7 +146,7 @@ impl Work {
                     Err(e) => StepOutcome::DeadLetterFailed(e),
                 }
             }
-            _ => match self.deliver(item).await {
+            _ => match self.deliver(item, gate).await {
                 Ok((verdict, event)) => StepOutcome::Delivered(verdict, Box::new(event)),
                 Err(CodecError::Record(reason)) => StepOutcome::Undecodable(reason),
                 Err(e @ CodecError::Registry(_)) => StepOutcome::RegistryTrouble(e.to_string()),
@@ -154,10 +154,10 @@ impl Work {
         }
     }
 
-    async fn deliver(&self, item: &mut Item) -> Result<(Verdict, Event), CodecError> {
+    async fn deliver(&self, item: &mut Item, gate: &Gate) -> Result<(Verdict, Event), CodecError> {
         let first = self.event(item).await?;
         if first.body.len() <= SMALL_EVENT_BYTES {
-            return Ok((self.run.deliver(&first, item.attempts).await, first));
+            return Ok((self.run.deliver(&first, item.attempts, gate).await, first));
         }
         // A large event must wait for its share of the memory budget. Drop the event before that wait, and build it
         // again afterwards, so that waiting deliveries hold no large events in memory.
@@ -165,7 +165,7 @@ impl Work {
         drop(first);
         let _capacity = self.large.acquire_many(size).await;
         let event = self.event(item).await?;
-        Ok((self.run.deliver(&event, item.attempts).await, event))
+        Ok((self.run.deliver(&event, item.attempts, gate).await, event))
     }
 
     async fn event(&self, item: &mut Item) -> Result<Event, CodecError> {

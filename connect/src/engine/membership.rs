@@ -16,6 +16,8 @@ use std::time::{Duration, Instant};
 
 /// Pause after a query of offsets has failed.
 const QUERY_PAUSE: Duration = Duration::from_secs(1);
+/// How long a hand-over may go on after `source.drain`, to commit the deliveries that ended last.
+pub const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// This process as a member of its consumer group.
 pub(super) struct Membership {
@@ -24,7 +26,8 @@ pub(super) struct Membership {
     subscribed: bool,
     /// Whether this process has received its assignment, which may be empty. Losing all partitions resets the flag.
     assigned: bool,
-    stopping: bool,
+    /// When the stop was requested, if it was.
+    stopped_at: Option<Instant>,
     /// Rebalances that wait to be handled, oldest first.
     rebalances: VecDeque<Rebalance>,
     leaving: Option<Leaving>,
@@ -56,6 +59,18 @@ impl Pipeline {
         self.committer.is_committed(assignments, &self.partitions)
     }
 
+    /// Stops reading these partitions, and drops the records whose delivery has not begun. The next owner delivers
+    /// them.
+    fn revoke(&mut self, assignments: &[Assignment]) {
+        for assignment in assignments {
+            self.dispatcher.revoke(*assignment);
+            if let Some(partition) = self.partitions.get_mut(*assignment) {
+                partition.leaving = true;
+            }
+        }
+        self.dispatcher.abort_waiting(assignments);
+    }
+
     fn forget(&mut self, assignments: &[Assignment]) {
         for assignment in assignments {
             self.partitions.forget(*assignment, &mut self.dispatcher);
@@ -70,7 +85,7 @@ impl Membership {
             consumer,
             subscribed: false,
             assigned: false,
-            stopping: false,
+            stopped_at: None,
             rebalances: VecDeque::new(),
             leaving: None,
             query_due: Instant::now(),
@@ -82,7 +97,7 @@ impl Membership {
     }
 
     pub fn is_stopping(&self) -> bool {
-        self.stopping
+        self.stopped_at.is_some()
     }
 
     /// Whether no rebalance is queued or in progress.
@@ -91,8 +106,11 @@ impl Membership {
     }
 
     /// Starts the shutdown: all partitions are drained and given up, and no new ones are accepted.
-    pub fn stop(&mut self) {
-        self.stopping = true;
+    pub fn stop(&mut self, pipeline: &mut Pipeline) {
+        self.stopped_at = Some(Instant::now());
+        // Do not leave this until a rebalance in progress has ended. Deliveries that began meanwhile would have less
+        // than `source.drain` to finish.
+        pipeline.revoke(&pipeline.partitions.assignments());
     }
 
     pub fn enqueue(&mut self, rebalance: Rebalance) {
@@ -114,25 +132,25 @@ impl Membership {
 
     /// Joins the group, or takes the next step of the oldest pending rebalance.
     pub fn advance(&mut self, pipeline: &mut Pipeline) -> Result<(), EngineError> {
-        if !self.subscribed && !self.stopping && Instant::now() >= self.query_due {
+        if !self.subscribed && !self.is_stopping() && Instant::now() >= self.query_due {
             self.subscribe(&mut pipeline.partitions)?;
         }
         self.leave_if_drained(pipeline);
         while self.leaving.is_none()
-            && (self.stopping || Instant::now() >= self.query_due)
+            && (self.is_stopping() || Instant::now() >= self.query_due)
             && let Some(rebalance) = self.rebalances.pop_front()
         {
             self.environment.observer.metrics.rebalances.inc();
             match rebalance {
                 // While stopping, accept no partitions. The assignment must still be completed, because librdkafka does
                 // not close while a rebalance is pending.
-                Rebalance::Assign(_) if self.stopping => self.accept(&TopicPartitionList::new())?,
+                Rebalance::Assign(_) if self.is_stopping() => self.accept(&TopicPartitionList::new())?,
                 Rebalance::Assign(assigned) => self.begin(assigned, pipeline)?,
                 Rebalance::Revoke(revoked) => self.drain(owned(&revoked, pipeline), Some(revoked), pipeline),
                 Rebalance::Lost(lost) => self.lose(lost, pipeline),
             }
         }
-        if self.stopping && self.leaving.is_none() && !pipeline.partitions.is_empty() {
+        if self.is_stopping() && self.leaving.is_none() && !pipeline.partitions.is_empty() {
             self.drain(pipeline.partitions.assignments(), None, pipeline);
         }
         Ok(())
@@ -199,39 +217,42 @@ impl Membership {
 
     /// Stops reading these partitions, and gives them up once their deliveries have ended.
     fn drain(&mut self, assignments: Vec<Assignment>, revoked: Option<TopicPartitionList>, pipeline: &mut Pipeline) {
-        for assignment in &assignments {
-            // Drop the records whose delivery has not started. The partition's next owner delivers them.
-            pipeline.dispatcher.revoke(*assignment);
-            if let Some(partition) = pipeline.partitions.get_mut(*assignment) {
-                partition.leaving = true;
-            }
-        }
+        pipeline.revoke(&assignments);
         self.leaving = Some(Leaving {
             assignments,
             revoked,
             drained: false,
-            until: Instant::now() + self.environment.source.drain,
+            until: self.stopped_at.unwrap_or_else(Instant::now) + self.environment.source.drain,
         });
     }
 
     fn leave_if_drained(&mut self, pipeline: &mut Pipeline) {
         let Some(mut leaving) = self.leaving.take() else { return };
-        let is_busy = pipeline.dispatcher.is_busy(&leaving.assignments);
-        // The next owner starts at the committed offset, so wait until the deliveries have ended and are committed.
-        if is_busy || !pipeline.is_committed(&leaving.assignments) {
-            if Instant::now() < leaving.until {
-                if !is_busy && !leaving.drained {
-                    pipeline.committer.commit_soon();
-                }
-                leaving.drained = !is_busy;
+        pipeline.dispatcher.abort_waiting(&leaving.assignments);
+        // Lost partitions may have another owner already, so waiting protects nothing.
+        let is_lost = self.rebalances.iter().any(|next| matches!(next, Rebalance::Lost(_)));
+        let now = Instant::now();
+        if pipeline.dispatcher.is_busy(&leaving.assignments) {
+            if now < leaving.until && !is_lost {
                 self.leaving = Some(leaving);
                 return;
             }
-            self.warn_of_repeats(if is_busy {
-                "deliveries were interrupted after source.drain"
-            } else {
-                "the last offsets of partitions that moved were not committed in time"
-            });
+            self.warn_of_repeats("deliveries were interrupted after source.drain, or because the session ended");
+            for assignment in &leaving.assignments {
+                pipeline.dispatcher.abort(*assignment);
+            }
+        }
+        // The next owner starts at the committed offset.
+        if !pipeline.is_committed(&leaving.assignments) {
+            if now < leaving.until + COMMIT_TIMEOUT && !is_lost {
+                if !leaving.drained {
+                    pipeline.committer.commit_soon();
+                }
+                leaving.drained = true;
+                self.leaving = Some(leaving);
+                return;
+            }
+            self.warn_of_repeats("the last offsets of partitions that moved were not committed in time");
         }
         pipeline
             .committer

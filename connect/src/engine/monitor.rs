@@ -1,5 +1,6 @@
-//! Polls the cluster for two facts that the consumer does not report.
+//! Polls the cluster for facts that the consumer does not report.
 //!
+//! - A topic is still missing. librdkafka reports that only once.
 //! - A topic was deleted and created again. librdkafka reads the new topic from the old offset, which skips records.
 //!   Only the topic's id shows the change (KIP-516).
 //! - The end offset of a partition that is not being fetched. Without it, the lag would stand still while the handler
@@ -9,9 +10,10 @@ use super::EngineError;
 use super::driver::Signal;
 use crate::config::KafkaProperties;
 use crate::exit::ExitOnPanic;
-use crate::inspector::{ClusterInspector, TopicId};
+use crate::inspector::{ClusterInspector, ReportedAccess, TopicId};
 use crate::ledger::TopicTag;
 use crate::scheduler::Assignment;
+use rdkafka::error::RDKafkaErrorCode;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, SyncSender, sync_channel};
@@ -110,6 +112,13 @@ impl Poller {
     fn report_topics(&mut self) {
         let names: Vec<&str> = self.ids.keys().map(String::as_str).collect();
         for (name, topic) in self.cluster.topics(&names).unwrap_or_default() {
+            if matches!(
+                topic.access,
+                ReportedAccess::Refused(RDKafkaErrorCode::UnknownTopicOrPartition)
+            ) {
+                let _ = self.signals.send(Signal::MissingTopic(name));
+                continue;
+            }
             let (Some(id), Some(known)) = (topic.id, self.ids.get_mut(&name)) else {
                 continue;
             };

@@ -3,6 +3,7 @@
 
 use super::group::Callbacks;
 use super::item::Item;
+use super::losses::LogStart;
 use crate::ledger::{Ledger, MAX_KEYS};
 use crate::scheduler::QueueId;
 use rdkafka::consumer::base_consumer::PartitionQueue;
@@ -25,6 +26,7 @@ pub(super) struct Partition {
     pub topic: Arc<str>,
     pub number: i32,
     pub ledger: Ledger,
+    pub log_start: LogStart,
     /// Records that librdkafka has fetched.
     pub queue: PartitionQueue<Callbacks>,
     /// Memory of the records that were read and are not finished, in bytes.

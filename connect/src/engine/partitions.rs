@@ -5,6 +5,7 @@ use super::dispatcher::Dispatcher;
 use super::driver::Signal;
 use super::group::{self, ConnectorConsumer};
 use super::item::Item;
+use super::losses::{self, LogStart, OffsetReset};
 use super::monitor::{Backlog, TopicStatus};
 use super::partition::{Partition, ReadLimit};
 use super::starts::Starts;
@@ -103,12 +104,18 @@ impl Partitions {
         let topic = commit.topic();
         let number = commit.partition();
         let order = self.environment.source.order;
+        let first = self.starts.of(topic, number);
+        let mut log_start = match commit.offset() {
+            Offset::Offset(0..) => LogStart::default(),
+            Offset::Beginning => LogStart::pending(),
+            _ => first.map_or_else(LogStart::pending, |_| LogStart::default()),
+        };
         let mut ledger = match group::offset(commit.offset()) {
             Some(offset) => Ledger::restore(offset, order, commit.metadata()).unwrap_or_else(|e| {
                 tracing::warn!("{topic} {number}: the metadata of the committed offset is not used: {e}");
                 Ledger::new(offset, order)
             }),
-            None => Ledger::new(self.starts.of(topic, number), order),
+            None => Ledger::new(first.unwrap_or(0), order),
         };
         if let Some(status) = self.topics.get(topic)
             && !ledger.bind(status.tag)
@@ -116,6 +123,7 @@ impl Partitions {
             tracing::warn!("{topic} {number}: the committed offset belongs to a deleted topic; continuing from 0");
             ledger = Ledger::new(0, order);
             ledger.bind(status.tag);
+            log_start = LogStart::pending();
         }
         let queue = self.consumer.split_partition_queue(topic, number);
         let queue = queue.ok_or_else(|| EngineError::Client(format!("{topic} {number} cannot be read on its own")))?;
@@ -124,6 +132,7 @@ impl Partitions {
             topic: Arc::from(topic),
             number,
             ledger,
+            log_start,
             queue,
             bytes: 0,
             failed_keys: Default::default(),
@@ -168,6 +177,20 @@ impl Partitions {
         self.owned.clear();
     }
 
+    pub fn on_reset(&mut self, reset: &OffsetReset) {
+        let mut owned = self.owned.values_mut();
+        if let Some(partition) = owned.find(|p| p.number == reset.number && *p.topic == *reset.topic) {
+            partition.log_start.on_reset(reset.offset);
+        }
+    }
+
+    /// Reports the records that were deleted before they were read.
+    pub fn report_losses(&mut self) {
+        for partition in self.owned.values_mut() {
+            losses::report(partition, &self.consumer, &self.environment.observer);
+        }
+    }
+
     /// Reads records into `dispatcher` from each partition that has new records and room in its buffer.
     pub fn read(&mut self, dispatcher: &mut Dispatcher) -> Result<(), EngineError> {
         let readable: Vec<Assignment> = self.readable.iter().copied().collect();
@@ -210,14 +233,16 @@ impl Partitions {
                     let topic = &partition.topic;
                     let number = partition.number;
                     let next = partition.ledger.next();
-                    observer.cluster_trouble(&format!("{topic} {number}: the records at offset {next} are damaged"));
+                    let reason = format!("{topic} {number}: the records at offset {next} are damaged");
+                    observer.cluster_trouble(&reason);
+                    observer.obstacle(&reason);
                     self.readable.remove(&assignment);
                     // Seek back to the first unread offset, so that the damaged batch is fetched again. Otherwise
                     // librdkafka would continue parsing in the middle of the batch, and report garbage as offsets.
                     return seek(&self.consumer, partition, next);
                 }
                 Some(Err(e)) => {
-                    tracing::debug!("{} {}: {e}", partition.topic, partition.number);
+                    observer.obstacle(&format!("{} {} cannot be read: {e}", partition.topic, partition.number));
                     continue;
                 }
                 None => {
@@ -230,6 +255,8 @@ impl Partitions {
                     {
                         partition.ledger.advance(position);
                     }
+                    // Pass deleted offsets even if no record follows. Otherwise each restart would report them again.
+                    partition.ledger.advance(partition.log_start.resumed_at);
                     self.readable.remove(&assignment);
                     return Ok(());
                 }
@@ -321,6 +348,7 @@ impl Partitions {
         tracing::warn!("{topic} {number}: the log does not continue at offset {next}; continuing from {from}");
         let sought = seek(&self.consumer, &partition, from);
         partition.ledger = partition.ledger.restarted_at(from);
+        partition.log_start = LogStart::default();
         partition.bytes = 0;
         partition.committed = None;
         partition.failed_keys.clear();
@@ -340,6 +368,10 @@ impl Partitions {
             let Some(seen) = topic.and_then(|t| t.partitions.get(&partition.number)) else {
                 continue;
             };
+            if seen.leader < 0 && !partition.absent {
+                let reason = format!("{} {} has no leader", partition.topic, partition.number);
+                self.environment.observer.obstacle(&reason);
+            }
             let end = Some(seen.ls_offset).filter(|end| *end >= 0);
             if seen.fetchq_cnt > 0 {
                 // Never lower the end offset here: librdkafka's value dates from its last fetch, which may be long ago.

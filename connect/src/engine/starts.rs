@@ -61,9 +61,10 @@ impl Starts {
         Ok(starts)
     }
 
-    /// The offset at which to start reading partition `number`, if the group has no committed offset in it.
-    pub fn of(&self, topic: &str, number: i32) -> i64 {
-        self.0.get(&(topic.to_owned(), number)).copied().unwrap_or(0)
+    /// The offset at which to start reading partition `number`, if the group has no committed offset in it. `None`
+    /// stands for the oldest record.
+    pub fn of(&self, topic: &str, number: i32) -> Option<i64> {
+        self.0.get(&(topic.to_owned(), number)).copied()
     }
 
     /// Forgets the start offsets of a recreated topic. All its records are newer than this process, so it is read from

@@ -31,6 +31,8 @@ pub struct Metrics {
     log_dropped_lines: Counter,
     /// Records that were read but not delivered, because a former owner of the partition had already finished them.
     pub skipped: Counter,
+    /// Offsets that retention or DeleteRecords removed before they were read.
+    pub lost_records: Counter,
     /// Rebalances of the group that reached this process.
     pub rebalances: Counter,
     /// How often the connector gave up partitions with deliveries unfinished or uncommitted, because the wait for them
@@ -81,6 +83,7 @@ impl Default for Metrics {
             breaker_open: add(r, "breaker_open", "1 while the run accepts no records"),
             log_dropped_lines: add(r, "log_dropped_lines", "Log lines that standard error did not take"),
             skipped: add(r, "skipped", "Records that an earlier owner had finished"),
+            lost_records: add(r, "lost_records", "Offsets that were deleted before they were read"),
             rebalances: add(r, "rebalances", "Rebalances of the group"),
             drain_timeouts: add(
                 r,

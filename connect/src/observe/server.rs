@@ -29,7 +29,7 @@ async fn metrics(State(observer): State<Arc<Observer>>) -> impl IntoResponse {
 
 /// Responds with 200 if the connector is ready and making progress, and otherwise with 503 and the reasons.
 async fn ready(State(observer): State<Arc<Observer>>) -> impl IntoResponse {
-    let obstacles = observer.snapshot().obstacles();
+    let obstacles = observer.why_not_ready();
     let status = if obstacles.is_empty() {
         StatusCode::OK
     } else {

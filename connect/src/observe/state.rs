@@ -99,8 +99,12 @@ impl Snapshot {
             ));
         }
         for p in self.partitions.iter().filter(|p| p.stuck) {
+            let cause = match p.unfinished {
+                0 => "the cluster returns none",
+                _ => "see `waiting` and `in_flight` in /state",
+            };
             obstacles.push(format!(
-                "{} {}: no record was finished for a minute",
+                "{} {}: no record was finished for a minute: {cause}",
                 p.topic, p.partition
             ));
         }

@@ -11,6 +11,21 @@
 {{- end }}
 {{- end }}
 
+{{/* A duration such as "1m 30s" or "PT90S" in seconds, rounded up. Empty for other forms, such as "00:01:30". */}}
+{{- define "tessaridb.seconds" -}}
+{{- $text := toString . | lower | trimPrefix "pt" }}
+{{- $part := "([0-9]+(?:[.][0-9]+)?) *(ms|milli|h|m|s)(?:ours?|rs?|in(?:ute)?s?|s?ec(?:ond)?s?|s)?[, ]*" }}
+{{- if regexMatch (printf "^(?:%s)+$" $part) $text }}
+  {{- $units := dict "ms" 0.001 "milli" 0.001 "s" 1 "m" 60 "h" 3600 }}
+  {{- $seconds := 0 }}
+  {{- range regexFindAll $part $text -1 }}
+    {{- $unit := get $units (regexReplaceAll $part . "${2}") }}
+    {{- $seconds = addf $seconds (mulf (regexReplaceAll $part . "${1}") $unit) }}
+  {{- end }}
+  {{- ceil $seconds | int }}
+{{- end }}
+{{- end }}
+
 {{/* Checks a connector's values, and returns them as JSON with all defaults. Takes the context and the name. */}}
 {{- define "tessaridb.connector" -}}
 {{- $context := first . }}
@@ -32,6 +47,19 @@
 {{- if or ($config.observe).listen ($config.produce).listen }}
   {{- include "tessaridb.refuse" (list $path ".config sets listen, but the chart chooses the ports: remove it") }}
 {{- end }}
+
+{{- /* A stop waits for deliveries in flight, commits, leaves the group, and waits for the handler's command. */}}
+{{- $drain := ($config.source).drain | default ($config.deliver).timeout | default "30s" }}
+{{- $seconds := include "tessaridb.seconds" $drain }}
+{{- $grace := $connector.terminationGracePeriodSeconds }}
+{{- if not (or $seconds $grace) }}
+  {{- include "tessaridb.refuse" (list $path ".config has the duration " $drain ": write it like 90s or 5m") }}
+{{- end }}
+{{- if and $config.source $grace (le (int $grace) (int $seconds)) }}
+  {{- include "tessaridb.refuse" (list $path ".terminationGracePeriodSeconds must exceed the " $drain
+    " that a stop waits for deliveries: remove it, or lower deliver.timeout") }}
+{{- end }}
+{{- $_ := set $connector "terminationGracePeriodSeconds" ($grace | default (add $seconds 30)) }}
 
 {{- if not (or $kafka.properties (hasKey $kafka "bootstrap.servers")) }}
   {{- if not $store.members }}

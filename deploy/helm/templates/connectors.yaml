@@ -39,7 +39,7 @@ spec:
         {{- end }}
     spec:
       {{- include "tessaridb.pod" (list $ .) | nindent 6 }}
-      terminationGracePeriodSeconds: {{ .terminationGracePeriodSeconds | default 60 }}
+      terminationGracePeriodSeconds: {{ .terminationGracePeriodSeconds }}
       containers:
         - name: connector
           image: {{ .image | default (include "tessaridb.image" $) | quote }}

@@ -1,7 +1,7 @@
 //! Cases that depend on Apache Kafka's transactions, retention and size limits. They share one node.
 
 use super::trouble::{file, records};
-use super::{Broker, Connector, Run, dead_letters};
+use super::{Broker, Connector, Run, dead_letters, losses};
 use differential::kafka::Kafka;
 use differential::scenarios::Setup;
 use harness::wait::{TIMEOUT, until};
@@ -17,6 +17,8 @@ fn commits_pass_aborted_records_and_no_dead_letter_vanishes() {
         dead_letters::old_records_get_the_present_time,
         dead_letters::large_records_block_no_key,
         dead_letters::deleted_records_are_reported,
+        losses::deleted_while_stopped,
+        losses::deleted_before_the_first_start,
     ];
     std::thread::scope(|scope| {
         for case in cases {
@@ -56,4 +58,5 @@ fn the_commit_passes_aborted_records_and_markers(broker: &Broker) {
     producer.commit_transaction(TIMEOUT).expect("a commit");
     reaches(509);
     assert_eq!(run.book().deliveries, 6);
+    assert_eq!(connector.metric(losses::LOST), 0.0);
 }

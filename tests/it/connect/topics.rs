@@ -103,6 +103,7 @@ impl Reader {
         until_some("all new records arrive", || {
             (self.new_keys.lock().expect("no panic").len() == 90).then_some(())
         });
+        assert_eq!(self.connector.metric(super::losses::LOST), 0.0);
     }
 }
 

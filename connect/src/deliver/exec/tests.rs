@@ -27,7 +27,7 @@ async fn responses_may_come_in_any_order() {
     );
     let event_1 = event("1");
     let event_2 = event("2");
-    let (first, second) = tokio::join!(run.deliver(&event_1), run.deliver(&event_2));
+    let (first, second) = tokio::join!(deliver(&run, &event_1), deliver(&run, &event_2));
     assert_eq!(
         first,
         Verdict::Refused(Failure {
@@ -47,20 +47,20 @@ async fn responses_may_come_in_any_order() {
 #[tokio::test]
 async fn a_command_that_ended_is_started_again() {
     let run = shell(r#"read a; echo "${a%\}},\"status\":202}"; read b; exit 3"#);
-    assert_eq!(run.deliver(&event("1")).await, Verdict::Accepted { run: None });
-    assert_eq!(run.deliver(&event("2")).await, Verdict::Accepted { run: None });
+    assert_eq!(deliver(&run, &event("1")).await, Verdict::Accepted { run: None });
+    assert_eq!(deliver(&run, &event("2")).await, Verdict::Accepted { run: None });
 }
 
 #[tokio::test]
 async fn a_command_that_cannot_be_started_is_a_wrong_configuration() {
     let run = ExecRun::new(vec!["/no/such/command".into()], Duration::from_secs(5), None);
-    assert!(matches!(run.deliver(&event("1")).await, Verdict::Misconfigured(_)));
+    assert!(matches!(deliver(&run, &event("1")).await, Verdict::Misconfigured(_)));
 }
 
 #[tokio::test]
 async fn a_line_that_repeats_the_event_accepts_nothing() {
     let run = shell(r#"read a; echo "$a"; exit 1"#);
-    assert!(matches!(run.deliver(&event("1")).await, Verdict::Failed(f) if f.reason.contains("exit status: 1")));
+    assert!(matches!(deliver(&run, &event("1")).await, Verdict::Failed(f) if f.reason.contains("exit status: 1")));
 }
 
 #[tokio::test]
@@ -68,7 +68,7 @@ async fn messages_of_a_command_may_hold_any_bytes() {
     let script = r#"read a; printf '\377\376\n' >&2; echo "${a%\}},\"status\":202}""#;
     let command = vec!["sh".into(), "-c".into(), script.into()];
     let run = ExecRun::new(command, Duration::from_secs(20), Some(Terminal::default()));
-    assert_eq!(run.deliver(&event("1")).await, Verdict::Accepted { run: None });
+    assert_eq!(deliver(&run, &event("1")).await, Verdict::Accepted { run: None });
 }
 
 #[tokio::test]
@@ -78,7 +78,7 @@ async fn a_command_that_hangs_is_started_again() {
     let mark = directory.path().join("mark").to_str().unwrap().to_owned();
     let command = vec!["sh".into(), "-c".into(), script.into(), mark];
     let run = ExecRun::new(command, Duration::from_millis(300), None);
-    while run.deliver(&event("1")).await != (Verdict::Accepted { run: None }) {}
+    while deliver(&run, &event("1")).await != (Verdict::Accepted { run: None }) {}
 }
 
 fn push(waiting: &mut PendingEvents, id: &str, now: Instant) -> oneshot::Receiver<Result<Verdict, Interrupted>> {
@@ -96,7 +96,7 @@ fn serial(before: &str) -> String {
 async fn a_crash_is_blamed_only_on_the_event_that_causes_it() {
     let run = shell(&serial("case $a in *bad*) exit 1; esac"));
     let events = ["1", "bad 1", "2", "3", "bad 2", "4"].map(event);
-    let verdicts = join_all(events.iter().map(|event| run.deliver(event))).await;
+    let verdicts = join_all(events.iter().map(|event| deliver(&run, event))).await;
     for (event, verdict) in events.iter().zip(verdicts) {
         if event.id.contains("bad") {
             assert!(matches!(verdict, Verdict::Failed(_)), "{verdict:?}")
@@ -131,12 +131,12 @@ async fn a_command_does_not_go_on_with_events_that_were_cut_off() {
     let quick = event("quick");
     let process = tokio::select! {
         biased;
-        verdict = run.deliver(&slow) => panic!("{verdict:?}"),
-        verdict = run.deliver(&quick) => verdict,
+        verdict = deliver(&run, &slow) => panic!("{verdict:?}"),
+        verdict = deliver(&run, &quick) => verdict,
     };
     // Yield, so that the supervisor on this thread notices the cancelled delivery.
     tokio::task::yield_now().await;
-    assert_ne!(run.deliver(&quick).await, process);
+    assert_ne!(deliver(&run, &quick).await, process);
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn a_hang_is_blamed_on_none_of_several_events() {
 async fn run_and_error_of_a_verdict_may_be_any_json() {
     let run = shell(r#"read a; echo '{"id":"1","status":202,"run":7,"error":null}'"#);
     assert_eq!(
-        run.deliver(&event("1")).await,
+        deliver(&run, &event("1")).await,
         Verdict::Accepted { run: Some("7".into()) }
     );
 }
@@ -165,7 +165,7 @@ async fn a_command_can_clean_up_after_its_last_event() {
     let directory = tempfile::tempdir().unwrap();
     let mark = directory.path().join("mark");
     let run = shell(&format!("{}; echo bye && : > '{}'", serial(":"), mark.display()));
-    run.deliver(&event("1")).await;
+    deliver(&run, &event("1")).await;
     run.close().await;
     assert!(mark.exists());
 }
@@ -175,4 +175,8 @@ async fn a_last_message_without_a_line_end_is_printed() {
     let mut lines = Vec::new();
     forward(&b"first\nlast"[..], |line| lines.push(line.to_owned())).await;
     assert_eq!(lines, ["first", "last"]);
+}
+
+async fn deliver(run: &ExecRun, event: &Event) -> Verdict {
+    run.deliver(event, &Gate::default()).await
 }

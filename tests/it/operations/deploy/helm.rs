@@ -37,6 +37,12 @@ fn invalid_values_are_refused_with_advice() {
 
 #[test]
 #[ignore = "needs Python, micromamba, user namespaces"]
+fn the_grace_period_of_a_connector_follows_its_timeout() {
+    run("chart.py", "grace_period", &[installed()]);
+}
+
+#[test]
+#[ignore = "needs Python, micromamba, user namespaces"]
 fn keda_watches_each_topic_with_the_credentials_of_the_connector() {
     run("chart.py", "keda_triggers", &[installed()]);
 }
