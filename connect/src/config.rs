@@ -3,11 +3,13 @@
 //! [`ConnectorConfig::load`] reads and validates the file. It makes every check that needs no network, so that an
 //! invalid file stops the process before it joins a group.
 
+mod batch;
 mod handover;
 mod java;
 mod kafka;
 mod migration_file;
 
+pub use batch::Batch;
 pub use kafka::{KafkaProperties, Purpose};
 pub use migration_file::{MigrationConfig, MigrationSection, TopicSelection};
 pub use tessaridb_registry::{ConfigError, RegistryConfig, Secret};
@@ -137,7 +139,7 @@ pub enum Encoding {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Deliver {
-    /// HTTP endpoint that gets one POST per record.
+    /// HTTP endpoint that gets one POST per delivery.
     pub url: Option<String>,
     /// The handler as a command with its arguments. It reads one event per line from its standard input, and prints one
     /// line with the result for each.
@@ -150,6 +152,8 @@ pub struct Deliver {
     /// Additional HTTP request headers.
     #[serde(default)]
     pub headers: BTreeMap<String, Secret>,
+    /// If present, each delivery is an array of events.
+    pub batch: Option<Batch>,
     /// The number of delivery attempts, and the pauses between them.
     #[serde(default)]
     pub retry: Retry,
@@ -184,6 +188,15 @@ impl Default for Retry {
             attempts: 20,
             refusals: 5,
         }
+    }
+}
+
+impl Retry {
+    /// The pause after `retries` earlier retries. It starts at `base`, and doubles up to `max`. Up to 20 % of jitter
+    /// spreads out the retries.
+    pub(crate) fn pause(&self, retries: u8) -> Duration {
+        let doubled = self.base.saturating_mul(1 << retries.min(20));
+        doubled.min(self.max).mul_f64(rand::random_range(0.8..1.0))
     }
 }
 
@@ -415,6 +428,9 @@ impl Deliver {
             return Err(invalid(format!(
                 "deliver.dead_letter {topic:?} is also in source.topics: its records would loop forever"
             )));
+        }
+        if let Some(batch) = &self.batch {
+            batch.check(source)?;
         }
         if !(1..=1000).contains(&self.retry.attempts) {
             return Err(invalid(format!(

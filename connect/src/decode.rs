@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
-use tessaridb_registry::{CodecError, Decoded, Part, Registry, connect_json, json};
+use tessaridb_registry::{CodecError, DecodeError, Decoded, Part, Registry, SchemaName, connect_json, json};
 
 /// Decodes keys and values of one connector.
 #[derive(Debug)]
@@ -22,8 +22,16 @@ impl Decoder {
         Self { key, value, registry }
     }
 
-    /// Decodes the key or value of a record. `None` if it has none.
-    pub async fn decode(&self, record: &Record, part: Part) -> Result<Option<Decoded>, CodecError> {
+    /// Gets the schema that [`Decoder::decode`] has reported as missing from the registry.
+    pub async fn fetch(&self, schema: &SchemaName) -> Result<(), CodecError> {
+        match &self.registry {
+            Some(registry) => registry.fetch(schema).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Decodes the key or value of a record. `None` if it has none. Never waits for the registry.
+    pub async fn decode(&self, record: &Record, part: Part) -> Result<Option<Decoded>, DecodeError> {
         let (format, bytes) = match part {
             Part::Key => (self.key, &record.key),
             Part::Value => (self.value, &record.value),
@@ -32,15 +40,18 @@ impl Decoder {
         let undecodable = |why| match part {
             // Some producers send an empty key to mean that the record has no key.
             Part::Key if bytes.is_empty() => Ok(None),
-            _ => Err(CodecError::Record(format!("{part}: {why}"))),
+            _ => Err(DecodeError::Record(format!("{part}: {why}"))),
         };
         let json = match format {
             Format::Registry => {
-                let registry = self.registry.as_ref();
-                let registry = registry
-                    .ok_or_else(|| CodecError::Registry("the connector file has no [registry] section".into()))?;
-                return match registry.decode(&record.topic, part, bytes, &record.headers).await {
-                    Err(CodecError::Record(why)) => undecodable(why),
+                let Some(registry) = &self.registry else {
+                    return undecodable("the connector file has no [registry] section".into());
+                };
+                return match registry
+                    .decode_cached(&record.topic, part, bytes, &record.headers)
+                    .await
+                {
+                    Err(DecodeError::Record(why)) => undecodable(why),
                     decoded => decoded.map(Some),
                 };
             }

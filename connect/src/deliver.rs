@@ -5,26 +5,29 @@ mod evidence;
 mod exec;
 mod gate;
 mod http;
+mod payload;
 mod refusals;
+mod splits;
 mod verdict;
 
 pub use breaker::{Breaker, Outage};
 pub use evidence::{Evidence, FailureMark};
 pub use gate::Gate;
+pub use payload::{Payload, PayloadBuilder};
 pub use refusals::{Blame, Refusals};
+pub use splits::Splits;
 pub use verdict::{Failure, Verdict};
 
 use crate::config::{ConfigError, Deliver};
-use crate::event::Event;
 use crate::observe::Terminal;
 
 /// The user's handler, which receives the events. The connector's output and many names in this crate call it the
 /// "run".
 #[derive(Debug)]
 pub enum Run {
-    /// One POST per event.
+    /// One POST per delivery.
     Http(http::HttpRun),
-    /// A local command, which gets each event as one line on its standard input.
+    /// A local command, which gets each delivery as one line on its standard input.
     Exec(exec::ExecRun),
 }
 
@@ -50,14 +53,14 @@ impl Run {
         }
     }
 
-    /// Makes one attempt to deliver an event, and returns the outcome. `attempt` counts from 1.
-    pub async fn deliver(&self, event: &Event, attempt: u32, gate: &Gate) -> Verdict {
+    /// Makes one attempt to deliver an event or a batch, and returns the outcome. `attempt` counts from 1.
+    pub async fn deliver(&self, payload: &Payload, attempt: u32, gate: &Gate) -> Verdict {
         match self {
             Self::Http(run) => {
                 gate.pass().await;
-                run.deliver(event, attempt).await
+                run.deliver(payload, attempt).await
             }
-            Self::Exec(run) => run.deliver(event, gate).await,
+            Self::Exec(run) => run.deliver(payload, gate).await,
         }
     }
 }

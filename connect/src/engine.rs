@@ -2,7 +2,7 @@
 //!
 //! - `partitions` reads records from librdkafka, and keeps a ledger of each partition's unfinished records.
 //! - `dispatcher` decodes and delivers the records, or writes their dead letters, on the async runtime. It notes the
-//!   outcomes in the ledgers.
+//!   outcomes in the ledgers. `schemas` gets the schemas that records wait for.
 //! - `committer` commits offsets from the ledgers.
 //! - `membership` adds and removes partitions.
 //! - `driver` runs all these parts on one thread.
@@ -18,13 +18,16 @@ mod monitor;
 mod partition;
 mod partitions;
 mod probes;
+mod schemas;
 mod snapshot;
 mod starts;
+mod work;
 
-pub use item::{Attempt, Item, StepOutcome, Work};
+pub use item::Item;
 pub use membership::COMMIT_TIMEOUT;
+pub use work::{StepOutcome, Work};
 
-use crate::config::{KafkaProperties, Purpose, Retry, Source};
+use crate::config::{Batch, Deliver, KafkaProperties, Purpose, Retry, Source};
 use crate::observe::Observer;
 use driver::{Driver, Signal};
 use group::{Callbacks, ConnectorConsumer};
@@ -84,6 +87,7 @@ impl From<KafkaError> for EngineError {
 struct Environment {
     source: Arc<Source>,
     retry: Retry,
+    batch: Batch,
     observer: Arc<Observer>,
     uses_consumer_protocol: bool,
     /// Sends notifications from any thread to the engine's event loop (`Driver`).
@@ -104,7 +108,7 @@ impl RunningEngine {
     pub fn start(
         kafka: &KafkaProperties,
         source: &Source,
-        retry: &Retry,
+        deliver: &Deliver,
         work: Arc<Work>,
         observer: Arc<Observer>,
     ) -> Result<Self, EngineError> {
@@ -120,7 +124,8 @@ impl RunningEngine {
         let (monitor, monitor_ended) = Monitor::start(kafka, &work.origin.cluster, &source.topics, sender.clone())?;
         let environment = Environment {
             source: Arc::new(source.clone()),
-            retry: retry.clone(),
+            retry: deliver.retry.clone(),
+            batch: deliver.batch.unwrap_or(Batch::SINGLE),
             observer,
             uses_consumer_protocol: kafka.uses_consumer_protocol(),
             signals: sender.clone(),

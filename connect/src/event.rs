@@ -10,7 +10,7 @@ use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use std::sync::Arc;
-use tessaridb_registry::{CodecError, Decoded, SchemaInfo};
+use tessaridb_registry::{Decoded, SchemaInfo};
 
 /// Characters that are percent-encoded: all but the unreserved ones of RFC 3986.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -44,13 +44,13 @@ pub struct Event {
 }
 
 impl Event {
-    /// Wraps a record with its decoded key and value.
+    /// Wraps a record with its decoded key and value. An error says why the record has no event.
     pub fn new(
         record: &Record,
         key: Option<&RawValue>,
         value: Option<Decoded>,
         origin: &EventOrigin,
-    ) -> Result<Self, CodecError> {
+    ) -> Result<Self, String> {
         let id = id(record);
         let source = format!(
             "/kafka/{}/{}",
@@ -83,8 +83,7 @@ impl Event {
                 schema: schema.as_deref(),
             },
         };
-        let body = serde_json::to_vec(&body)
-            .map_err(|e| CodecError::Record(format!("it cannot be represented as JSON: {e}")))?;
+        let body = serde_json::to_vec(&body).map_err(|e| format!("it cannot be represented as JSON: {e}"))?;
         Ok(Self {
             id,
             source,
@@ -188,6 +187,7 @@ mod tests {
     use crate::config::Format;
     use crate::decode::Decoder;
     use serde_json::{Value, json};
+    use tessaridb_registry::DecodeError;
     use tessaridb_registry::Part;
 
     fn record() -> Record {
@@ -206,7 +206,7 @@ mod tests {
         }
     }
 
-    async fn event(record: &Record) -> Result<Event, CodecError> {
+    async fn event(record: &Record) -> Result<Event, DecodeError> {
         let decoder = Decoder::new(Format::Auto, Format::Json, None);
         let key = decoder.decode(record, Part::Key).await?.map(|key| key.json);
         let origin = EventOrigin {
@@ -219,6 +219,7 @@ mod tests {
             decoder.decode(record, Part::Value).await?,
             &origin,
         )
+        .map_err(DecodeError::Record)
     }
 
     #[tokio::test]

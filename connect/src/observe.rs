@@ -14,22 +14,33 @@ pub use state::{PartitionState, RunState, Snapshot, Waiting};
 pub use trace::Trace;
 
 use crate::deliver::Verdict;
-use crate::engine::{Attempt, StepOutcome};
+use crate::engine::{Item, StepOutcome};
 use obstacles::Obstacles;
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
-impl Attempt {
-    /// The outcome in one word, for metrics and the trace.
-    pub fn word(&self) -> &'static str {
-        match self.outcome {
-            StepOutcome::Delivered(Verdict::Accepted { .. }, _) => "accepted",
-            StepOutcome::Delivered(Verdict::Refused(_), _) => "refused",
-            StepOutcome::Delivered(..) => "retry",
-            StepOutcome::Undecodable(_) => "undecodable",
-            StepOutcome::RegistryTrouble(_) => "registry",
-            StepOutcome::DeadLettered => "dead",
-            StepOutcome::DeadLetterFailed(_) => "dead_letter_failed",
+/// What has happened to records, for the metrics and the trace.
+#[derive(Debug, Clone, Copy)]
+pub enum Outcome<'a> {
+    /// They were sent to the handler, or to the dead-letter topic.
+    Step(&'a StepOutcome),
+    /// The record cannot be decoded, and a retry would not help.
+    Undecodable(&'a str),
+    /// The Schema Registry could not supply a usable schema for the record. It is asked again.
+    RegistryTrouble(&'a str),
+}
+
+impl Outcome<'_> {
+    /// The outcome in one word.
+    fn word(self) -> &'static str {
+        match self {
+            Self::Step(StepOutcome::Delivered(Verdict::Accepted { .. })) => "accepted",
+            Self::Step(StepOutcome::Delivered(Verdict::Refused(_))) => "refused",
+            Self::Step(StepOutcome::Delivered(_)) => "retry",
+            Self::Step(StepOutcome::DeadLettered) => "dead",
+            Self::Step(StepOutcome::DeadLetterFailed(_)) => "dead_letter_failed",
+            Self::Undecodable(_) => "undecodable",
+            Self::RegistryTrouble(_) => "registry",
         }
     }
 }
@@ -55,10 +66,12 @@ impl Observer {
     }
 
     /// Records a delivery attempt or dead-letter write in the metrics, and in the trace if one is configured.
-    pub fn attempt(&self, attempt: &Attempt) {
-        self.metrics.count(attempt);
+    pub fn attempt(&self, items: &[Item], outcome: Outcome<'_>, took: Duration) {
+        self.metrics.count(items.len(), outcome, took);
         if let Some(trace) = &self.trace {
-            trace.write(attempt);
+            for item in items {
+                trace.write(item, items.len(), outcome, took);
+            }
         }
     }
 

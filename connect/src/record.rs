@@ -53,15 +53,22 @@ impl Record {
 
     /// An estimate of the record's memory in bytes, including the engine's bookkeeping for it.
     pub fn size(&self) -> usize {
-        const OVERHEAD_BYTES: usize = 400;
+        const BOOKKEEPING_BYTES: usize = 1200;
+        BOOKKEEPING_BYTES + self.content_bytes()
+    }
+
+    /// An estimate of the size of the record's event in bytes, before the record is decoded.
+    pub fn event_bytes(&self) -> usize {
+        const ATTRIBUTE_BYTES: usize = 400;
+        ATTRIBUTE_BYTES + self.content_bytes()
+    }
+
+    fn content_bytes(&self) -> usize {
         let headers = self
             .headers
             .iter()
             .map(|(name, value)| 64 + name.len() + value.as_ref().map_or(0, Vec::len));
-        OVERHEAD_BYTES
-            + self.key.as_ref().map_or(0, Bytes::len)
-            + self.value.as_ref().map_or(0, Bytes::len)
-            + headers.sum::<usize>()
+        self.key.as_ref().map_or(0, Bytes::len) + self.value.as_ref().map_or(0, Bytes::len) + headers.sum::<usize>()
     }
 
     /// A hash of the timestamp, key, value and headers. It shows whether an offset still holds this record, or a
@@ -98,7 +105,7 @@ pub struct Failures {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub status: Option<u16>,
     /// A one-line description of the last failure.
-    pub reason: String,
+    pub reason: Arc<str>,
 }
 
 #[cfg(test)]

@@ -1,28 +1,42 @@
-"""Keeps the latest state of each order in a table."""
+"""Keeps the latest state of each order in a table. Loads each batch of events with one statement."""
 
-import decimal
 import json
 import sys
 
-import psycopg
+from psycopg import DataError, Error, connect
 
-database = psycopg.connect()
+EVENTS = "jsonb_to_recordset(%s::jsonb) AS e(id VARCHAR(64), status VARCHAR(16), total NUMERIC(12, 2), version BIGINT)"
 
-MERGE = """
-    MERGE INTO orders USING (SELECT %s AS id, %s AS status, CAST(%s AS NUMERIC(12, 2)) AS total) AS event
-    ON orders.id = event.id
-    WHEN MATCHED THEN UPDATE SET status = event.status, total = event.total
-    WHEN NOT MATCHED THEN INSERT (id, status, total) VALUES (event.id, event.status, event.total)"""
+# A batch may have several events of an order, and an event may be delivered again. The highest offset wins.
+MERGE = f"""
+    MERGE INTO orders USING (
+        SELECT * FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY id ORDER BY version DESC) AS age FROM {EVENTS}) AS e
+        WHERE age = 1
+    ) AS event ON orders.id = event.id
+    WHEN MATCHED AND orders.version < event.version
+        THEN UPDATE SET status = event.status, total = event.total, version = event.version
+    WHEN NOT MATCHED THEN INSERT VALUES (event.id, event.status, event.total, event.version)"""
+
+
+def row(event):
+    order = event["data"]["value"]
+    return {"id": event["subject"], "status": order["status"], "total": order["total"], "version": event["kafkaoffset"]}
+
+
+def land(events):
+    try:
+        rows = json.dumps([row(event) for event in events])
+        with connect() as database:
+            database.cursor().execute(MERGE, [rows])
+        return {"status": 200}
+    except (KeyError, TypeError, DataError) as error:
+        # An order is invalid. The connector halves the batch until it has found that order.
+        return {"status": 422, "error": repr(error)}
+    except Error as error:
+        # The database is down, or lacks the table. The connector waits, and tries again.
+        return {"status": 503, "error": repr(error)}
+
 
 for line in sys.stdin:
-    event = json.loads(line, parse_float=decimal.Decimal)
-    try:
-        order = event["data"]["value"]
-        row = (event["subject"], order["status"], order["total"])
-    except (KeyError, TypeError) as error:
-        print(json.dumps({"id": event["id"], "status": 422, "error": repr(error)}), flush=True)
-        continue
-    # An error of the database ends this program. The connector starts it again, and repeats the event.
-    database.cursor().execute(MERGE, row)
-    database.commit()
-    print(json.dumps({"id": event["id"], "status": 200}), flush=True)
+    events = json.loads(line, parse_float=str)
+    print(json.dumps({"id": events[0]["id"], **land(events)}), flush=True)

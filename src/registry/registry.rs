@@ -29,6 +29,23 @@ pub enum CodecError {
     Registry(String),
 }
 
+/// Why [`Registry::decode_cached`] has not decoded a key or value.
+#[derive(Debug, Clone)]
+pub enum DecodeError {
+    /// The record is at fault. No later attempt can succeed.
+    Record(String),
+    /// The cache has no usable schema of this name. Call [`Registry::fetch`], and try again.
+    Missing(SchemaName),
+}
+
+/// Identifies a schema. An id is unique only within a context of the registry, and the subject selects the context.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, derive_more::Display)]
+#[display("schema {id} of {subject}")]
+pub struct SchemaName {
+    subject: String,
+    id: SchemaId,
+}
+
 /// Timeouts, retries and cache times for requests to the registry.
 #[derive(Debug, Clone)]
 pub struct Timing {
@@ -61,9 +78,7 @@ pub struct Registry {
     timing: Timing,
     /// Whether decoding validates records against their JSON Schema.
     validate: bool,
-    /// Compiled schemas by subject and id. An id is unique only within a context of the registry, and the subject
-    /// selects the context.
-    schemas: Cache<(String, SchemaId), CachedSchema>,
+    schemas: Cache<SchemaName, CachedSchema>,
     /// The latest schema of each subject, for encoding.
     latest: Cache<String, Arc<Schema>>,
 }
@@ -96,7 +111,8 @@ impl Registry {
     pub fn with_timing(config: &RegistryConfig, timing: Timing) -> Result<Self, ConfigError> {
         let schemas = Cache::builder()
             .max_capacity(CACHE_BYTES)
-            .weigher(|_, entry: &CachedSchema| entry.bytes.saturating_add(1024))
+            // The cache would refuse an entry that is heavier than its capacity.
+            .weigher(|_, entry: &CachedSchema| entry.bytes.saturating_add(1024).min(CACHE_BYTES as u32 / 2))
             .eviction_policy(EvictionPolicy::lru())
             .expire_after(RefusalExpiry(timing.refusal));
         let latest = Cache::builder()
@@ -123,16 +139,56 @@ impl Registry {
         headers: &[(String, Option<Vec<u8>>)],
     ) -> Result<Decoded, CodecError> {
         let frame = Frame::parse(part, bytes, headers).map_err(CodecError::Record)?;
-        let id = frame.schema;
-        let key = (part.subject(topic), id);
-        let entry = match self.schemas.get(&key).await {
-            Some(entry) => entry,
-            None => Box::pin(self.schemas.try_get_with_by_ref(&key, self.load(&key.0, id)))
-                .await
-                .map_err(|what| CodecError::Registry(format!("schema {id}: {what}")))?,
+        let name = SchemaName {
+            subject: part.subject(topic),
+            id: frame.schema,
         };
-        let decoded = entry.schema?.decode(&frame);
-        decoded.map_err(|what| CodecError::Record(format!("schema {id}: {what}")))
+        let schema = self.cached_or_fetched(&name).await?;
+        decode(&schema, &frame).map_err(CodecError::Record)
+    }
+
+    /// Like [`Registry::decode`], but never waits for the registry.
+    pub async fn decode_cached(
+        &self,
+        topic: &str,
+        part: Part,
+        bytes: &[u8],
+        headers: &[(String, Option<Vec<u8>>)],
+    ) -> Result<Decoded, DecodeError> {
+        let frame = Frame::parse(part, bytes, headers).map_err(DecodeError::Record)?;
+        let name = SchemaName {
+            subject: part.subject(topic),
+            id: frame.schema,
+        };
+        match self.schemas.get(&name).await.map(|entry| entry.schema) {
+            Some(Ok(schema)) => decode(&schema, &frame).map_err(DecodeError::Record),
+            Some(Err(CodecError::Record(why))) => Err(DecodeError::Record(why)),
+            Some(Err(CodecError::Registry(_))) | None => Err(DecodeError::Missing(name)),
+        }
+    }
+
+    /// Puts a schema into the cache, or the fact that the registry does not know it.
+    ///
+    /// # Errors
+    /// Only [`CodecError::Registry`].
+    pub async fn fetch(&self, name: &SchemaName) -> Result<(), CodecError> {
+        match self.cached_or_fetched(name).await {
+            Ok(_) | Err(CodecError::Record(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn cached_or_fetched(&self, name: &SchemaName) -> Result<Arc<Schema>, CodecError> {
+        if let Some(entry) = self.schemas.get(name).await {
+            return entry.schema;
+        }
+        let loading = self
+            .schemas
+            .try_get_with_by_ref(name, self.load(&name.subject, name.id));
+        let entry = Box::pin(loading).await;
+        entry
+            .map_err(|what| CodecError::Registry(format!("schema {}: {what}", name.id)))?
+            .schema
     }
 
     /// Encodes a key or value for `topic` with the latest schema of its subject. For Protobuf, `message` selects the
@@ -207,4 +263,10 @@ impl Registry {
         schema.validate = self.validate;
         Ok(Arc::new(schema))
     }
+}
+
+fn decode(schema: &Schema, frame: &Frame<'_>) -> Result<Decoded, String> {
+    schema
+        .decode(frame)
+        .map_err(|what| format!("schema {}: {what}", frame.schema))
 }

@@ -3,6 +3,7 @@
 //! The broker is a tessaridb node started by the test. If `CONNECT_PROPERTIES` names a file with `name=value` lines for
 //! librdkafka, the tests of [`order`], [`topics`] and [`trouble`] use that cluster instead, such as Apache Kafka.
 
+mod batches;
 mod blame;
 mod broker;
 mod ca_certificates;
@@ -13,6 +14,7 @@ pub mod file;
 mod handover;
 #[cfg(target_os = "linux")]
 mod hangs;
+mod landing;
 mod losses;
 mod migration;
 mod obstacles;
@@ -24,6 +26,7 @@ mod poison;
 mod produce;
 mod redrive;
 mod run;
+mod slow_runs;
 mod topics;
 mod trouble;
 mod values;

@@ -227,7 +227,7 @@ impl KafkaProperties {
                     .set("check.crcs", "true")
                     .set("fetch.queue.backoff.ms", "20")
                     .set("queued.min.messages", "1000")
-                    .set("queued.max.messages.kbytes", "1024")
+                    .set("queued.max.messages.kbytes", "512")
                     // The fetch size per partition is kept small to bound memory use. It counts compressed bytes, and
                     // librdkafka decompresses everything that it fetches.
                     .set("fetch.message.max.bytes", "131072");

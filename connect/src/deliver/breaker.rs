@@ -15,6 +15,8 @@ const FIRST_PAUSE_DIVISOR: u32 = 64;
 pub struct Breaker {
     base: Duration,
     failures: u32,
+    /// The end of the longest pause that the handler has requested in the current series of failures.
+    requested_until: Option<Instant>,
     open: Option<Open>,
 }
 
@@ -45,6 +47,7 @@ impl Breaker {
         Self {
             base,
             failures: 0,
+            requested_until: None,
             open: None,
         }
     }
@@ -52,20 +55,24 @@ impl Breaker {
     /// Whether a delivery may start now. An open circuit breaker admits one trial delivery (a probe) at a time. Once
     /// this call has admitted a probe, the probe counts as in flight.
     pub fn admit(&mut self, now: Instant) -> bool {
-        match &mut self.open {
-            None => true,
-            Some(open) if open.probing || now < open.next_probe => false,
-            Some(open) => {
-                open.probing = true;
-                true
-            }
-        }
+        let is_due = self.next_probe().is_some_and(|due| now >= due);
+        let Some(open) = &mut self.open else { return true };
+        open.probing |= is_due;
+        is_due
     }
 
-    /// Closes the breaker because the handler responded, whether or not it accepted the record. Returns whether the
-    /// breaker was open.
-    pub fn on_response(&mut self) -> bool {
+    /// Closes the breaker because the handler responded to a delivery that began at `started`, whether or not it
+    /// accepted the record. Returns whether this has ended an outage.
+    ///
+    /// A handler that reports itself as down or overloaded may still finish the deliveries that it had begun. Their
+    /// responses do not close the breaker.
+    pub fn on_response(&mut self, started: Instant) -> bool {
+        let is_older = |open: &Open| open.outage == Outage::Unavailable && started < open.since;
+        if self.open.as_ref().is_some_and(is_older) {
+            return false;
+        }
         self.failures = 0;
+        self.requested_until = None;
         self.open.take().is_some()
     }
 
@@ -73,6 +80,7 @@ impl Breaker {
     /// opened the circuit breaker, which pauses deliveries.
     pub fn failed(&mut self, now: Instant, reason: &str, outage: Outage, pause: Option<Duration>) -> bool {
         self.failures = self.failures.saturating_add(1);
+        self.requested_until = self.requested_until.max(pause.map(|pause| now + pause));
         if let Some(open) = &mut self.open {
             reason.clone_into(&mut open.reason);
             // Deliveries that began before the breaker opened may still fail afterwards. They do not count as failed
@@ -88,7 +96,7 @@ impl Breaker {
                     Outage::Unclear => (open.pause * 2).min(self.base),
                     Outage::Unavailable => self.base,
                 };
-                open.next_probe = now + open.pause.max(pause.unwrap_or_default());
+                open.next_probe = now + open.pause;
             }
             return false;
         }
@@ -99,12 +107,11 @@ impl Breaker {
             Outage::Unclear => self.base / FIRST_PAUSE_DIVISOR,
             Outage::Unavailable => self.base,
         };
-        let wait = first_pause.max(pause.unwrap_or_default());
         self.open = Some(Open {
             since: now,
             reason: reason.to_owned(),
             pause: first_pause,
-            next_probe: now + wait,
+            next_probe: now + first_pause,
             probing: false,
             failed_probes: 0,
             outage,
@@ -134,10 +141,8 @@ impl Breaker {
     /// When the next trial delivery (probe) may start. `None` if the circuit breaker is closed, or a probe is in
     /// flight.
     pub fn next_probe(&self) -> Option<Instant> {
-        self.open
-            .as_ref()
-            .filter(|open| !open.probing)
-            .map(|open| open.next_probe)
+        let open = self.open.as_ref().filter(|open| !open.probing)?;
+        self.requested_until.max(Some(open.next_probe))
     }
 }
 
@@ -154,7 +159,7 @@ mod tests {
         for _ in 0..4 {
             assert!(!breaker.failed(start, "503", Outage::Unavailable, None));
         }
-        assert!(!breaker.on_response());
+        assert!(!breaker.on_response(start));
         for _ in 0..4 {
             breaker.failed(start, "503", Outage::Unavailable, None);
         }
@@ -166,8 +171,23 @@ mod tests {
         breaker.failed(start + SECOND, "503", Outage::Unavailable, None);
         assert_eq!(breaker.next_probe(), Some(start + SECOND * 2));
         assert!(breaker.admit(start + SECOND * 2));
-        assert!(breaker.on_response());
+        assert!(breaker.on_response(start + SECOND * 2));
         assert!(breaker.admit(start + SECOND * 3));
+    }
+
+    #[test]
+    fn a_requested_pause_holds_against_older_successes_and_shorter_requests() {
+        let start = Instant::now();
+        let now = start + SECOND;
+        let mut breaker = Breaker::new(SECOND);
+        breaker.failed(now, "429", Outage::Unavailable, Some(SECOND * 10));
+        while !breaker.failed(now, "429", Outage::Unavailable, None) {}
+        assert!(!breaker.on_response(start));
+        assert!(!breaker.admit(now + SECOND * 9));
+        breaker.failed(now + SECOND * 2, "429", Outage::Unavailable, Some(SECOND * 10));
+        assert!(!breaker.admit(now + SECOND * 11));
+        assert!(breaker.admit(now + SECOND * 12));
+        assert!(breaker.on_response(now + SECOND * 12));
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Delivery to a command on this machine: one event per line in, one verdict per line out.
+//! Delivery to a command on this machine: one event per line in, one verdict per line out. A batch is one
+//! line too, and is treated like its first event.
 //!
 //! The command keeps running and may respond in any order, so it can work on as many events at once as
 //! `source.concurrency` allows. It is started at the first event, and restarted at the next event if it has exited. If
@@ -7,8 +8,7 @@
 mod pending_events;
 
 use super::verdict::any_text;
-use super::{Gate, Verdict};
-use crate::event::Event;
+use super::{Gate, Payload, Verdict};
 use crate::exit::ExitOnPanic;
 use crate::observe::Terminal;
 use bytes::Bytes;
@@ -83,7 +83,7 @@ impl ExecRun {
         }
     }
 
-    pub(super) async fn deliver(&self, event: &Event, gate: &Gate) -> Verdict {
+    pub(super) async fn deliver(&self, event: &Payload, gate: &Gate) -> Verdict {
         let permit = self.permits.acquire().await;
         if let Ok(verdict) = self.send(event, gate).await {
             return verdict;
@@ -110,7 +110,7 @@ impl ExecRun {
         }
     }
 
-    async fn send(&self, event: &Event, gate: &Gate) -> Result<Verdict, Interrupted> {
+    async fn send(&self, event: &Payload, gate: &Gate) -> Result<Verdict, Interrupted> {
         gate.pass().await;
         let start = || {
             let (sender, receiver) = mpsc::channel(1);

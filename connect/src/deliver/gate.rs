@@ -1,6 +1,6 @@
 //! Keeps a delivery from beginning once its partition is being handed over.
 //!
-//! A delivery may wait for a schema, for memory or for its turn before the handler gets the event. A hand-over waits
+//! A delivery may wait for memory or for its turn before the handler gets the event. A hand-over waits
 //! only as long as one delivery may take, so a delivery that began later could outlast it.
 
 use parking_lot::Mutex;

@@ -2,10 +2,9 @@
 //!
 //! <https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/http-webhook.md>
 
-use super::Verdict;
 use super::verdict::{any_text, retry_after};
+use super::{Payload, Verdict};
 use crate::config::{ConfigError, Deliver, Secret};
-use crate::event::Event;
 use parking_lot::RwLock;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use reqwest::{Client, Response, Url};
@@ -18,7 +17,7 @@ use tessaridb_registry::http_client::{self, root_cause};
 /// The maximum bytes of a response body that are read. The rest is ignored.
 const MAX_RESPONSE_BYTES: usize = 64 * 1024;
 
-/// An HTTP endpoint that gets one POST per event.
+/// An HTTP endpoint that gets one POST per delivery.
 #[derive(Debug)]
 pub struct HttpRun {
     client: Client,
@@ -53,18 +52,18 @@ impl HttpRun {
         })
     }
 
-    pub(super) async fn deliver(&self, event: &Event, attempt: u32) -> Verdict {
+    pub(super) async fn deliver(&self, payload: &Payload, attempt: u32) -> Verdict {
         let headers = self.headers.read().clone();
         let request = self
             .client
             .post(self.url.clone())
             .timeout(self.timeout)
             .headers(headers.clone())
-            .header(CONTENT_TYPE, "application/cloudevents+json")
-            .header("idempotency-key", format!("{}#{}", event.source, event.id))
-            .header("traceparent", &event.traceparent)
+            .header(CONTENT_TYPE, payload.content_type)
+            .header("idempotency-key", &payload.idempotency_key)
+            .header("traceparent", &payload.traceparent)
             .header("tessari-attempt", attempt);
-        let verdict = match request.body(event.body.clone()).send().await {
+        let verdict = match request.body(payload.body.clone()).send().await {
             Ok(response) => judge(response, &headers).await,
             Err(e) if e.is_connect() => Verdict::unavailable(root_cause(&e)),
             Err(e) if e.is_timeout() => Verdict::no_response(format!("no response within {:?}", self.timeout)),

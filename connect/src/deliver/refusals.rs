@@ -27,6 +27,8 @@ pub struct Refusals {
     /// Set while the handler, rather than the records, is blamed for refusing records. Holds the time since when it has
     /// been blamed, and the reason for its last refusal.
     fault: Option<(Instant, String)>,
+    /// When the handler last accepted a record after such a fault.
+    recovered: Option<Instant>,
 }
 
 impl Refusals {
@@ -40,10 +42,18 @@ impl Refusals {
 
     /// Counts an accepted record. This shows that the handler works, so the caller can treat the records that were
     /// refused before as bad.
-    pub fn accept(&mut self) {
+    pub fn accept(&mut self, now: Instant) {
         self.accepted += 1;
         self.in_a_row = 0;
-        self.fault = None;
+        if self.fault.take().is_some() {
+            self.recovered = Some(now);
+        }
+    }
+
+    /// Whether a delivery that began at `started` may have reached a broken handler that works again by now. Its
+    /// refusal says nothing about its records.
+    pub fn is_outdated(&self, started: Instant) -> bool {
+        self.recovered.is_some_and(|recovered| started < recovered)
     }
 
     /// Counts that the handler has refused a record, and decides which of the two is at fault. [`Blame::Run`] blames
@@ -85,11 +95,24 @@ mod tests {
         assert_eq!(refuse(&mut refusals, 0), Blame::Undecided);
         assert_eq!(refuse(&mut refusals, 1), Blame::Run);
         assert_eq!(refuse(&mut refusals, 0), Blame::Run);
-        refusals.accept();
+        refusals.accept(now);
         assert_eq!(refuse(&mut refusals, 0), Blame::Record);
         assert_eq!(refuse(&mut refusals, 1), Blame::Record);
         assert_eq!(refuse(&mut refusals, 2), Blame::Undecided);
         assert_eq!(refusals.fault(), None);
+    }
+
+    #[test]
+    fn a_refusal_from_before_the_recovery_is_outdated() {
+        let mut refusals = Refusals::new(2);
+        let start = Instant::now();
+        let later = start + std::time::Duration::from_secs(1);
+        refusals.refuse(&mut None, "400", start);
+        refusals.accept(later);
+        assert!(!refusals.is_outdated(start), "the handler was never blamed");
+        while refusals.refuse(&mut None, "400", start) != Blame::Run {}
+        refusals.accept(later);
+        assert!(refusals.is_outdated(start) && !refusals.is_outdated(later));
     }
 
     #[test]
@@ -98,7 +121,7 @@ mod tests {
         let mut mark = None;
         let now = Instant::now();
         refusals.refuse(&mut mark, "400", now);
-        refusals.accept();
+        refusals.accept(now);
         refusals.refuse(&mut None, "400", now);
         refusals.refuse(&mut None, "400", now);
         assert_eq!(refusals.refuse(&mut mark, "400", now), Blame::Run);

@@ -1,21 +1,26 @@
 //! Starts the next step of each record: a delivery, or a write to the dead-letter topic. From the outcome, it decides
 //! whether the record is finished, is retried, or becomes a dead letter.
 
+mod batches;
+
 use super::Environment;
 use super::driver::Signal;
-use super::item::{Attempt, Item, ItemStep, StepOutcome, Work};
+use super::item::{Item, ItemStep};
 use super::partition::Partition;
 use super::probes;
+use super::schemas::MissingSchemas;
+use super::work::{Attempt, StepOutcome, Work};
 use crate::dead_letter::Stage;
-use crate::deliver::{Blame, Breaker, Evidence, Failure, Gate, Outage, Refusals, Verdict};
+use crate::deliver::{Blame, Breaker, Evidence, Failure, Gate, Outage, Refusals, Splits, Verdict};
+use crate::ledger::MAX_KEYS;
+use crate::observe::Outcome;
 use crate::record::Failures;
 use crate::scheduler::{Assignment, QueueId, Scheduler};
-use futures::FutureExt;
 use jiff::Timestamp;
 use std::collections::HashMap;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tessaridb_registry::SchemaName;
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 
@@ -35,15 +40,19 @@ pub(super) struct Dispatcher {
     /// Records that the handler has refused. They wait here until it is known whether the record or the handler is at
     /// fault.
     undecided: Vec<Item>,
+    splits: Splits,
+    pub schemas: MissingSchemas,
 }
 
 impl Dispatcher {
     pub fn new(environment: Environment, work: Arc<Work>) -> Self {
         let retry = &environment.retry;
         Self {
+            schemas: MissingSchemas::new(environment.clone(), work.clone()),
+            splits: Splits::new(retry.base),
             work,
             runtime: Handle::current(),
-            scheduler: Scheduler::default(),
+            scheduler: Scheduler::new(environment.batch),
             in_flight: HashMap::new(),
             breaker: Breaker::new(retry.base),
             evidence: Evidence::default(),
@@ -75,11 +84,16 @@ impl Dispatcher {
         self.breaker.open().or_else(|| self.refusals.fault()).or(misconfigured)
     }
 
-    /// How many additional keys may have unfinished records in each partition, beyond the usual limit `MAX_KEYS`. The
-    /// number grows while the circuit breaker is open and it is unclear whether the handler or the records are at
-    /// fault. The connector then reads further ahead, to find a good record for a trial delivery.
-    pub fn read_ahead(&self) -> usize {
-        probes::read_ahead(&self.breaker)
+    /// How many keys may have unfinished records in each partition, not counting those that have failed.
+    ///
+    /// Single events need only as many as a commit can list. The number grows while the circuit breaker is open and it
+    /// is unclear whether the handler or the records are at fault. The connector then reads further ahead, to find a
+    /// good record for a trial delivery. Batches need more keys, so only the buffer limits them.
+    pub fn max_keys(&self) -> usize {
+        match self.environment.batch.records {
+            1 => MAX_KEYS + probes::read_ahead(&self.breaker),
+            _ => usize::MAX,
+        }
     }
 
     pub fn assign(&mut self, assignment: Assignment) {
@@ -87,12 +101,13 @@ impl Dispatcher {
     }
 
     pub fn push(&mut self, item: Item) {
-        self.scheduler.push(item.queue, item);
+        self.scheduler.push(item);
     }
 
     /// Drops a partition's records that wait for delivery. Its deliveries and dead-letter writes in flight continue.
     pub fn revoke(&mut self, assignment: Assignment) {
         self.scheduler.revoke(assignment);
+        self.schemas.revoke(assignment);
         self.undecided.retain(|item| item.queue.0 != assignment);
     }
 
@@ -120,133 +135,151 @@ impl Dispatcher {
         let now = Instant::now();
         let concurrency = self.environment.source.concurrency;
         self.scheduler.wake(now);
-        while self.in_flight.len() < concurrency && self.scheduler.is_ready() && self.breaker.admit(now) {
-            let Some(item) = probes::take(&mut self.scheduler, &self.breaker) else {
+        while self.in_flight.len() < concurrency && self.scheduler.is_due(now) && self.breaker.admit(now) {
+            let Some(items) = probes::take(&mut self.scheduler, &self.breaker, now) else {
                 return self.breaker.abandoned();
             };
-            self.start(item);
+            self.start(items);
         }
         if self.in_flight.is_empty() && !self.scheduler.is_ready() {
             self.blame_undecided();
         }
     }
 
-    /// The time until the next retry of a record, or the circuit breaker's next trial delivery, is due. `None` if
-    /// neither is pending.
+    /// The time until the next retry, batch or trial delivery is due. `None` if none is pending.
     pub fn pause(&self) -> Option<Duration> {
-        let probe = self.breaker.next_probe().filter(|_| self.scheduler.is_ready());
-        let due = [self.scheduler.next_wake(), probe].into_iter().flatten().min()?;
-        Some(due.saturating_duration_since(Instant::now()))
+        let now = Instant::now();
+        let probe = self.breaker.next_probe().filter(|_| self.scheduler.is_due(now));
+        let due = [self.scheduler.next_wake(now), probe].into_iter().flatten().min()?;
+        Some(due.saturating_duration_since(now))
     }
 
-    /// Spawns a task that delivers the record or writes its dead letter. Later records in the same per-key queue wait
-    /// meanwhile.
-    fn start(&mut self, mut item: Item) {
-        if item.step == ItemStep::Deliver {
-            item.attempts = item.attempts.saturating_add(1);
-        }
-        item.started = Instant::now();
-        if let Some(mark) = &item.failed_at {
-            item.was_overtaken = self.evidence.has_accepted_since(mark);
-            item.is_suspect = self.evidence.has_worked_since(mark);
+    /// Spawns a task that delivers the records, or writes the dead letter of a single one. Later records in their
+    /// queues wait meanwhile.
+    fn start(&mut self, mut items: Vec<Item>) {
+        let now = Instant::now();
+        for item in &mut items {
+            item.started = now;
+            if let Some(mark) = &item.failed_at {
+                item.was_overtaken = self.evidence.has_accepted_since(mark);
+                item.is_suspect = self.evidence.has_worked_since(mark);
+            }
         }
         let work = self.work.clone();
         let signals = self.environment.signals.clone();
-        let queue = item.queue;
-        let gate = match item.step {
+        let id = items[0].queue;
+        let gate = match items[0].step {
             ItemStep::Deliver => Gate::default(),
             ItemStep::DeadLetter(_) => Gate::passed(),
         };
         let task_gate = gate.clone();
         let task = self.runtime.spawn(async move {
-            // Catch panics: a bug that one record triggers must not stop the other records.
-            let step = AssertUnwindSafe(work.step(&mut item, &task_gate)).catch_unwind().await;
-            let outcome =
-                step.unwrap_or_else(|_| StepOutcome::Undecodable("the connector failed on this record".into()));
-            let took = item.started.elapsed();
-            let _ = signals.send(Signal::Finished(Box::new(Attempt { item, outcome, took })));
+            let attempt = work.attempt(id, items, &task_gate).await;
+            let _ = signals.send(Signal::Finished(Box::new(attempt)));
         });
-        self.in_flight.insert(queue, (task.abort_handle(), gate));
+        self.in_flight.insert(id, (task.abort_handle(), gate));
     }
 
-    /// Handles the outcome of a delivery or dead-letter write for a record of `partition`.
+    /// Handles the outcome of a delivery or dead-letter write for records of `partition`.
     pub fn finished(&mut self, attempt: Attempt, partition: &mut Partition) {
-        self.environment.observer.attempt(&attempt);
-        let Attempt { mut item, outcome, .. } = attempt;
-        self.in_flight.remove(&item.queue);
-        item.waits_for_registry = matches!(outcome, StepOutcome::RegistryTrouble(_));
-        if !matches!(outcome, StepOutcome::Delivered(..)) {
+        let Attempt { mut items, took, .. } = attempt;
+        self.in_flight.remove(&attempt.id);
+        self.take_back(attempt.left_out, partition);
+        if !matches!(attempt.outcome, Some(StepOutcome::Delivered(_))) {
             // This attempt never reached the handler, so it does not show whether the handler works. If it was the open
             // circuit breaker's trial delivery, let the breaker start another trial.
             self.breaker.abandoned();
         }
+        let Some(outcome) = attempt.outcome else { return };
+        self.environment.observer.attempt(&items, Outcome::Step(&outcome), took);
+        items.iter_mut().for_each(|item| item.traced = None);
         match outcome {
-            StepOutcome::Delivered(verdict, _) => self.delivered(item, verdict, partition),
-            StepOutcome::Undecodable(reason) => {
-                note(&mut item, &Failure::because(reason));
-                self.give_up(item, Stage::Decode);
-            }
-            StepOutcome::RegistryTrouble(reason) => {
-                note(&mut item, &Failure::because(reason));
-                self.retry(item, None);
-            }
+            StepOutcome::Delivered(verdict) => self.delivered(items, &verdict, partition),
             StepOutcome::DeadLettered => {
-                if let ItemStep::DeadLetter(stage) = item.step {
+                if let ItemStep::DeadLetter(stage) = items[0].step {
                     self.environment.observer.metrics.dead_letter(stage.into());
                 }
-                self.finish(&item, partition);
+                self.finish(&items, partition);
             }
             StepOutcome::DeadLetterFailed(reason) => {
                 self.environment.observer.cluster_trouble(&reason);
-                self.retry(item, None);
+                self.retry(items, None);
             }
         }
     }
 
-    fn delivered(&mut self, mut item: Item, verdict: Verdict, partition: &mut Partition) {
+    /// Handles the end of a request to the Schema Registry.
+    pub fn schema_fetched(&mut self, schema: &SchemaName, fetched: Result<(), String>) {
+        let Err(error) = fetched else {
+            return (self.schemas.arrived(schema).into_iter()).for_each(|queue| self.scheduler.release(queue));
+        };
+        let queue = self.schemas.failed(schema, &error);
+        if let Some(item) = queue.and_then(|queue| self.scheduler.front(queue)) {
+            let outcome = Outcome::RegistryTrouble(&error);
+            (self.environment.observer).attempt(std::slice::from_ref(item), outcome, Duration::ZERO);
+        }
+    }
+
+    fn delivered(&mut self, mut items: Vec<Item>, verdict: &Verdict, partition: &mut Partition) {
         let has_responded = matches!(
             verdict,
             Verdict::Accepted { .. } | Verdict::Refused(_) | Verdict::Busy(_)
         );
         if has_responded {
             self.misconfigured = None;
-            if self.breaker.on_response() {
+            if self.breaker.on_response(items[0].started) {
                 self.evidence.end_outage();
                 tracing::info!("the run responds again");
             }
         }
-        if let Some(failure) = verdict.failure() {
-            note(&mut item, failure);
-            partition.failed_keys.insert(item.queue);
-            let may_count = !matches!(verdict, Verdict::Unavailable(_)) && failure.retry_after.is_none();
-            partition.needs_other_key = self.work.dead_letters.is_some() && may_count;
-        }
-        match &verdict {
-            Verdict::Accepted { .. } => {
-                self.refusals.accept();
+        let Some(failure) = verdict.failure() else {
+            self.refusals.accept(Instant::now());
+            self.splits.accept();
+            for item in &items {
                 self.evidence.accept(item.started, item.failed_at.as_ref());
-                self.finish(&item, partition);
-                self.blame_undecided();
             }
-            Verdict::Refused(failure) => self.refused(item, failure),
-            Verdict::Busy(failure) => self.retry_or_give_up(item, failure, partition),
-            Verdict::Failed(failure) | Verdict::Misconfigured(failure) => {
-                if matches!(verdict, Verdict::Misconfigured(_)) && partition.ledger.attempts(item.record.offset) == 0 {
-                    self.report_misconfigured(&item, failure);
-                }
-                // Only a record's first failure counts towards opening the circuit breaker, because its repeated
-                // failures say nothing new about the handler. An open breaker is told of every failure, because it
-                // waits for the outcome of its trial delivery.
-                if item.failed_at.is_none() || self.breaker.open().is_some() {
-                    self.run_failed(failure, Outage::Unclear);
-                }
-                self.retry_or_give_up(item, failure, partition);
-            }
-            Verdict::Unavailable(failure) => {
-                self.run_failed(failure, Outage::Unavailable);
-                self.retry(item, failure.retry_after);
+            self.finish(&items, partition);
+            return self.blame_undecided();
+        };
+        note(&mut items, failure);
+        let may_count = !matches!(verdict, Verdict::Unavailable(_)) && failure.retry_after.is_none();
+        if let [item] = &mut items[..] {
+            partition.failed_keys.insert(item.queue);
+            partition.needs_other_key = self.work.dead_letters.is_some() && may_count;
+            if may_count {
+                // Only the attempts of a single record can count against it.
+                item.max_batch = 1;
             }
         }
+        if let Verdict::Unavailable(_) = verdict {
+            self.run_failed(failure, Outage::Unavailable);
+            return self.retry(items, failure.retry_after);
+        }
+        if matches!(verdict, Verdict::Refused(_)) && self.refusals.is_outdated(items[0].started) {
+            return self.hold(items, Duration::ZERO);
+        }
+        match <[Item; 1]>::try_from(items) {
+            Ok([item]) => self.record_failed(item, verdict, failure, partition),
+            Err(items) => self.batch_failed(items, verdict, failure),
+        }
+    }
+
+    /// Handles the failure of a single record, if the handler is available.
+    fn record_failed(&mut self, item: Item, verdict: &Verdict, failure: &Failure, partition: &mut Partition) {
+        match verdict {
+            Verdict::Refused(_) => return self.refused(item, failure),
+            Verdict::Misconfigured(_) if partition.ledger.attempts(item.record.offset) == 0 => {
+                self.report_misconfigured(&item, failure);
+            }
+            _ => {}
+        }
+        // Only a record's first failure counts towards opening the circuit breaker, because its repeated failures say
+        // nothing new about the handler. An open breaker is told of every failure, because it waits for the outcome of
+        // its trial delivery.
+        if !matches!(verdict, Verdict::Busy(_)) && (item.failed_at.is_none() || self.breaker.open().is_some()) {
+            self.run_failed(failure, Outage::Unclear);
+        }
+        self.retry_or_give_up(item, failure, partition);
     }
 
     fn run_failed(&mut self, failure: &Failure, outage: Outage) {
@@ -284,7 +317,7 @@ impl Dispatcher {
                     );
                 }
                 for item in std::mem::take(&mut self.undecided).into_iter().chain([item]) {
-                    self.retry(item, None);
+                    self.retry(vec![item], None);
                 }
             }
         }
@@ -299,17 +332,20 @@ impl Dispatcher {
         }
     }
 
-    fn finish(&mut self, item: &Item, partition: &mut Partition) {
-        partition.finish(item);
-        self.scheduler.release(item.queue);
+    fn finish(&mut self, items: &[Item], partition: &mut Partition) {
+        for item in items {
+            partition.finish(item);
+            self.scheduler.release(item.queue);
+        }
     }
 
     /// Handles a record that was found to be the cause of its own failure. It becomes a dead letter. If there is no
     /// dead-letter topic, it is retried every `retry.max`, and later records with its key must wait.
     fn give_up(&mut self, mut item: Item, stage: Stage) {
+        item.max_batch = 1;
         if self.work.dead_letters.is_some() {
             item.step = ItemStep::DeadLetter(stage);
-            return self.start(item);
+            return self.start(vec![item]);
         }
         if let Some(failures) = item.failures.as_ref().filter(|_| !item.is_reported) {
             item.is_reported = true;
@@ -319,7 +355,7 @@ impl Dispatcher {
                 failures.reason
             );
         }
-        self.hold(item, self.environment.retry.max);
+        self.hold(vec![item], self.environment.retry.max);
     }
 
     /// Handles a failed delivery for which the record itself may be at fault. Retries the record, or gives it up after
@@ -346,30 +382,38 @@ impl Dispatcher {
                 return self.give_up(item, Stage::Deliver);
             }
         }
-        self.retry(item, failure.retry_after);
+        self.retry(vec![item], failure.retry_after);
     }
 
-    /// Schedules a retry of the record. The pause starts at `deliver.retry.base`, and doubles with each failure up to
-    /// `deliver.retry.max`. Up to 20% jitter spreads out the retries. The pause is at least `requested`, the handler's
+    /// Schedules a retry of the records. The pause grows with each retry, and is at least `requested`, the handler's
     /// `Retry-After`.
-    fn retry(&mut self, mut item: Item, requested: Option<Duration>) {
-        let retry = &self.environment.retry;
-        let doubled = retry.base.saturating_mul(1 << item.retries);
-        item.retries = (item.retries + 1).min(20);
-        let pause = doubled.min(retry.max).mul_f64(rand::random_range(0.8..1.0));
-        self.hold(item, pause.max(requested.unwrap_or_default()));
+    fn retry(&mut self, mut items: Vec<Item>, requested: Option<Duration>) {
+        let pause = self.environment.retry.pause(items[0].retries);
+        for item in &mut items {
+            item.retries = item.retries.saturating_add(1);
+        }
+        self.hold(items, pause.max(requested.unwrap_or_default()));
     }
 
-    fn hold(&mut self, item: Item, pause: Duration) {
-        self.scheduler.hold(item.queue, item, Instant::now() + pause);
+    fn hold(&mut self, items: Vec<Item>, pause: Duration) {
+        let until = Instant::now() + pause;
+        for item in items.into_iter().rev() {
+            let queue = item.queue;
+            self.scheduler.put_back(item);
+            self.scheduler.hold(queue, Some(until));
+        }
     }
 }
 
-fn note(item: &mut Item, failure: &Failure) {
-    item.failures = Some(Failures {
-        since: item.failures.as_ref().map_or_else(Timestamp::now, |f| f.since),
-        attempts: item.attempts,
-        status: failure.status,
-        reason: failure.reason.clone(),
-    });
+fn note(items: &mut [Item], failure: &Failure) {
+    let now = Timestamp::now();
+    let reason = Arc::<str>::from(failure.reason.as_str());
+    for item in items {
+        item.failures = Some(Failures {
+            since: item.failures.as_ref().map_or(now, |earlier| earlier.since),
+            attempts: item.attempts,
+            status: failure.status,
+            reason: reason.clone(),
+        });
+    }
 }

@@ -12,7 +12,8 @@ use super::membership::{Membership, Pipeline};
 use super::monitor::{Monitor, TopicStatus};
 use super::partitions::Partitions;
 use super::snapshot::snapshot;
-use super::{Attempt, EngineError, Environment, Work};
+use super::work::Attempt;
+use super::{EngineError, Environment, Work};
 use crate::observe::Observer;
 use crate::scheduler::Assignment;
 use rdkafka::consumer::Consumer;
@@ -21,6 +22,7 @@ use rdkafka::types::RDKafkaErrorCode;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
+use tessaridb_registry::SchemaName;
 
 /// The longest time between two polls of the consumer, and between two checks for work that is due.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -55,6 +57,8 @@ pub(super) enum Signal {
     Topic(String, TopicStatus),
     /// A delivery or dead-letter write has ended.
     Finished(Box<Attempt>),
+    /// A request to the Schema Registry has ended.
+    Schema(SchemaName, Result<(), String>),
     /// A request to finish the deliveries in flight, and stop.
     Stop,
 }
@@ -179,12 +183,13 @@ impl Driver {
             }
             Signal::Topic(name, status) => partitions.take_topic(name, status, dispatcher)?,
             Signal::Finished(attempt) => {
-                let (assignment, _) = attempt.item.queue;
+                let (assignment, _) = attempt.id;
                 if let Some(partition) = partitions.get_mut(assignment) {
                     dispatcher.finished(*attempt, partition);
                     partitions.wake(assignment);
                 }
             }
+            Signal::Schema(schema, fetched) => dispatcher.schema_fetched(&schema, fetched),
             Signal::Stop => self.membership.stop(&mut self.pipeline),
         }
         Ok(())

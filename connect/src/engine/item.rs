@@ -1,37 +1,27 @@
-//! A record's state within the engine, and the asynchronous work for it: decoding, delivery, and writing a dead letter.
+//! A record's state within the engine.
 
-use crate::dead_letter::{DeadLetters, Stage};
-use crate::decode::Decoder;
-use crate::deliver::{FailureMark, Gate, Run, Verdict};
-use crate::event::{Event, EventOrigin};
+use crate::dead_letter::Stage;
+use crate::deliver::FailureMark;
 use crate::record::{Failures, Record};
-use crate::scheduler::QueueId;
+use crate::scheduler::{QueueId, Scheduled};
 use serde_json::value::RawValue;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-use tessaridb_registry::{CodecError, Part};
-use tokio::sync::Semaphore;
-
-/// An event is the message that delivers a record to the handler. Events up to this size, in bytes, are delivered
-/// without waiting for the memory budget of large events.
-const SMALL_EVENT_BYTES: usize = 1 << 20;
-/// The memory budget, in KiB, for events in flight that exceed `SMALL_EVENT_BYTES`. `source.buffer` bounds only the raw
-/// records, and a decoded event can be much larger.
-const LARGE_EVENTS_KIB: usize = 64 << 10;
+use std::time::Instant;
+use tessaridb_registry::SchemaInfo;
 
 /// A record on its way through the engine.
 #[derive(Debug)]
 pub struct Item {
     pub record: Record,
-    /// The per-key queue that the record belongs to. Each queue processes one record at a time, which keeps its records
+    /// The per-key queue that the record belongs to. A queue is in one delivery at a time, which keeps its records
     /// in order.
     pub queue: QueueId,
     /// What to do next with the record: deliver it, or write it as a dead letter.
     pub step: ItemStep,
     /// The failures of the attempts to deliver this record so far.
     pub failures: Option<Failures>,
-    /// The record's key as it appears in the event. `None` until decoded, or if the record has no key.
-    pub key: Option<Box<RawValue>>,
+    /// The parts of the record's event that the trace shows. `None` unless a delivery is under way.
+    pub traced: Option<Box<Traced>>,
     /// The number of delivery attempts started for this record. After a rebalance or restart, it continues from the
     /// count in the offset commit's metadata, which includes only the failures that were blamed on the record.
     pub attempts: u32,
@@ -55,8 +45,19 @@ pub struct Item {
     pub refused_at: Option<u64>,
     /// Whether the connector has already warned that this failing record holds up later records with the same key.
     pub is_reported: bool,
-    /// Whether the record's last attempt failed because of the Schema Registry.
-    pub waits_for_registry: bool,
+    /// The number of records in the largest batch that may contain this record. Halving a batch lowers it.
+    pub max_batch: usize,
+    /// Whether a batch with this record has failed in a way that a record may have caused.
+    pub has_failed_in_batch: bool,
+}
+
+/// What the trace shows of an event.
+#[derive(Debug, Default)]
+pub struct Traced {
+    /// `None` if the record has no key.
+    pub key: Option<Box<RawValue>>,
+    pub traceparent: String,
+    pub schema: Option<Arc<SchemaInfo>>,
 }
 
 impl Item {
@@ -68,7 +69,7 @@ impl Item {
             queue,
             step: ItemStep::Deliver,
             failures: None,
-            key: None,
+            traced: None,
             attempts,
             retries: 0,
             started: Instant::now(),
@@ -77,17 +78,32 @@ impl Item {
             is_suspect: false,
             refused_at: None,
             is_reported: false,
-            waits_for_registry: false,
+            max_batch: usize::MAX,
+            has_failed_in_batch: false,
         }
     }
 }
 
-/// A completed delivery attempt or dead-letter write, with its record and outcome.
-#[derive(Debug)]
-pub struct Attempt {
-    pub item: Item,
-    pub outcome: StepOutcome,
-    pub took: Duration,
+impl Scheduled for Item {
+    fn queue(&self) -> QueueId {
+        self.queue
+    }
+
+    fn offset(&self) -> i64 {
+        self.record.offset
+    }
+
+    fn bytes(&self) -> usize {
+        self.record.event_bytes()
+    }
+
+    fn max_batch(&self) -> usize {
+        self.max_batch
+    }
+
+    fn waits_since(&self) -> Option<Instant> {
+        self.failures.is_none().then_some(self.started)
+    }
 }
 
 /// What is to be done next for a record.
@@ -97,80 +113,4 @@ pub enum ItemStep {
     Deliver,
     /// Write the record to the dead-letter topic.
     DeadLetter(Stage),
-}
-
-/// The outcome of one attempt to deliver a record, or to write its dead letter.
-#[derive(Debug)]
-pub enum StepOutcome {
-    /// A delivery to the handler was attempted, with this verdict.
-    Delivered(Verdict, Box<Event>),
-    /// The record cannot be decoded, and a retry would not help.
-    Undecodable(String),
-    /// The Schema Registry could not supply a usable schema. The step is retried.
-    RegistryTrouble(String),
-    /// The record is stored in the dead-letter topic.
-    DeadLettered,
-    /// The write to the dead-letter topic failed.
-    DeadLetterFailed(String),
-}
-
-/// The decoder, handler and dead-letter writer. All records are processed with the same ones.
-#[derive(Debug)]
-pub struct Work {
-    decoder: Decoder,
-    pub(super) run: Run,
-    /// The dead-letter topic, if there is one.
-    pub dead_letters: Option<DeadLetters>,
-    pub(super) origin: EventOrigin,
-    /// The memory budget for large events, with one permit per KiB.
-    large: Semaphore,
-}
-
-impl Work {
-    pub fn new(decoder: Decoder, run: Run, dead_letters: Option<DeadLetters>, origin: EventOrigin) -> Self {
-        Self {
-            decoder,
-            run,
-            dead_letters,
-            origin,
-            large: Semaphore::new(LARGE_EVENTS_KIB),
-        }
-    }
-
-    /// Performs the next step of `item`: a delivery, or a write to the dead-letter topic.
-    pub async fn step(self: Arc<Self>, item: &mut Item, gate: &Gate) -> StepOutcome {
-        match (item.step, &self.dead_letters) {
-            (ItemStep::DeadLetter(stage), Some(dead_letters)) => {
-                match dead_letters.write(&item.record, stage, item.failures.as_ref()).await {
-                    Ok(()) => StepOutcome::DeadLettered,
-                    Err(e) => StepOutcome::DeadLetterFailed(e),
-                }
-            }
-            _ => match self.deliver(item, gate).await {
-                Ok((verdict, event)) => StepOutcome::Delivered(verdict, Box::new(event)),
-                Err(CodecError::Record(reason)) => StepOutcome::Undecodable(reason),
-                Err(e @ CodecError::Registry(_)) => StepOutcome::RegistryTrouble(e.to_string()),
-            },
-        }
-    }
-
-    async fn deliver(&self, item: &mut Item, gate: &Gate) -> Result<(Verdict, Event), CodecError> {
-        let first = self.event(item).await?;
-        if first.body.len() <= SMALL_EVENT_BYTES {
-            return Ok((self.run.deliver(&first, item.attempts, gate).await, first));
-        }
-        // A large event must wait for its share of the memory budget. Drop the event before that wait, and build it
-        // again afterwards, so that waiting deliveries hold no large events in memory.
-        let size = (first.body.len() >> 10).min(LARGE_EVENTS_KIB) as u32;
-        drop(first);
-        let _capacity = self.large.acquire_many(size).await;
-        let event = self.event(item).await?;
-        Ok((self.run.deliver(&event, item.attempts, gate).await, event))
-    }
-
-    async fn event(&self, item: &mut Item) -> Result<Event, CodecError> {
-        item.key = self.decoder.decode(&item.record, Part::Key).await?.map(|key| key.json);
-        let value = self.decoder.decode(&item.record, Part::Value).await?;
-        Event::new(&item.record, item.key.as_deref(), value, &self.origin)
-    }
 }

@@ -4,21 +4,56 @@
 use super::group::Callbacks;
 use super::item::Item;
 use super::losses::LogStart;
-use crate::ledger::{Ledger, MAX_KEYS};
+use crate::ledger::Ledger;
 use crate::scheduler::QueueId;
 use rdkafka::consumer::base_consumer::PartitionQueue;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Limits on how much the connector may read ahead in one partition.
-#[derive(Clone, Copy)]
+/// The part of `source.buffer` that is divided into the partitions' reserves, as a divisor. All share the rest.
+const RESERVED_PART: usize = 4;
+
+/// Limits on how much the connector may read ahead.
+///
+/// Each partition has a reserve, so that no other can stop it. Beyond that, it may use whatever the others leave. A
+/// slow key therefore stops its partition only when the buffer is full.
 pub(super) struct ReadLimit {
-    /// The partition's share of `source.buffer`, in bytes.
-    pub share: usize,
-    /// Raises the limit on how many record keys may have unfinished records in the partition. It is added to the base
-    /// limit, `MAX_KEYS`.
-    pub read_ahead: usize,
+    /// The memory that each partition may always use, in bytes.
+    reserve: usize,
+    /// The memory that is neither used nor reserved, in bytes.
+    shared: usize,
+    /// The memory beyond `source.buffer` that is left to find a record of another key, in bytes. See
+    /// [`Partition::needs_other_key`].
+    search: usize,
+    /// How many keys may have unfinished records in a partition, not counting those that have failed.
+    max_keys: usize,
+}
+
+impl ReadLimit {
+    /// The limits for a `buffer` of this many bytes, of which each partition has `used` some.
+    pub fn new(buffer: usize, used: impl ExactSizeIterator<Item = usize>, max_keys: usize) -> Self {
+        let reserve = buffer / RESERVED_PART / used.len().max(1);
+        let taken: usize = used.map(|bytes| bytes.max(reserve)).sum();
+        Self {
+            reserve,
+            shared: buffer.saturating_sub(taken),
+            search: buffer.saturating_mul(2).saturating_sub(taken),
+            max_keys,
+        }
+    }
+
+    /// Whether `partition` may read another record, perhaps only to find another key.
+    pub fn admits(&self, partition: &Partition) -> bool {
+        partition.has_capacity(self) || (partition.needs_other_key && self.search > 0)
+    }
+
+    /// Notes that a partition, which had `used` bytes before, has read a record of `size` bytes.
+    pub fn charge(&mut self, used: usize, size: usize) {
+        let unreserved = size.saturating_sub(self.reserve.saturating_sub(used));
+        self.shared = self.shared.saturating_sub(unreserved);
+        self.search = self.search.saturating_sub(unreserved);
+    }
 }
 
 /// One partition while this process owns it.
@@ -31,11 +66,10 @@ pub(super) struct Partition {
     pub queue: PartitionQueue<Callbacks>,
     /// Memory of the records that were read and are not finished, in bytes.
     pub bytes: usize,
-    /// The record keys whose oldest unfinished record has failed at the handler. Reading normally pauses once
-    /// [`MAX_KEYS`] keys have unfinished records. Failed keys do not count towards that limit, so that they can't hold
-    /// up the other keys.
+    /// The record keys whose oldest unfinished record has failed or waits for its schema. They do not count towards the
+    /// limit on keys, so that they can't hold up the other keys.
     pub failed_keys: HashSet<QueueId>,
-    /// Whether the partition may exceed its share of `source.buffer` to find a record of a key that has not failed.
+    /// Whether the partition may exceed `source.buffer` to find a record of a key that has not failed.
     ///
     /// Set when a record fails, if there is a dead-letter topic and the handler is not simply unavailable. Cleared when
     /// a record of a key that has not failed is read.
@@ -80,7 +114,8 @@ impl Partition {
     }
 
     /// Whether another record may be read.
-    pub fn has_capacity(&self, read_limit: ReadLimit) -> bool {
-        self.bytes < read_limit.share && self.ledger.keys() < MAX_KEYS + self.failed_keys.len() + read_limit.read_ahead
+    pub fn has_capacity(&self, limit: &ReadLimit) -> bool {
+        let has_memory = self.bytes < limit.reserve || limit.shared > 0;
+        has_memory && self.ledger.keys() < limit.max_keys.saturating_add(self.failed_keys.len())
     }
 }

@@ -74,16 +74,11 @@ impl Partitions {
         self.owned.get_mut(&assignment)
     }
 
-    /// The limits on how much each partition may read. The partitions get equal shares of the read buffer.
+    /// The limits on how much the partitions may read now.
     pub fn read_limit(&self, dispatcher: &Dispatcher) -> ReadLimit {
-        ReadLimit {
-            share: self.buffer() / self.owned.len().max(1),
-            read_ahead: dispatcher.read_ahead(),
-        }
-    }
-
-    fn buffer(&self) -> usize {
-        usize::try_from(self.environment.source.buffer.as_u64()).unwrap_or(usize::MAX)
+        let buffer = usize::try_from(self.environment.source.buffer.as_u64()).unwrap_or(usize::MAX);
+        let used = self.owned.values().map(|partition| partition.bytes);
+        ReadLimit::new(buffer, used, dispatcher.max_keys())
     }
 
     /// Marks the partition for reading, because it may have new records or free capacity.
@@ -193,26 +188,22 @@ impl Partitions {
 
     /// Reads records into `dispatcher` from each partition that has new records and room in its buffer.
     pub fn read(&mut self, dispatcher: &mut Dispatcher) -> Result<(), EngineError> {
-        let readable: Vec<Assignment> = self.readable.iter().copied().collect();
-        let used = self.owned.values().map(|partition| partition.bytes).sum();
-        let mut reserve = self.buffer().saturating_mul(2).saturating_sub(used);
+        let mut readable: Vec<Assignment> = self.readable.iter().copied().collect();
+        // Memory that becomes free goes to the partition that has least.
+        readable.sort_by_cached_key(|assignment| self.owned.get(assignment).map(|partition| partition.bytes));
+        let mut limit = self.read_limit(dispatcher);
         readable
             .into_iter()
-            .try_for_each(|assignment| self.read_one(assignment, &mut reserve, dispatcher))
+            .try_for_each(|assignment| self.read_one(assignment, &mut limit, dispatcher))
     }
 
     /// Reads records from one partition into the dispatcher.
-    ///
-    /// A partition normally buffers no more than its share of `source.buffer`. If delivery is failing for all keys in
-    /// its buffer, it may read on to find a record with another key. `reserve` is the memory left for those extra
-    /// records, in bytes.
     fn read_one(
         &mut self,
         assignment: Assignment,
-        reserve: &mut usize,
+        limit: &mut ReadLimit,
         dispatcher: &mut Dispatcher,
     ) -> Result<(), EngineError> {
-        let read_limit = self.read_limit(dispatcher);
         let observer = &self.environment.observer;
         let Some(partition) = self.owned.get_mut(&assignment) else {
             self.readable.remove(&assignment);
@@ -220,8 +211,7 @@ impl Partitions {
         };
         let mut first_position = None;
         for turn in 0..RECORDS_PER_TURN {
-            let has_capacity = partition.has_capacity(read_limit) || (partition.needs_other_key && *reserve > 0);
-            if partition.leaving || !has_capacity {
+            if partition.leaving || !limit.admits(partition) {
                 return Ok(());
             }
             if turn == 0 {
@@ -271,8 +261,8 @@ impl Partitions {
                 return self.read_again(assignment, from, dispatcher);
             }
             if let Some(ordering_key) = partition.ledger.take(record.offset, key, time) {
+                limit.charge(partition.bytes, record.size());
                 partition.bytes += record.size();
-                *reserve = reserve.saturating_sub(record.size());
                 if !partition.failed_keys.contains(&(assignment, ordering_key)) {
                     partition.needs_other_key = false;
                 }

@@ -7,18 +7,19 @@ use super::item::Item;
 use crate::deliver::{Breaker, Outage};
 use crate::ledger::MAX_KEYS;
 use crate::scheduler::Scheduler;
+use std::time::Instant;
 
-/// Takes the next record to deliver. While the circuit breaker is open, each delivery is a trial of the handler. The
+/// Takes the next batch to deliver. While the circuit breaker is open, each delivery is a trial of the handler. The
 /// trials cycle through three choices: the newest record that has never failed, a random record that has never failed,
-/// and the next record in normal order.
-pub(super) fn take(scheduler: &mut Scheduler<Item>, breaker: &Breaker) -> Option<Item> {
+/// and the next batch in normal order.
+pub(super) fn take(scheduler: &mut Scheduler<Item>, breaker: &Breaker, now: Instant) -> Option<Vec<Item>> {
     let is_untried = |item: &Item| item.failures.is_none();
     let chosen = match breaker.failed_probes().map(|(count, _)| count % 3) {
         Some(0) => scheduler.take_chosen(is_untried, |count| count - 1),
         Some(1) => scheduler.take_chosen(is_untried, |count| rand::random_range(0..count)),
         _ => None,
     };
-    chosen.or_else(|| scheduler.take())
+    chosen.or_else(|| scheduler.take(now))
 }
 
 /// How many additional keys may have unfinished records in each partition, beyond the usual limit `MAX_KEYS`. An open

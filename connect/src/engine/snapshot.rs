@@ -16,6 +16,7 @@ pub(super) fn snapshot(membership: &Membership, pipeline: &Pipeline) -> Snapshot
         partitions, dispatcher, ..
     } = pipeline;
     let scheduler = dispatcher.scheduler();
+    let read_limit = partitions.read_limit(dispatcher);
     let states = partitions.iter().map(|(assignment, p)| PartitionState {
         topic: p.topic.clone(),
         partition: p.number,
@@ -26,22 +27,21 @@ pub(super) fn snapshot(membership: &Membership, pipeline: &Pipeline) -> Snapshot
         unfinished: p.ledger.open(),
         gap: p.ledger.gap(),
         metadata_bytes: p.committed.as_ref().map_or(0, |(_, metadata)| metadata.len()),
-        full: !p.has_capacity(partitions.read_limit(dispatcher))
-            && !scheduler.has_ready(assignment)
-            && !dispatcher.is_busy(&[assignment]),
+        full: !p.has_capacity(&read_limit) && !scheduler.has_ready(assignment) && !dispatcher.is_busy(&[assignment]),
         stuck: p.lag().is_some_and(|lag| lag > 0) && p.progress.elapsed() > STUCK_TIMEOUT,
     });
     let mut states: Vec<PartitionState> = states.collect();
     states.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-    let failed = || (scheduler.delayed()).filter_map(|item| Some((item, item.failures.as_ref()?)));
-    let waiting = failed().map(|(item, failures)| Waiting {
-        id: id(&item.record),
-        failures: failures.clone(),
-    });
-    let mut waiting: Vec<Waiting> = waiting.collect();
-    let blocked_keys = waiting.len();
-    waiting.sort_by_key(|w| w.failures.since);
-    waiting.truncate(MAX_LISTED_RECORDS);
+    let mut failed = Vec::from_iter((scheduler.delayed()).filter_map(|item| Some((item, item.failures.as_ref()?))));
+    let blocked_keys = failed.len() + dispatcher.schemas.queues();
+    failed.sort_by_key(|(item, failures)| (failures.since, item.record.offset));
+    let waiting = failed
+        .into_iter()
+        .take(MAX_LISTED_RECORDS)
+        .map(|(item, failures)| Waiting {
+            id: id(&item.record),
+            failures: failures.clone(),
+        });
     // While this process has no partitions, report no outage of the handler. The outage could never end, because only a
     // delivery can show that the handler has recovered.
     let outage = dispatcher.outage().filter(|_| !partitions.is_empty());
@@ -51,12 +51,12 @@ pub(super) fn snapshot(membership: &Membership, pipeline: &Pipeline) -> Snapshot
         in_flight: dispatcher.in_flight().len(),
         buffered_bytes: partitions.iter().map(|(_, p)| p.bytes).sum(),
         blocked_keys,
-        registry: failed().find_map(|(item, failures)| item.waits_for_registry.then(|| failures.reason.clone())),
+        registry: dispatcher.schemas.trouble(),
         run: outage.map(|(since, reason)| RunState {
             seconds: since.elapsed().as_secs(),
             reason: reason.to_owned(),
         }),
         partitions: states,
-        waiting,
+        waiting: waiting.collect(),
     }
 }

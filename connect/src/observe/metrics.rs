@@ -1,6 +1,6 @@
 //! Metrics in the Prometheus text format. All names begin with `tessari_connect_`.
 
-use super::{Attempt, Snapshot};
+use super::{Outcome, Snapshot};
 use crate::engine::StepOutcome;
 use prometheus_client::encoding::{EncodeLabelSet, text::encode};
 use prometheus_client::metrics::counter::Counter;
@@ -10,7 +10,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Metric, Registry};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// Counters and gauges of one connector.
 #[derive(Debug)]
@@ -65,7 +65,11 @@ impl Default for Metrics {
             delivery_seconds.clone(),
         );
         Self {
-            deliveries: add(r, "deliveries", "Attempts, by outcome and HTTP status (0: none)"),
+            deliveries: add(
+                r,
+                "deliveries",
+                "Attempts for records, by outcome and HTTP status (0: none)",
+            ),
             delivery_seconds,
             dead_letters: add(r, "dead_letters", "Records in the dead-letter topic"),
             published: add(r, "published", "Records from clients, by status of the response"),
@@ -104,17 +108,18 @@ fn add<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &
 }
 
 impl Metrics {
-    pub(super) fn count(&self, attempt: &Attempt) {
-        let status = match &attempt.outcome {
-            StepOutcome::DeadLettered => return,
-            StepOutcome::Delivered(verdict, _) => {
-                self.delivery_seconds.observe(attempt.took.as_secs_f64());
+    pub(super) fn count(&self, records: usize, outcome: Outcome<'_>, took: Duration) {
+        let status = match outcome {
+            Outcome::Step(StepOutcome::DeadLettered) => return,
+            Outcome::Step(StepOutcome::Delivered(verdict)) => {
+                self.delivery_seconds.observe(took.as_secs_f64());
                 verdict.status().unwrap_or(0)
             }
             _ => 0,
         };
-        let outcome = attempt.word();
-        self.deliveries.get_or_create(&DeliveryLabels { outcome, status }).inc();
+        let outcome = outcome.word();
+        let labels = DeliveryLabels { outcome, status };
+        self.deliveries.get_or_create(&labels).inc_by(records as u64);
     }
 
     /// The number of records that the handler has accepted.

@@ -1,10 +1,10 @@
 //! Writes the trace: one JSON line for each attempt to deliver a record. The lines omit the record's value.
 
-use super::Attempt;
+use super::Outcome;
 use crate::config::{ConfigError, KeyTrace, Observe};
 use crate::decode::text_or_binary;
 use crate::deliver::Verdict;
-use crate::engine::StepOutcome;
+use crate::engine::{Item, StepOutcome};
 use crate::event::HeaderList;
 use crate::exit::ExitOnPanic;
 use serde::Serialize;
@@ -15,10 +15,11 @@ use std::hash::{BuildHasher, RandomState};
 use std::io::{BufWriter, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
+use std::time::Duration;
 
 /// The maximum lines queued for a slow output. Further lines are dropped, so that the trace never slows the connector
-/// down.
-const MAX_QUEUED_LINES: usize = 10_000;
+/// down. A batch adds all its lines at once.
+const MAX_QUEUED_LINES: usize = 100_000;
 
 /// Writes one line of JSON for each attempt to deliver a record or to write its dead letter.
 #[derive(Debug)]
@@ -69,29 +70,33 @@ impl Trace {
         }))
     }
 
-    pub(super) fn write(&self, attempt: &Attempt) {
-        let record = &attempt.item.record;
-        let key = &attempt.item.key;
+    /// Writes the line for one record of a batch of `batch` records.
+    pub(super) fn write(&self, item: &Item, batch: usize, outcome: Outcome<'_>, took: Duration) {
+        let record = &item.record;
+        let key = item.traced.as_ref().and_then(|traced| traced.key.as_ref());
         let mut line = json!({
             "ts": jiff::Timestamp::now(),
             "topic": record.topic, "partition": record.partition, "offset": record.offset,
             "headers": HeaderList(&record.headers),
             "bytes": record.value.as_ref().map_or(0, |v| v.len()),
-            "attempt": attempt.item.attempts,
-            "outcome": attempt.word(),
-            "ms": attempt.took.as_millis() as u64,
+            "attempt": item.attempts,
+            "outcome": outcome.word(),
+            "ms": took.as_millis() as u64,
         });
         let mut set = |name: &str, value: Value| line[name] = value;
         let key = record.key.as_ref().and_then(|bytes| match self.key {
-            KeyTrace::Plain => Some(key.clone().unwrap_or_else(|| text_or_binary(bytes))),
+            KeyTrace::Plain => Some(key.cloned().unwrap_or_else(|| text_or_binary(bytes))),
             KeyTrace::Hash => to_raw_value(&format!("{:016x}", self.hasher.hash_one(bytes))).ok(),
             KeyTrace::Off => None,
         });
-        match &attempt.outcome {
-            StepOutcome::Delivered(verdict, event) => {
-                set("traceparent", event.traceparent.as_str().into());
-                if let Some(schema) = &event.schema {
-                    set("schema", schema.id.clone());
+        if batch > 1 {
+            set("batch", batch.into());
+        }
+        match outcome {
+            Outcome::Step(StepOutcome::Delivered(verdict)) => {
+                if let Some(traced) = &item.traced {
+                    set("traceparent", traced.traceparent.as_str().into());
+                    traced.schema.iter().for_each(|schema| set("schema", schema.id.clone()));
                 }
                 if let Verdict::Accepted { run: Some(run) } = verdict {
                     set("run", run.as_str().into());
@@ -101,12 +106,9 @@ impl Trace {
                     set("error", failure.reason.as_str().into());
                 }
             }
-            StepOutcome::Undecodable(reason)
-            | StepOutcome::RegistryTrouble(reason)
-            | StepOutcome::DeadLetterFailed(reason) => {
-                set("error", reason.as_str().into());
-            }
-            StepOutcome::DeadLettered => {}
+            Outcome::Step(StepOutcome::DeadLetterFailed(reason)) => set("error", reason.as_str().into()),
+            Outcome::Step(StepOutcome::DeadLettered) => {}
+            Outcome::Undecodable(reason) | Outcome::RegistryTrouble(reason) => set("error", reason.into()),
         }
         let line = serde_json::to_string(&Line { key, rest: line }).unwrap_or_default();
         if let Err(TrySendError::Full(_)) = self.lines.try_send(line)

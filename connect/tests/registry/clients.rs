@@ -13,7 +13,7 @@ use tessaridb_connect::config::Format;
 use tessaridb_connect::decode::Decoder;
 use tessaridb_connect::event::{Event, EventOrigin};
 use tessaridb_connect::record::Record;
-use tessaridb_registry::{CodecError, Part};
+use tessaridb_registry::{CodecError, DecodeError, Decoded, Part};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
 /// What the programs in `clients/` print for a record.
@@ -86,12 +86,12 @@ async fn values_are_decoded_and_encoded_as_by_confluents_python_client() {
             group: text("group").expect("a group").into(),
         };
         let response = async {
-            let key = decoder.decode(&read, Part::Key).await?.map(|key| key.json);
-            let value = decoder.decode(&read, Part::Value).await?.expect("a value");
+            let key = decode(&decoder, &read, Part::Key).await?.map(|key| key.json);
+            let value = decode(&decoder, &read, Part::Value).await?.expect("a value");
             let encoded = registry
                 .encode(topic, Part::Value, &value.json, text("message"))
                 .await?;
-            let event = Event::new(&read, key.as_deref(), Some(value), &origin)?;
+            let event = Event::new(&read, key.as_deref(), Some(value), &origin).map_err(CodecError::Record)?;
             Ok(json!({"event": STANDARD.encode(event.body), "bytes": STANDARD.encode(encoded)}))
         };
         let response = (response.await).unwrap_or_else(|e: CodecError| json!({"error": e.to_string()}));
@@ -101,6 +101,17 @@ async fn values_are_decoded_and_encoded_as_by_confluents_python_client() {
             .expect("it reads");
     }
     assert!(child.wait().await.expect("its end").success());
+}
+
+/// Decodes as the engine does: gets a missing schema, and tries again.
+async fn decode(decoder: &Decoder, record: &Record, part: Part) -> Result<Option<Decoded>, CodecError> {
+    loop {
+        match decoder.decode(record, part).await {
+            Ok(decoded) => return Ok(decoded),
+            Err(DecodeError::Record(why)) => return Err(CodecError::Record(why)),
+            Err(DecodeError::Missing(schema)) => decoder.fetch(&schema).await?,
+        }
+    }
 }
 
 fn python() -> PathBuf {

@@ -165,6 +165,16 @@ impl Broker {
 
     /// Writes records with keys and values, and waits until they are durable.
     pub fn produce(&self, topic: &str, records: impl IntoIterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>) {
+        self.produce_in(topic, None, records);
+    }
+
+    /// Like [`Broker::produce`]. If `partition` is given, it gets all records, whatever their keys.
+    pub fn produce_in(
+        &self,
+        topic: &str,
+        partition: Option<i32>,
+        records: impl IntoIterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>,
+    ) {
         let mut client = self.client();
         client
             .set("enable.idempotence", "true")
@@ -174,6 +184,7 @@ impl Broker {
         let producer: BaseProducer = client.create().expect("a producer");
         for (key, value) in records {
             let mut record = BaseRecord::to(topic).key(key.as_ref()).payload(value.as_ref());
+            record.partition = partition;
             while let Err((e, back)) = producer.send(record) {
                 assert_eq!(e.rdkafka_error_code(), Some(RDKafkaErrorCode::QueueFull), "{e}");
                 producer.poll(Duration::from_millis(10));

@@ -77,6 +77,7 @@ fn the_page_shows_the_files_of_the_examples() {
     for name in [
         "fraud-check/fraud.toml",
         "land-orders/land.py",
+        "land-orders/landing.toml",
         "postgres-changes/publish.toml",
     ] {
         assert!(page.contains(&format!("\n{}```", file(name))), "{name}");

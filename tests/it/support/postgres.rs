@@ -18,6 +18,7 @@ pub struct Postgres {
     pub port: u16,
     /// The directory of the server's Unix socket, which every user may open.
     pub sockets: TempDir,
+    command: Command,
     server: Child,
     _dir: TempDir,
 }
@@ -48,27 +49,42 @@ impl Postgres {
         ]));
         let sockets = tempfile::tempdir().expect("a temporary directory");
         std::fs::set_permissions(&sockets, Permissions::from_mode(0o777)).expect("the directory's mode");
-        let server = command("postgres")
+        let mut command = command("postgres");
+        command
             .args(["-p", &port.to_string(), "-h", "127.0.0.1", "--wal_level=logical", "-k"])
             .arg(sockets.path())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("PostgreSQL starts");
+            .stderr(Stdio::null());
         let database = Self {
             port,
             sockets,
-            server,
+            server: command.spawn().expect("PostgreSQL starts"),
+            command,
             _dir: dir,
         };
-        until("PostgreSQL does not respond", || {
-            database
-                .psql("SELECT 1")
-                .output()
-                .expect("psql starts")
-                .status
-                .success()
-        });
+        database.until_ready();
         database
+    }
+
+    fn until_ready(&self) {
+        until("PostgreSQL does not respond", || {
+            self.psql("SELECT 1").output().expect("psql starts").status.success()
+        });
+    }
+
+    /// Ends the server without a clean shutdown.
+    #[allow(unsafe_code)]
+    pub fn crash(&mut self) {
+        if let Ok(None) = self.server.try_wait() {
+            // SAFETY: the process is our child. At this signal it ends its own children, too.
+            unsafe { libc::kill(self.server.id() as i32, libc::SIGQUIT) };
+            let _ = self.server.wait();
+        }
+    }
+
+    /// Starts the server again after [`Postgres::crash`].
+    pub fn restart(&mut self) {
+        self.server = self.command.spawn().expect("PostgreSQL starts");
+        self.until_ready();
     }
 
     pub fn psql(&self, script: &str) -> Command {
@@ -88,11 +104,8 @@ impl Postgres {
 }
 
 impl Drop for Postgres {
-    #[allow(unsafe_code)]
     fn drop(&mut self) {
-        // SAFETY: the process is our child. At this signal it ends its own children, too.
-        unsafe { libc::kill(self.server.id() as i32, libc::SIGQUIT) };
-        let _ = self.server.wait();
+        self.crash();
     }
 }
 

@@ -1,15 +1,16 @@
 use super::*;
 use crate::deliver::Failure;
+use crate::event::Event;
 use futures::future::join_all;
 
-fn event(id: &str) -> Event {
-    Event {
+fn event(id: &str) -> Payload {
+    Payload::from(Event {
         id: id.into(),
         source: "/kafka/c/t".into(),
         traceparent: String::new(),
         body: format!("{{\"id\":\"{id}\"}}").into(),
         schema: None,
-    }
+    })
 }
 
 fn shell(script: &str) -> ExecRun {
@@ -177,6 +178,6 @@ async fn a_last_message_without_a_line_end_is_printed() {
     assert_eq!(lines, ["first", "last"]);
 }
 
-async fn deliver(run: &ExecRun, event: &Event) -> Verdict {
+async fn deliver(run: &ExecRun, event: &Payload) -> Verdict {
     run.deliver(event, &Gate::default()).await
 }

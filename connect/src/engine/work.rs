@@ -1,0 +1,183 @@
+//! The asynchronous work for records: decoding, delivery, and writing a dead letter.
+
+use super::item::{Item, ItemStep};
+use crate::config::{Deliver, Source};
+use crate::dead_letter::DeadLetters;
+use crate::decode::Decoder;
+use crate::deliver::{Gate, Payload, PayloadBuilder, Run, Verdict};
+use crate::event::{Event, EventOrigin};
+use crate::scheduler::QueueId;
+use futures::FutureExt;
+use std::collections::HashSet;
+use std::panic::AssertUnwindSafe;
+use std::time::{Duration, Instant};
+use tessaridb_registry::{DecodeError, Part};
+use tokio::sync::Semaphore;
+
+/// A delivery of up to this size, in bytes, does not wait for memory. `source.concurrency` bounds their total.
+const SMALL_PAYLOAD_BYTES: usize = 64 << 10;
+
+/// One attempt to deliver a batch of records, or to write a dead letter.
+#[derive(Debug)]
+pub struct Attempt {
+    /// Identifies the attempt among those in flight: the queue of the first record that was taken for it.
+    pub id: QueueId,
+    /// The records that `outcome` applies to, by offset.
+    pub items: Vec<Item>,
+    /// The records that were taken for the batch, but left out of it.
+    pub left_out: Vec<(Item, LeftOut)>,
+    /// `None` if all records were left out.
+    pub outcome: Option<StepOutcome>,
+    pub took: Duration,
+}
+
+/// Why a record was left out of its batch.
+#[derive(Debug)]
+pub enum LeftOut {
+    /// An earlier record of its queue is in the attempt. What happens to that record decides when this one is next.
+    Behind,
+    /// The batch had reached its size limit.
+    Full,
+    /// It was not decoded.
+    Undecoded(DecodeError),
+}
+
+/// The outcome of one attempt to deliver records, or to write a dead letter.
+#[derive(Debug)]
+pub enum StepOutcome {
+    /// A delivery to the handler was attempted, with this verdict.
+    Delivered(Verdict),
+    /// The record is stored in the dead-letter topic.
+    DeadLettered,
+    /// The write to the dead-letter topic failed.
+    DeadLetterFailed(String),
+}
+
+/// The decoder, handler and dead-letter writer. All records are processed with the same ones.
+#[derive(Debug)]
+pub struct Work {
+    pub(super) decoder: Decoder,
+    pub(super) run: Run,
+    /// The dead-letter topic, if there is one.
+    pub dead_letters: Option<DeadLetters>,
+    pub(super) origin: EventOrigin,
+    /// The size limit of a batch, in bytes. `None` if events are delivered singly.
+    max_batch_bytes: Option<usize>,
+    /// The memory for the large deliveries in flight, with one permit per KiB. It is half as large as `source.buffer`,
+    /// which itself bounds only the raw records.
+    large: Semaphore,
+    large_kib: u32,
+}
+
+impl Work {
+    pub fn new(
+        source: &Source,
+        deliver: &Deliver,
+        decoder: Decoder,
+        run: Run,
+        dead_letters: Option<DeadLetters>,
+        origin: EventOrigin,
+    ) -> Self {
+        let large_kib = u32::try_from(source.buffer.as_u64() / 2 / 1024).unwrap_or(u32::MAX);
+        Self {
+            decoder,
+            run,
+            dead_letters,
+            origin,
+            max_batch_bytes: deliver.batch.map(|batch| batch.max_bytes()),
+            large: Semaphore::new(large_kib as usize),
+            large_kib,
+        }
+    }
+
+    /// Performs the next step of `items`: their delivery, or the write of a single one to the dead-letter topic.
+    pub async fn attempt(&self, id: QueueId, items: Vec<Item>, gate: &Gate) -> Attempt {
+        let started = Instant::now();
+        let mut attempt = Attempt {
+            id,
+            items,
+            left_out: Vec::new(),
+            outcome: None,
+            took: Duration::ZERO,
+        };
+        // Catch panics: a bug that one record triggers must not stop the other records.
+        let outcome = AssertUnwindSafe(self.step(&mut attempt, gate)).catch_unwind().await;
+        let failed = || StepOutcome::Delivered(Verdict::no_response("the connector failed on this delivery"));
+        attempt.outcome = outcome.unwrap_or_else(|_| Some(failed()));
+        attempt.took = started.elapsed();
+        attempt
+    }
+
+    async fn step(&self, attempt: &mut Attempt, gate: &Gate) -> Option<StepOutcome> {
+        if let ([item], Some(dead_letters)) = (&attempt.items[..], &self.dead_letters)
+            && let ItemStep::DeadLetter(stage) = item.step
+        {
+            let written = dead_letters.write(&item.record, stage, item.failures.as_ref()).await;
+            return Some(written.map_or_else(StepOutcome::DeadLetterFailed, |()| StepOutcome::DeadLettered));
+        }
+        let mut payload = self.payload(attempt).await?;
+        let mut _memory = None;
+        if payload.body.len() > SMALL_PAYLOAD_BYTES {
+            let kib = (payload.body.len() >> 10).min(self.large_kib as usize) as u32;
+            _memory = self.large.try_acquire_many(kib).ok();
+            if _memory.is_none() {
+                // Build the payload again after the wait, so that a waiting delivery holds no memory.
+                drop(payload);
+                _memory = self.large.acquire_many(kib).await.ok();
+                payload = self.payload(attempt).await?;
+            }
+        }
+        for item in &mut attempt.items {
+            item.attempts = item.attempts.saturating_add(1);
+        }
+        let verdict = self.run.deliver(&payload, attempt.items[0].attempts, gate).await;
+        Some(StepOutcome::Delivered(verdict))
+    }
+
+    /// Decodes the attempt's records into a payload. Leaves out the records that can't be decoded now or do not fit,
+    /// and the later records of their queues. `None` if no record remains.
+    async fn payload(&self, attempt: &mut Attempt) -> Option<Payload> {
+        let mut payload = PayloadBuilder::new(self.max_batch_bytes);
+        let mut seen = HashSet::new();
+        let mut stopped = HashSet::new();
+        let mut is_full = false;
+        for mut item in std::mem::take(&mut attempt.items) {
+            let is_first = seen.insert(item.queue);
+            let why = if stopped.contains(&item.queue) {
+                LeftOut::Behind
+            } else if is_full {
+                LeftOut::Full
+            } else {
+                match self.event(&mut item).await.map(|event| payload.push(event)) {
+                    Ok(true) => {
+                        attempt.items.push(item);
+                        continue;
+                    }
+                    Ok(false) => LeftOut::Full,
+                    Err(error) => LeftOut::Undecoded(error),
+                }
+            };
+            is_full |= matches!(why, LeftOut::Full);
+            stopped.insert(item.queue);
+            attempt
+                .left_out
+                .push((item, if is_first { why } else { LeftOut::Behind }));
+        }
+        payload.finish()
+    }
+
+    async fn event(&self, item: &mut Item) -> Result<Event, DecodeError> {
+        let traced = item.traced.get_or_insert_default();
+        let decoding = async {
+            traced.key = self.decoder.decode(&item.record, Part::Key).await?.map(|key| key.json);
+            let value = self.decoder.decode(&item.record, Part::Value).await?;
+            let event =
+                Event::new(&item.record, traced.key.as_deref(), value, &self.origin).map_err(DecodeError::Record)?;
+            traced.traceparent.clone_from(&event.traceparent);
+            traced.schema.clone_from(&event.schema);
+            Ok(event)
+        };
+        let decoded = AssertUnwindSafe(decoding).catch_unwind().await;
+        decoded.unwrap_or_else(|_| Err(DecodeError::Record("the connector failed on this record".into())))
+    }
+}

@@ -1,0 +1,97 @@
+//! The example `land-orders` under load and faults, with a real PostgreSQL.
+
+use super::slow_runs::documented_memory_mib;
+use super::{Broker, Connector};
+use crate::support::docs::read;
+use crate::support::postgres::Postgres;
+use harness::wait::until;
+use harness::{install, paths};
+use rdkafka::Message;
+
+const ORDERS: u64 = 1_000_000;
+/// Each order with a number that is a multiple of this gets a second record, some thousand records later.
+const SHIPPED_EVERY: u64 = 10;
+const BAD: &str = r#"{"status":"placed","total":"a lot"}"#;
+
+fn orders() -> impl Iterator<Item = (String, String)> {
+    let order = |number: u64, status| {
+        let value = format!(r#"{{"status":"{status}","total":{number}.25}}"#);
+        (format!("o-{number}"), value)
+    };
+    (0..ORDERS + 5000).flat_map(move |step| {
+        let placed = (step < ORDERS).then(|| order(step, "placed"));
+        let shipped = step.checked_sub(5000).filter(|number| number % SHIPPED_EVERY == 0);
+        let bad = (step == ORDERS / 10 * 8).then(|| ("o-7".into(), BAD.into()));
+        [placed, shipped.map(|number| order(number, "shipped")), bad]
+            .into_iter()
+            .flatten()
+    })
+}
+
+fn number(database: &Postgres, query: &str) -> u64 {
+    let output = database.psql(query).arg("-At").output().expect("psql starts");
+    let text = String::from_utf8_lossy(&output.stdout);
+    text.trim().parse().unwrap_or_else(|_| panic!("{query}: {output:?}"))
+}
+
+/// Waits until the table has `rows` rows. Each step of progress has its own time limit.
+fn until_rows(database: &Postgres, rows: u64) {
+    let count = || number(database, "SELECT count(*) FROM orders");
+    let mut landed = count();
+    while landed < rows {
+        until("more orders land", || {
+            std::thread::sleep(std::time::Duration::from_millis(500));
+            count() > landed
+        });
+        landed = count();
+    }
+}
+
+#[test]
+#[ignore = "needs Python, PostgreSQL"]
+fn a_million_orders_land_exactly_through_a_kill_and_a_restart_of_the_database() {
+    let example = paths::root().join("examples/land-orders");
+    let python = install::environment("examples", &paths::root().join("examples/requirements.txt"));
+    let mut database = Postgres::start();
+    let table = "CREATE TABLE orders (id VARCHAR(64) PRIMARY KEY, status VARCHAR(16), total NUMERIC(12, 2), \
+                 version BIGINT)";
+    install::run(&mut database.psql(table));
+    let broker = Broker::own();
+    broker.topic("orders", 3);
+    broker.topic("orders_dead", 1);
+    broker.produce("orders", orders());
+
+    let command = format!(
+        r#"["env", "PGHOST=127.0.0.1", "PGPORT={}", "PGUSER=postgres", {python:?}, {:?}]"#,
+        database.port,
+        example.join("land.py")
+    );
+    let file = read(&example.join("landing.toml")).replace(r#"["python3", "land.py"]"#, &command);
+    let mut connector = Connector::start(&broker, "landing", &file[file.find("[source]").expect("a section")..]);
+    until_rows(&database, ORDERS / 5);
+    connector.kill();
+    connector.restart();
+    until_rows(&database, ORDERS / 2);
+    database.crash();
+    connector.wait("it notices the outage", |state| state["waiting"][0]["status"] == 503);
+    database.restart();
+    until_rows(&database, ORDERS);
+    connector.wait("all is finished", |state| {
+        let partitions = state["partitions"].as_array().expect("a list");
+        partitions.len() == 3 && partitions.iter().all(|partition| partition["lag"] == 0)
+    });
+
+    let exact = format!(
+        "SELECT count(*) FROM orders WHERE id = 'o-' || floor(total) AND total - floor(total) = 0.25 \
+         AND status = CASE WHEN floor(total) % {SHIPPED_EVERY} = 0 THEN 'shipped' ELSE 'placed' END"
+    );
+    assert_eq!(number(&database, &exact), ORDERS);
+    assert_eq!(number(&database, "SELECT count(*) FROM orders"), ORDERS);
+    assert_eq!(broker.read("orders_dead", 1)[0].payload(), Some(BAD.as_bytes()));
+    assert_eq!(
+        connector.metric("tessari_connect_dead_letters_total{stage=\"deliver\"}"),
+        1.0
+    );
+    let peak_mib = connector.peak_memory_kib() >> 10;
+    assert!(peak_mib <= documented_memory_mib(3), "{peak_mib} MiB");
+}
