@@ -226,6 +226,9 @@ impl KafkaProperties {
                 config
                     .set("check.crcs", "true")
                     .set("fetch.queue.backoff.ms", "20")
+                    // A partition whose queue is full is left out of the next fetch. If the other partitions are idle,
+                    // that fetch takes this long, and the busy partition gets nothing meanwhile.
+                    .set("fetch.wait.max.ms", "50")
                     .set("queued.min.messages", "1000")
                     .set("queued.max.messages.kbytes", "512")
                     // The fetch size per partition is kept small to bound memory use. It counts compressed bytes, and

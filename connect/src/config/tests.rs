@@ -142,3 +142,12 @@ fn the_group_waits_longer_than_a_hand_over_takes() {
         );
     }
 }
+
+#[test]
+fn a_fetch_of_idle_partitions_holds_back_a_busy_one_only_briefly() {
+    let mut config = ConnectorConfig::parse(SMALLEST, Path::new("t")).unwrap();
+    config.kafka.resolve().unwrap();
+    let client = config.kafka.client(Purpose::Consume).create_native_config().unwrap();
+    let wait_ms: u32 = client.get("fetch.wait.max.ms").unwrap().parse().unwrap();
+    assert!(wait_ms <= 50, "{wait_ms} ms");
+}
