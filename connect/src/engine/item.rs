@@ -27,6 +27,8 @@ pub struct Item {
     pub attempts: u32,
     /// How many times the pause between the record's retries has been doubled.
     pub retries: u8,
+    /// When the record was read. Its wait for a full batch counts from then, even if it was left out of a batch since.
+    read_at: Instant,
     /// When the record's latest delivery or dead-letter write began. Before the first one, when the record was read.
     pub started: Instant,
     /// A snapshot of the time and of the handler's success counts, taken when a delivery of this record failed. It is
@@ -64,6 +66,7 @@ impl Item {
     /// Wraps a record that was just read. `attempts` is the number of failures that the partition's former owners
     /// blamed on the record.
     pub(super) fn new(record: Record, queue: QueueId, attempts: u32) -> Self {
+        let now = Instant::now();
         Self {
             record,
             queue,
@@ -72,7 +75,8 @@ impl Item {
             traced: None,
             attempts,
             retries: 0,
-            started: Instant::now(),
+            read_at: now,
+            started: now,
             failed_at: None,
             was_overtaken: false,
             is_suspect: false,
@@ -102,7 +106,7 @@ impl Scheduled for Item {
     }
 
     fn waits_since(&self) -> Option<Instant> {
-        self.failures.is_none().then_some(self.started)
+        self.failures.is_none().then_some(self.read_at)
     }
 }
 

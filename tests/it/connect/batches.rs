@@ -200,6 +200,14 @@ fn an_undecodable_record_leaves_its_batch_and_keeps_its_place() {
 }
 
 #[test]
+fn a_record_that_was_left_out_of_a_batch_does_not_wait_again() {
+    // If each undecodable record began the wait anew, the last one would be due after 80 seconds.
+    let garbage = std::iter::repeat_n(("k0".into(), "{ no JSON".into()), 40);
+    let pipeline = Pipeline::start("wait = \"2s\"", Run::start(), garbage.chain(cycling(1, 1)));
+    pipeline.finish(1, 41);
+}
+
+#[test]
 fn records_that_wait_for_their_schema_stay_in_one_batch() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let registry = runtime.block_on(RegistryServer::start());
