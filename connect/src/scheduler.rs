@@ -11,7 +11,7 @@ use crate::config::{Batch, Order};
 use queues::{Queues, State};
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap, VecDeque};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Identifies one assignment of a partition to this process. A partition that is revoked and assigned again gets a new
 /// id, so that late results of its former assignment are recognised.
@@ -75,6 +75,11 @@ impl<T: Scheduled> Scheduler<T> {
             turns: VecDeque::new(),
             delayed: BinaryHeap::new(),
         }
+    }
+
+    /// How long a record may wait for its batch to fill.
+    pub fn batch_wait(&self) -> Duration {
+        self.limits.wait
     }
 
     /// Adds a partition without records.

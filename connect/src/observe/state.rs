@@ -59,7 +59,7 @@ pub struct PartitionState {
     pub metadata_bytes: usize,
     /// Whether reading has paused, because too many records or keys wait behind failed records.
     pub full: bool,
-    /// Whether the partition has lag, and no record was finished for a minute.
+    /// Whether the partition has lag, and no record was finished for a minute beyond `deliver.batch.wait`.
     pub stuck: bool,
 }
 

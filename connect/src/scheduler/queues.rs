@@ -4,7 +4,7 @@
 //!
 //! Batches take the ready records in the order of their offsets. They skip the keys that are in another batch, but no
 //! more than [`MAX_KEYS`] of them. When the batches under way are accepted, a commit can therefore list all keys that
-//! lag behind, and the partition's next owner repeats no record.
+//! lag behind, and the partition's next owner repeats no record. This does not hold for records that are put back.
 
 use super::{OrderingKey, Scheduled};
 use crate::config::Batch;
