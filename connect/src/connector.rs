@@ -108,14 +108,7 @@ async fn start(
     let dead_letters = dead_letters.transpose()?;
     let cluster = inspect_cluster(config, observer).await?;
     let group = config.group().to_owned();
-    let work = Work::new(
-        source,
-        deliver,
-        decoder,
-        run,
-        dead_letters,
-        EventOrigin { cluster, group },
-    );
+    let work = Work::new(deliver, decoder, run, dead_letters, EventOrigin { cluster, group });
     tracing::info!("{}", title(config));
     let engine = RunningEngine::start(&config.kafka, source, deliver, Arc::new(work), observer.clone())?;
     Ok(engine)

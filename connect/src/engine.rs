@@ -17,6 +17,7 @@ mod membership;
 mod monitor;
 mod partition;
 mod partitions;
+mod payload_memory;
 mod probes;
 mod schemas;
 mod snapshot;

@@ -15,7 +15,7 @@ const DIRECT_PER_RECOVERED: u64 = 4;
 /// Statistics of the records that the handler has accepted. It reads no clock: the caller passes the time.
 #[derive(Debug, Default)]
 pub struct Evidence {
-    /// The number of records that the handler accepted at the first try.
+    /// The number of deliveries that the handler accepted at the first try.
     direct: u64,
     /// Records that the handler accepted after it had failed on them. Those failures were the handler's fault.
     recovered: u64,
@@ -37,10 +37,12 @@ pub struct FailureMark {
 }
 
 impl Evidence {
-    /// Counts a delivery that began at `started`, and that the handler has accepted. Pass `Some` as `mark` if an
-    /// earlier delivery of the record failed.
-    pub fn accept(&mut self, started: Instant, mark: Option<&FailureMark>) {
-        match mark {
+    /// Counts a delivery that began at `started`, and that the handler has accepted. `marks` has an entry for each
+    /// of its records, which is `Some` if an earlier delivery of that record alone failed.
+    ///
+    /// A batch counts once. Otherwise one lucky batch would make an unreliable handler look reliable.
+    pub fn accept<'a>(&mut self, started: Instant, marks: impl IntoIterator<Item = Option<&'a FailureMark>>) {
+        match marks.into_iter().flatten().next() {
             Some(_) => self.recovered += 1,
             None => self.direct += 1,
         }
@@ -94,9 +96,9 @@ mod tests {
         let mut evidence = Evidence::default();
         let start = Instant::now();
         let mark = evidence.fail(start + SECOND);
-        evidence.accept(start, None);
+        evidence.accept(start, [None]);
         assert!(!evidence.has_worked_since(&mark));
-        evidence.accept(start + SECOND * 2, None);
+        evidence.accept(start + SECOND * 2, [None]);
         assert!(evidence.has_worked_since(&mark));
     }
 
@@ -105,12 +107,23 @@ mod tests {
         let mut evidence = Evidence::default();
         let start = Instant::now();
         let before = evidence.fail(start);
-        evidence.accept(start + SECOND, None);
+        evidence.accept(start + SECOND, [None]);
         let during = evidence.fail(start + SECOND * 2);
         evidence.end_outage();
-        evidence.accept(start + SECOND * 3, None);
+        evidence.accept(start + SECOND * 3, [None]);
         assert!(evidence.has_worked_since(&before));
         assert!(!evidence.has_worked_since(&during));
+    }
+
+    #[test]
+    fn one_accepted_batch_does_not_make_an_unreliable_run_count_as_working() {
+        let mut evidence = Evidence::default();
+        let start = Instant::now();
+        let mark = evidence.fail(start);
+        let other = evidence.fail(start);
+        evidence.accept(start + SECOND, [Some(&other)]);
+        evidence.accept(start + SECOND, [None; 1000]);
+        assert!(!evidence.has_worked_since(&mark));
     }
 
     #[test]
@@ -119,10 +132,10 @@ mod tests {
         let start = Instant::now();
         let mark = evidence.fail(start);
         let other = evidence.fail(start);
-        evidence.accept(start + SECOND, Some(&other));
+        evidence.accept(start + SECOND, [Some(&other)]);
         for _ in 0..=DIRECT_PER_RECOVERED {
             assert!(!evidence.has_worked_since(&mark));
-            evidence.accept(start + SECOND, None);
+            evidence.accept(start + SECOND, [None]);
         }
         assert!(evidence.has_worked_since(&mark));
     }

@@ -7,6 +7,7 @@ use super::Environment;
 use super::driver::Signal;
 use super::item::{Item, ItemStep};
 use super::partition::Partition;
+use super::payload_memory::{MemoryShare, PayloadMemory};
 use super::probes;
 use super::schemas::MissingSchemas;
 use super::work::{Attempt, StepOutcome, Work};
@@ -31,6 +32,8 @@ pub(super) struct Dispatcher {
     runtime: Handle,
     scheduler: Scheduler<Item>,
     in_flight: HashMap<QueueId, (AbortHandle, Gate)>,
+    memory: PayloadMemory,
+    memory_shares: HashMap<Assignment, Arc<MemoryShare>>,
     breaker: Breaker,
     evidence: Evidence,
     /// Since when the handler seems misconfigured (wrong URL or credentials, say), and why. The circuit breaker does
@@ -54,6 +57,8 @@ impl Dispatcher {
             runtime: Handle::current(),
             scheduler: Scheduler::new(environment.batch),
             in_flight: HashMap::new(),
+            memory: PayloadMemory::new(environment.source.buffer.as_u64()),
+            memory_shares: HashMap::new(),
             breaker: Breaker::new(retry.base),
             evidence: Evidence::default(),
             misconfigured: None,
@@ -108,6 +113,7 @@ impl Dispatcher {
     pub fn revoke(&mut self, assignment: Assignment) {
         self.scheduler.revoke(assignment);
         self.schemas.revoke(assignment);
+        self.memory_shares.remove(&assignment);
         self.undecided.retain(|item| item.queue.0 != assignment);
     }
 
@@ -172,9 +178,11 @@ impl Dispatcher {
             ItemStep::Deliver => Gate::default(),
             ItemStep::DeadLetter(_) => Gate::passed(),
         };
+        let memory = self.memory_shares.entry(id.0);
+        let memory = memory.or_insert_with(|| Arc::new(self.memory.share())).clone();
         let task_gate = gate.clone();
         let task = self.runtime.spawn(async move {
-            let attempt = work.attempt(id, items, &task_gate).await;
+            let attempt = work.attempt(id, items, &task_gate, &memory).await;
             let _ = signals.send(Signal::Finished(Box::new(attempt)));
         });
         self.in_flight.insert(id, (task.abort_handle(), gate));
@@ -235,9 +243,8 @@ impl Dispatcher {
         let Some(failure) = verdict.failure() else {
             self.refusals.accept(Instant::now());
             self.splits.accept();
-            for item in &items {
-                self.evidence.accept(item.started, item.failed_at.as_ref());
-            }
+            let marks = items.iter().map(|item| item.failed_at.as_ref());
+            self.evidence.accept(items[0].started, marks);
             self.finish(&items, partition);
             return self.blame_undecided();
         };

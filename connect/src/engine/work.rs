@@ -1,7 +1,8 @@
 //! The asynchronous work for records: decoding, delivery, and writing a dead letter.
 
 use super::item::{Item, ItemStep};
-use crate::config::{Deliver, Source};
+use super::payload_memory::MemoryShare;
+use crate::config::Deliver;
 use crate::dead_letter::DeadLetters;
 use crate::decode::Decoder;
 use crate::deliver::{Gate, Payload, PayloadBuilder, Run, Verdict};
@@ -12,10 +13,6 @@ use std::collections::HashSet;
 use std::panic::AssertUnwindSafe;
 use std::time::{Duration, Instant};
 use tessaridb_registry::{DecodeError, Part};
-use tokio::sync::Semaphore;
-
-/// A delivery of up to this size, in bytes, does not wait for memory. `source.concurrency` bounds their total.
-const SMALL_PAYLOAD_BYTES: usize = 64 << 10;
 
 /// One attempt to deliver a batch of records, or to write a dead letter.
 #[derive(Debug)]
@@ -63,35 +60,27 @@ pub struct Work {
     pub(super) origin: EventOrigin,
     /// The size limit of a batch, in bytes. `None` if events are delivered singly.
     max_batch_bytes: Option<usize>,
-    /// The memory for the large deliveries in flight, with one permit per KiB. It is half as large as `source.buffer`,
-    /// which itself bounds only the raw records.
-    large: Semaphore,
-    large_kib: u32,
 }
 
 impl Work {
     pub fn new(
-        source: &Source,
         deliver: &Deliver,
         decoder: Decoder,
         run: Run,
         dead_letters: Option<DeadLetters>,
         origin: EventOrigin,
     ) -> Self {
-        let large_kib = u32::try_from(source.buffer.as_u64() / 2 / 1024).unwrap_or(u32::MAX);
         Self {
             decoder,
             run,
             dead_letters,
             origin,
             max_batch_bytes: deliver.batch.map(|batch| batch.max_bytes()),
-            large: Semaphore::new(large_kib as usize),
-            large_kib,
         }
     }
 
     /// Performs the next step of `items`: their delivery, or the write of a single one to the dead-letter topic.
-    pub async fn attempt(&self, id: QueueId, items: Vec<Item>, gate: &Gate) -> Attempt {
+    pub(super) async fn attempt(&self, id: QueueId, items: Vec<Item>, gate: &Gate, memory: &MemoryShare) -> Attempt {
         let started = Instant::now();
         let mut attempt = Attempt {
             id,
@@ -101,14 +90,16 @@ impl Work {
             took: Duration::ZERO,
         };
         // Catch panics: a bug that one record triggers must not stop the other records.
-        let outcome = AssertUnwindSafe(self.step(&mut attempt, gate)).catch_unwind().await;
+        let outcome = AssertUnwindSafe(self.step(&mut attempt, gate, memory))
+            .catch_unwind()
+            .await;
         let failed = || StepOutcome::Delivered(Verdict::no_response("the connector failed on this delivery"));
         attempt.outcome = outcome.unwrap_or_else(|_| Some(failed()));
         attempt.took = started.elapsed();
         attempt
     }
 
-    async fn step(&self, attempt: &mut Attempt, gate: &Gate) -> Option<StepOutcome> {
+    async fn step(&self, attempt: &mut Attempt, gate: &Gate, memory: &MemoryShare) -> Option<StepOutcome> {
         if let ([item], Some(dead_letters)) = (&attempt.items[..], &self.dead_letters)
             && let ItemStep::DeadLetter(stage) = item.step
         {
@@ -116,17 +107,17 @@ impl Work {
             return Some(written.map_or_else(StepOutcome::DeadLetterFailed, |()| StepOutcome::DeadLettered));
         }
         let mut payload = self.payload(attempt).await?;
-        let mut _memory = None;
-        if payload.body.len() > SMALL_PAYLOAD_BYTES {
-            let kib = (payload.body.len() >> 10).min(self.large_kib as usize) as u32;
-            _memory = self.large.try_acquire_many(kib).ok();
-            if _memory.is_none() {
+        let bytes = payload.body.len();
+        let _reservation = match memory.try_reserve(bytes) {
+            Some(reservation) => reservation,
+            None => {
                 // Build the payload again after the wait, so that a waiting delivery holds no memory.
                 drop(payload);
-                _memory = self.large.acquire_many(kib).await.ok();
+                let reservation = memory.reserve(bytes).await;
                 payload = self.payload(attempt).await?;
+                reservation
             }
-        }
+        };
         for item in &mut attempt.items {
             item.attempts = item.attempts.saturating_add(1);
         }

@@ -52,6 +52,24 @@ fn a_partition_that_fills_the_buffer_stops_no_other() {
 }
 
 #[test]
+fn slow_runs_with_large_records_leave_memory_for_other_partitions() {
+    let broker = Broker::start();
+    let topic = broker.topic("large", 2);
+    let large = |key: String| (key, format!("\"{}\"", "x".repeat(200_000)));
+    broker.produce_in(&topic, Some(0), (0..12).map(|n| large(format!("slow{n}"))));
+    let run = Run::judging(|event| match event["subject"].as_str() {
+        Some("quick") => Reply::Status(202),
+        _ => Reply::WhenReleased,
+    });
+    let connector = Connector::start(&broker, "large", &file(&topic, "buffer = \"4MiB\"", &run));
+    connector.wait("the slow records are taken", |state| state["in_flight"] == 12);
+    broker.produce_in(&topic, Some(1), std::iter::once(large("quick".into())));
+    run.accepted(1);
+    run.release();
+    run.accepted(13);
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_registry_that_hangs_delays_no_record_with_a_cached_schema() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
