@@ -93,5 +93,6 @@ fn a_million_orders_land_exactly_through_a_kill_and_a_restart_of_the_database() 
         1.0
     );
     let peak_mib = connector.peak_memory_kib() >> 10;
-    assert!(peak_mib <= documented_memory_mib(3), "{peak_mib} MiB");
+    // The page adds half of the buffer for batches.
+    assert!(peak_mib <= documented_memory_mib(3) + 32, "{peak_mib} MiB");
 }
