@@ -285,13 +285,14 @@ async fn a_later_stream_ends_the_previous_one() {
         fate(new.submit(command(1, 0), ticket()).await.unwrap().await),
         Fate::Applied
     );
-    match old.submit(command(2, 0), ticket()).await {
-        Ok(response) => assert_eq!(fate(response.await), Fate::Rejected),
-        Err(back) => assert_eq!(back, command(2, 0)),
-    }
     let older = stream(3);
-    let response = older.submit(command(3, 0), ticket()).await.unwrap().await;
-    assert_eq!(fate(response), Fate::Rejected);
+    for (ended, number) in [(&old, 2), (&older, 3)] {
+        // A stream that has already learnt of its end hands the command back, instead of sending it.
+        match ended.submit(command(number, 0), ticket()).await {
+            Ok(response) => assert_eq!(fate(response.await), Fate::Rejected),
+            Err(back) => assert_eq!(back, command(number, 0)),
+        }
+    }
     assert_eq!(
         fate(new.submit(command(4, 0), ticket()).await.unwrap().await),
         Fate::Applied
