@@ -1,4 +1,4 @@
-//! A topic's `compression.type`: new batches are stored in the topic's codec, whoever writes them.
+//! A topic's `compression.type`: the broker stores new batches from every writer in the topic's codec.
 
 use crate::resp;
 use crate::support::requests::{
