@@ -13,6 +13,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::time::Duration;
+use terminal::{errln, outln};
 use tls::issue;
 use tracing_subscriber::EnvFilter;
 
@@ -47,7 +48,7 @@ fn main() -> ExitCode {
             ..config
         },
         Err(e) if e.kind() == ErrorKind::DisplayVersion => {
-            let _ = writeln!(std::io::stdout(), "tessaridb {VERSION}");
+            let _ = writeln!(terminal::out(), "tessaridb {VERSION}");
             return ExitCode::SUCCESS;
         }
         Err(e) if e.kind() == ErrorKind::DisplayHelp => {
@@ -57,7 +58,7 @@ fn main() -> ExitCode {
         Err(e) => {
             // A misspelled variable may be the reason why a setting is missing.
             for warning in config::misspelled_variables() {
-                eprintln!("tessaridb: {warning}");
+                errln!("tessaridb: {warning}");
             }
             return fail(REFUSED, &one_line(&e));
         }
@@ -85,7 +86,7 @@ fn run(config: &Config) -> anyhow::Result<u8> {
         Some(Task::Certs(certs)) => {
             let written =
                 issue::issue(&certs.dir, &certs.nodes, &certs.also, certs.renew).map_err(anyhow::Error::msg)?;
-            written.iter().for_each(|path| println!("{}", path.display()));
+            written.iter().for_each(|path| outln!("{}", path.display()));
         }
         Some(Task::Ready(ready)) => return check_ready(ready),
         Some(Task::Status(status)) => return Ok(shell_on(remote(&status.node)?).status(status.format)),
@@ -93,23 +94,23 @@ fn run(config: &Config) -> anyhow::Result<u8> {
         Some(Task::Form(form)) => return form_store(form),
         Some(Task::Check(what)) => {
             let faults = node::check(config, &what.path)?;
-            faults.iter().for_each(|fault| println!("{fault}"));
+            faults.iter().for_each(|fault| outln!("{fault}"));
             if !faults.is_empty() {
                 return Ok(1);
             }
-            println!("all files are intact");
+            outln!("all files are intact");
         }
-        Some(Task::GiveUp(what)) => node::give_up(config, what)?.iter().for_each(|line| println!("{line}")),
+        Some(Task::GiveUp(what)) => node::give_up(config, what)?.iter().for_each(|line| outln!("{line}")),
         Some(Task::HealthCheck) => {
             if let Err(why) = node::health_check() {
-                eprintln!("tessaridb: {why:#}");
+                errln!("tessaridb: {why:#}");
                 return Ok(1);
             }
-            println!("healthy");
+            outln!("healthy");
         }
-        Some(Task::UnsafeRecover(what)) => print!("{}", node::recover(what)?),
+        Some(Task::UnsafeRecover(what)) => terminal::out().write_all(node::recover(what)?.as_bytes())?,
         Some(Task::Connect(connect)) => return Err(become_connector(connect)),
-        Some(Task::Completions(completions)) => match std::io::stdout().write_all(&completions.script()) {
+        Some(Task::Completions(completions)) => match terminal::out().write_all(&completions.script()) {
             Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {}
             written => written?,
         },
@@ -227,9 +228,7 @@ fn log_to_stderr(config: &Config) -> anyhow::Result<()> {
             is_important: auth::is_audited_change,
         });
     match config.log_format {
-        LogFormat::Text => builder
-            .with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr()))
-            .init(),
+        LogFormat::Text => builder.with_ansi(false).init(),
         LogFormat::Json => builder.json().init(),
     }
     Ok(())

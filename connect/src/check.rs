@@ -13,6 +13,7 @@ use crate::inspector::{ClusterInspector, Operation, ReportedAccess};
 use librdkafka::error_message;
 use rdkafka::error::RDKafkaErrorCode;
 use std::fmt;
+use terminal::outln;
 use tessaridb_registry::http_client;
 
 /// The check of one requirement of the connector, with its result.
@@ -69,12 +70,12 @@ struct Permissions {
 /// that grant missing permissions.
 pub async fn run(config: &ConnectorConfig) -> Result<(), ConnectError> {
     for warning in &config.warnings {
-        println!("warning {warning}");
+        outln!("warning {warning}");
     }
     let mut denied = 0;
     let mut failed = 0;
     let mut show = |probe: Probe| {
-        println!("{probe}");
+        outln!("{probe}");
         match probe.finding {
             Finding::Fine(_) => {}
             Finding::Denied(_) => denied += 1,
@@ -92,7 +93,7 @@ pub async fn run(config: &ConnectorConfig) -> Result<(), ConnectError> {
         show(Probe::new(subject, reach::run(deliver).await.into()));
     }
     if !commands.is_empty() {
-        println!("{}", advice(&commands));
+        advice(&commands).lines().for_each(|line| outln!("{line}"));
     }
     match (denied, failed) {
         (0, 0) => Ok(()),

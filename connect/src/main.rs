@@ -138,7 +138,7 @@ fn fail(error: &dyn std::fmt::Display, code: ExitCode) -> ExitCode {
 
 fn log(arguments: &Arguments, terminal: Option<Terminal>) -> anyhow::Result<()> {
     let filter = EnvFilter::try_new(&arguments.log).map_err(|e| anyhow::anyhow!("--log {}: {e}", arguments.log))?;
-    let builder = tracing_subscriber::fmt().with_env_filter(filter);
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
     // On a terminal, and in the other commands, log lines must stay in order with the remaining output.
     if terminal.is_none() && matches!(arguments.command, Command::Run(_)) {
         log_queue::start()?;
@@ -149,7 +149,7 @@ fn log(arguments: &Arguments, terminal: Option<Terminal>) -> anyhow::Result<()> 
     match (arguments.log_format, terminal) {
         (LogFormat::Json, _) => builder.json().with_writer(output).init(),
         (LogFormat::Text, Some(terminal)) => builder.with_writer(move || terminal.clone()).init(),
-        (LogFormat::Text, None) => builder.with_ansi(false).with_writer(output).init(),
+        (LogFormat::Text, None) => builder.with_writer(output).init(),
     }
     Ok(())
 }

@@ -20,6 +20,7 @@ use copy::PendingCopy;
 use reader::DeadLetterReader;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
+use terminal::{errln, outln};
 
 /// The longest time between two checks for a stop signal.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -111,14 +112,14 @@ fn copy_back(config: &ConnectorConfig, topic: &str, sources: &[String], dry_run:
             break;
         }
         let Some(record) = record else {
-            eprintln!("{id} is gone: it was deleted or compacted, or its topic was created again");
+            errln!("{id} is gone: it was deleted or compacted, or its topic was created again");
             gone += 1;
             copies.waiting.push_back((location, None));
             continue;
         };
         let Some(publisher) = &publisher else {
             let key = text_or_binary(record.key.as_deref().unwrap_or_default());
-            println!("{id}  key {key}  {}", origin.reason);
+            outln!("{id}  key {key}  {}", origin.reason);
             listed += 1;
             continue;
         };
@@ -147,7 +148,7 @@ fn copy_back(config: &ConnectorConfig, topic: &str, sources: &[String], dry_run:
     if gone > 0 {
         return Err(ConnectError::Incomplete(text));
     }
-    println!("{text}");
+    outln!("{text}");
     Ok(())
 }
 

@@ -5,6 +5,7 @@ use axum::response::{IntoResponse, Response};
 use ql::exec::Outcome;
 use ql::{Code, Error, parts};
 use serde::Serialize;
+use std::borrow::Cow;
 use std::fmt::Write;
 
 fn status_of(code: Code) -> StatusCode {
@@ -49,10 +50,18 @@ pub(super) fn outcomes(result: Result<Vec<Outcome>, Error>, form: Representation
                 // Writing to a string cannot fail.
                 let _ = write!(out, "{outcome}");
             }
-            out.into_response()
+            escaped(out).into_response()
         }
         Ok(outcomes) => json(StatusCode::OK, &Results { results: &outcomes }),
         Err(error) => refusal(error.code(), &error.to_string()),
+    }
+}
+
+/// Escapes a body in JSON or TessariQL without changing its value, because `curl` prints it to a terminal.
+fn escaped(body: String) -> String {
+    match terminal::escape_lines(&body) {
+        Cow::Borrowed(_) => body,
+        Cow::Owned(escaped) => escaped,
     }
 }
 
@@ -93,7 +102,7 @@ pub(super) fn not_ready(reason: &str) -> Response {
 
 pub(super) fn json(status: StatusCode, value: &impl Serialize) -> Response {
     let json = HeaderValue::from_static("application/json");
-    match serde_json::to_vec(value) {
+    match serde_json::to_string(value).map(escaped) {
         Ok(body) => (status, [(header::CONTENT_TYPE, json)], body).into_response(),
         // Serializing can't fail in practice, because our responses have only string keys and finite numbers.
         Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),

@@ -57,7 +57,7 @@ pub fn has_audit_capacity() -> bool {
 
 /// Logs why the process exits. The text is queued even if the queue is full.
 pub fn write_last(text: &str) {
-    submit(format!("{text}\n"), Priority::Required);
+    submit(format!("{}\n", terminal::escape_lines(text)), Priority::Required);
 }
 
 /// Waits until the queued lines are written, for at most three seconds. If standard error is slow, ordinary lines are
@@ -80,13 +80,13 @@ impl Drop for FlushOnDrop {
     }
 }
 
-/// Escapes line breaks. If an event could span lines, a client could forge entries of the audit log by choosing a name
-/// with a line break.
+/// Escapes line breaks and other control characters. If an event could span lines, a client could forge entries of the
+/// audit log by choosing a name with a line break.
 pub fn single_line(text: &str) -> String {
-    text.trim_end().replace('\n', r"\n").replace('\r', r"\r")
+    terminal::escape(text.trim_end()).into_owned()
 }
 
-/// The output of a `tracing` subscriber. It writes each event as a single line.
+/// The output of a `tracing` subscriber. It writes each event as a [`single_line`], so it can't show colours.
 pub struct LogOutput {
     /// Selects the events that are always queued. Their source must bound them with [`has_audit_capacity`].
     pub is_important: fn(&Metadata<'_>) -> bool,
@@ -142,7 +142,7 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
         text += &format!("stack backtrace:\n{backtrace}");
     }
     let idle_queue = QUEUE.get().filter(|queue| queue.wait_until_written(Duration::ZERO));
-    submit(text, Priority::Important);
+    submit(terminal::escape_lines(&text).into_owned(), Priority::Important);
     // A panic that can't unwind aborts the process without a flush. So wait here, unless the log is already behind.
     if let Some(queue) = idle_queue {
         queue.wait_until_written(PANIC_WAIT);

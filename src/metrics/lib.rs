@@ -316,8 +316,10 @@ fn failover_errors() -> ByName<Counter> {
     counters
 }
 
-/// Escapes text for use as a label value. `prometheus_client` does not escape values itself.
+/// Escapes text for use as a label value. `prometheus_client` does not escape values itself. The format has no escape
+/// for control characters, so the value has the text `\uXXXX` in their place.
 pub fn escape(text: &str) -> Arc<str> {
+    let text = terminal::escape_lines(text);
     if text.contains(['\\', '"', '\n']) {
         text.replace('\\', r"\\")
             .replace('"', "\\\"")

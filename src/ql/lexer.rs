@@ -224,9 +224,18 @@ impl<'s> Lexer<'s> {
                 'r' => '\r',
                 '0' => '\0',
                 '\\' | '\'' | '"' => c,
-                _ => return Err(self.invalid(escape, "the escapes of a string are \\n \\t \\r \\0 \\\\ \\' \\\"")),
+                'u' if let Some(c) = self.code_point() => c,
+                _ => return Err(self.invalid(escape, r#"the escapes of a string are \n \t \r \0 \\ \' \" \uXXXX"#)),
             });
         }
+    }
+
+    /// Reads the four hexadecimal digits after `\u`. `None` if they are missing, or name a surrogate.
+    fn code_point(&mut self) -> Option<char> {
+        let bytes = decode_hex(self.rest().get(..4)?)?;
+        let c = char::from_u32(u16::from_be_bytes(bytes.try_into().ok()?).into())?;
+        self.at += 4;
+        Some(c)
     }
 }
 

@@ -11,7 +11,6 @@ pub(crate) use group::statement_name;
 pub use topic::TopicArgs;
 
 use crate::store::{JSON, ScriptTarget, StoreError};
-use crate::text::escape_for_terminal;
 use crate::view::{Format, ReportFormat, View};
 use crate::{Shell, ShellOutcome, can_ask};
 use cluster::catalog::{ObjectKind, check_name};
@@ -20,6 +19,7 @@ use ql::ast::{PointInTime, TopicName};
 use ql::json::Document;
 use ql::value::{parse_duration, parse_rfc3339};
 use std::io::{self, Write};
+use terminal::{errln, escape};
 
 /// The flags of all commands for topics and groups.
 #[derive(Clone, Copy, Debug, clap::Args)]
@@ -75,7 +75,7 @@ impl Admin {
             }
             _ => "",
         };
-        let _ = writeln!(io::stderr(), "tessaridb: {}{advice}", escape_for_terminal(message));
+        errln!("tessaridb: {message}{advice}");
         error.into()
     }
 
@@ -87,13 +87,13 @@ impl Admin {
             }
             (AdminResult::Value(value), ReportFormat::Json) => text = format!("{}\n", serde_json::json!(value)),
             (AdminResult::Changed { name, status }, ReportFormat::Table) => {
-                text = format!("{}: {status}\n", escape_for_terminal(&name));
+                text = format!("{}: {status}\n", escape(&name));
             }
             (AdminResult::Changed { name, status }, ReportFormat::Json) => {
                 text = format!("{}\n", serde_json::json!({ "name": name, "status": status }));
             }
         }
-        match io::stdout().write_all(text.as_bytes()) {
+        match terminal::out().write_all(text.as_bytes()) {
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(StoreError::Unusable(format!(
                 "the command has run, but its result can't be written: {error}"
             ))),
@@ -170,7 +170,7 @@ fn checked(kind: ObjectKind, name: &str) -> Result<String, StoreError> {
 
 fn is_confirmed(question: &str) -> bool {
     let mut response = String::new();
-    write!(io::stderr(), "{question}").is_ok()
+    write!(terminal::err(), "{question}").is_ok()
         && io::stdin().read_line(&mut response).is_ok()
         && matches!(response.trim().to_lowercase().as_str(), "y" | "yes")
 }

@@ -4,7 +4,6 @@
 
 use super::interrupt::run_within;
 use super::store::{JSON, ParameterSources};
-use super::text::escape_for_terminal;
 use super::{ReportFormat, Shell, ShellOutcome, StoreError};
 use serde_json::{Map, Value as Json, json};
 use std::fs::File;
@@ -12,6 +11,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
+use terminal::{Escaping, errln, escape};
 
 /// The time limit of each statement. It outlasts a node's wait for a silent member, even with the longest lease.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -38,7 +38,7 @@ impl Shell {
         let Err(error) = self.write_bundle(arguments) else {
             return ShellOutcome::Done;
         };
-        let _ = writeln!(io::stderr(), "{}", escape_for_terminal(&error.to_string()));
+        errln!("{error}");
         error.into()
     }
 
@@ -53,12 +53,12 @@ impl Shell {
         let text = format!("{bundle:#}\n");
         let summary = summary(&bundle, path, arguments.format);
         let written = if path.as_os_str() == "-" {
-            let written = io::stdout().write_all(text.as_bytes());
-            written.and_then(|()| io::stderr().write_all(summary.as_bytes()))
+            let written = terminal::out().write_all(text.as_bytes());
+            written.and_then(|()| terminal::err().write_all(summary.as_bytes()))
         } else {
             let file = File::options().write(true).create_new(true).mode(0o600).open(path);
-            let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
-            written.and_then(|()| io::stdout().write_all(summary.as_bytes()))
+            let written = file.and_then(|file| Escaping(file).write_all(text.as_bytes()));
+            written.and_then(|()| terminal::out().write_all(summary.as_bytes()))
         };
         match written {
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(StoreError::Unusable(format!(
@@ -121,7 +121,7 @@ impl Shell {
 
 fn summary(bundle: &Json, path: &Path, format: ReportFormat) -> String {
     let list = |name: &str| bundle[name].as_array().into_iter().flatten();
-    let text = |value: &Json| escape_for_terminal(value.as_str().unwrap_or_default()).into_owned();
+    let text = |value: &Json| escape(value.as_str().unwrap_or_default()).into_owned();
     let members = Vec::from_iter(list("members").map(|member| &member["member"]));
     let file = path.display().to_string();
     if format == ReportFormat::Json {

@@ -3,13 +3,13 @@
 use super::command;
 use super::grammar::{expected, is_keyword};
 use super::names::Names;
-use super::text::escape_for_terminal;
 use ql::{SourceWord, SourceWordKind, source_words};
 use rustyline::completion::{Completer, Pair};
 use rustyline::highlight::{CmdKind, Highlighter};
 use rustyline::hint::{Hint, Hinter};
 use rustyline::{Context, Helper, Validator};
 use std::borrow::Cow;
+use terminal::escape;
 
 /// The maximum number of words that the editor shows as a hint.
 const MAX_HINTS: usize = 6;
@@ -84,7 +84,7 @@ impl Completer for Assistant {
                 let names = self.names.of(next, typed, namespace(&script)).into_iter();
                 // Skip names with control characters, which a group's name may contain. The editor prints completions
                 // without escaping, so the terminal would interpret these characters.
-                let names = names.filter(|name| begins(name, typed) && escape_for_terminal(name) == name.as_str());
+                let names = names.filter(|name| begins(name, typed) && escape(name) == name.as_str());
                 found.extend(names.map(|name| {
                     let space = if name.ends_with('.') { "" } else { " " };
                     pair(name, space)

@@ -1,9 +1,10 @@
 //! Shows where in a script an error is.
 
 use super::grammar;
-use super::text::{escape_for_terminal, width};
+use super::text::width;
 use ql::{SourceWordKind, source_words};
 use std::ops::Range;
+use terminal::escape;
 
 /// How many characters of a long line are shown on each side of the error.
 const CONTEXT_CHARS: usize = 40;
@@ -18,11 +19,11 @@ pub(super) fn split_span(message: &str) -> Option<(&str, Range<usize>)> {
 /// Formats the error, and below it the script's line with the faulty part underlined.
 pub(super) fn underlined(script: &str, message: &str) -> String {
     let Some((what, span)) = split_span(message) else {
-        return escape_for_terminal(message).into_owned();
+        return escape(message).into_owned();
     };
     match lines(script, what, span) {
-        Some(lines) => format!("{}\n{lines}", escape_for_terminal(what)),
-        None => escape_for_terminal(what).into_owned(),
+        Some(lines) => format!("{}\n{lines}", escape(what)),
+        None => escape(what).into_owned(),
     }
 }
 
@@ -44,14 +45,11 @@ fn lines(script: &str, what: &str, span: Range<usize>) -> Option<String> {
     let before: String = before.chars().skip(skipped).collect();
     let marked: String = marked.chars().take(CONTEXT_CHARS).collect();
     let after: String = after.chars().take(CONTEXT_CHARS).collect();
-    let before = escape_for_terminal(&before);
-    let marked = escape_for_terminal(&marked);
+    let before = escape(&before);
+    let marked = escape(&marked);
     let blanks = " ".repeat(width(&before));
     let marks = "^".repeat(width(&marked).max(1));
-    Some(format!(
-        "  {before}{marked}{}\n  {blanks}{marks}",
-        escape_for_terminal(&after)
-    ))
+    Some(format!("  {before}{marked}{}\n  {blanks}{marks}", escape(&after)))
 }
 
 /// Narrows an error's span to the name that the error message mentions. This helps with errors from executing a

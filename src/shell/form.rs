@@ -3,11 +3,11 @@
 use super::Shell;
 use super::remote::Formation;
 use super::store::{ScriptTarget, StoreError, TEXT};
-use super::text::escape_for_terminal;
 use cluster::catalog::identifier::Identifier;
 use ql::Value;
 use std::thread;
 use std::time::{Duration, Instant};
+use terminal::errln;
 
 /// The pause between two checks of the members' states.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -56,7 +56,7 @@ impl Shell {
             };
             match self.formation(members) {
                 Formation::Formed if !has_declared => {
-                    eprintln!("note: {}", escape_for_terminal(&why));
+                    errln!("note: {why}");
                     return Ok("the store is formed: all members have joined before");
                 }
                 Formation::Undeclared if !is_authenticated => break why,
@@ -64,7 +64,7 @@ impl Shell {
                 _ => {}
             }
             if why != printed {
-                eprintln!("waiting: {}", escape_for_terminal(&why));
+                errln!("waiting: {why}");
                 printed = why;
             }
             thread::sleep(POLL_INTERVAL);

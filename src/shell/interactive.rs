@@ -5,7 +5,7 @@ use super::editor::Assistant;
 use super::interrupt::Interrupts;
 use super::names::Names;
 use super::store::TEXT;
-use super::text::{escape_for_terminal, shown};
+use super::text::shown;
 use super::{Format, ScriptTarget, Shell, ShellOutcome, StoreError, response};
 use cluster::catalog::identifier::Identifier;
 use ql::{SourceWordKind, Value, source_words};
@@ -14,11 +14,13 @@ use rustyline::history::DefaultHistory;
 use rustyline::{ColorMode, CompletionType, Config, Editor};
 use std::io::{self, Write, stderr, stdout};
 use std::path::PathBuf;
+use terminal::{errln, escape, outln};
 
 /// Reads and runs statements until the end of the input. Fails if the store or the terminal can't be used.
 pub(super) fn run(shell: &mut Shell) -> Result<ShellOutcome, String> {
     let greeting = shell.greeting().map_err(|error| shell.view.error("", &error))?;
-    println!("{greeting}\nType \\? for help, \\q to leave.");
+    outln!("{greeting}");
+    outln!("Type \\? for help, \\q to leave.");
     // By convention, a non-empty `NO_COLOR` turns colours off (see no-color.org).
     let colors = std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     let config = Config::builder()
@@ -62,7 +64,7 @@ pub(super) fn run(shell: &mut Shell) -> Result<ShellOutcome, String> {
         };
         let command = command::parse(&line).filter(|_| !in_string(&before));
         if !before.is_empty() && command.is_some() {
-            println!("The statement above is not finished: a semicolon ends it, Ctrl-C drops it.");
+            outln!("The statement above is not finished: a semicolon ends it, Ctrl-C drops it.");
             continue;
         }
         before.push_str(&line);
@@ -88,19 +90,19 @@ pub(super) fn run(shell: &mut Shell) -> Result<ShellOutcome, String> {
             .iter()
             .map(|question| editor.readline(question).unwrap_or_default());
         if !responses.all(|response| matches!(response.trim().to_lowercase().as_str(), "y" | "yes")) {
-            println!("Nothing was run.");
+            outln!("Nothing was run.");
             continue;
         }
         shell.interrupts = Some(Interrupts::catch());
         if let Err(error) = shell.run_command(command.unwrap_or(Command::Run(input))) {
-            eprintln!("{}", shell.view.error("", &error));
+            errln!("{}", shell.view.error("", &error));
         }
         shell.interrupts = None;
     }
     if let Some(history) = &history
         && let Err(error) = editor.save_history(history)
     {
-        eprintln!("{}: {error}", history.display());
+        errln!("{}: {error}", history.display());
     }
     Ok(ShellOutcome::Done)
 }
@@ -114,7 +116,7 @@ impl Shell {
         self.plain_database = store
             .field("kafka_plain_names")
             .as_str()
-            .map(|name| escape_for_terminal(name).into_owned());
+            .map(|name| escape(name).into_owned());
         let version = match store.field("version") {
             Value::None => String::new(),
             version => format!(", version {}", shown(version)),
@@ -125,8 +127,10 @@ impl Shell {
             0 | 1 => String::new(),
             count => format!(", one of {count} members"),
         };
-        let greeting = format!("Connected to tessaridb at {}{version}{members}.", self.store.name());
-        Ok(escape_for_terminal(&greeting).into_owned())
+        Ok(format!(
+            "Connected to tessaridb at {}{version}{members}.",
+            self.store.name()
+        ))
     }
 
     /// Whether the user may see only part of the store, because the user has a scope, grants or the role `none`.
@@ -145,17 +149,17 @@ impl Shell {
     fn run_command(&mut self, command: Command) -> Result<(), StoreError> {
         match command {
             Command::Run(script) => self.script(&script),
-            Command::Say(text) => print!("{text}"),
-            Command::Databases => print!("{}", self.view.show(&self.databases()?)),
-            Command::Status => print!("{}", self.health()?.text),
+            Command::Say(text) => print(&text),
+            Command::Databases => print(&self.view.show(&self.databases()?)),
+            Command::Status => print(&self.health()?.text),
             Command::ToggleLists => {
                 self.view.expanded = !self.view.expanded;
-                println!("{}", if self.view.expanded { "lists" } else { "tables" });
+                outln!("{}", if self.view.expanded { "lists" } else { "tables" });
             }
             Command::ToggleTables => {
                 let tables = self.view.format != Format::Table;
                 self.view.format = if tables { Format::Table } else { Format::Tessariql };
-                println!("{}", if tables { "tables" } else { "TessariQL" });
+                outln!("{}", if tables { "tables" } else { "TessariQL" });
             }
             Command::Exit => {}
         }
@@ -170,7 +174,7 @@ impl Shell {
                 .rsplit(|word| word.text(script) == ";")
                 .find(|words| !words.is_empty());
             let is_read = last.is_some_and(|words| words[0].text(script).eq_ignore_ascii_case("READ"));
-            println!("{}", if is_read { "no messages" } else { "done" });
+            outln!("{}", if is_read { "no messages" } else { "done" });
         }
     }
 
@@ -187,6 +191,11 @@ impl Shell {
         let response = self.ask(TEXT, &script)?;
         Ok(format!("{}\n", Value::Array(response::values(&response).collect())))
     }
+}
+
+/// Prints text of several lines. If the terminal is gone, the next read of the editor fails.
+fn print(text: &str) {
+    let _ = terminal::out().write_all(text.as_bytes());
 }
 
 /// Standard output that remembers whether anything was written.

@@ -7,6 +7,7 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::{Duration, Instant};
+use terminal::errln;
 
 /// While the shell waits for work on another thread, how often it checks for Ctrl-C or a timeout.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -53,7 +54,7 @@ impl Interrupts {
         };
         if result.is_none() {
             // Start a new line after the `^C` that the terminal shows.
-            eprintln!();
+            errln!("");
         }
         result
     }

@@ -56,6 +56,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use store::{ParameterSources, TEXT};
+use terminal::{Escaping, errln};
 use view::View;
 
 /// How many times the shell asks for a password before it gives up.
@@ -131,7 +132,7 @@ impl Shell {
                 .map_err(|error| format!("standard input: {error}")),
         };
         if let Err(message) = &outcome {
-            eprintln!("{message}");
+            errln!("{message}");
         }
         if let ScriptTarget::Remote(remote) = &self.store {
             remote.close_session();
@@ -153,7 +154,7 @@ impl Shell {
         let Err(error) = done else {
             return ShellOutcome::Done;
         };
-        let _ = writeln!(errors, "{}", self.view.error(script, &error));
+        let _ = writeln!(Escaping(errors), "{}", self.view.error(script, &error));
         error.into()
     }
 
@@ -241,7 +242,7 @@ impl Shell {
         if !can_ask() {
             return false;
         }
-        eprintln!("{}: {}", remote.address(), text::escape_for_terminal(why));
+        errln!("{}: {why}", remote.address());
         let Some(user) = remote.user().or_else(prompt::ask_user) else {
             return false;
         };

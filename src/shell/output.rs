@@ -2,18 +2,19 @@
 
 use super::response::{Part, part};
 use super::table::{Row, message, row_count};
-use super::text::{escape_for_terminal, shown};
+use super::text::shown;
 use super::view::View;
 use super::{Format, StoreError, plain};
 use ql::Value;
 use std::io::{ErrorKind, Write};
+use terminal::{Escaping, escape};
 
 /// A table's rows are kept until the widths of its columns are known. A longer result becomes several tables.
 const TABLE_ROWS: usize = 1000;
 /// Output is written once this many bytes are buffered.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// The output of one script.
+/// The output of one script. It escapes all that it writes, except for the format `raw` in a file or a pipe.
 pub(super) struct Output<'w> {
     view: View,
     out: &'w mut dyn Write,
@@ -100,7 +101,7 @@ impl<'w> Output<'w> {
         if self.is_following && !self.view.expanded {
             let columns = row.iter().filter(|(_, value)| *value != Value::None);
             let texts: Vec<String> = columns.map(|(_, value)| shown(value)).collect();
-            self.push(escape_for_terminal(&texts.join("  ")).trim_end().as_bytes());
+            self.push(escape(&texts.join("  ")).trim_end().as_bytes());
         } else {
             self.rows.push(row);
             self.row_count += 1;
@@ -117,7 +118,7 @@ impl<'w> Output<'w> {
         let is_comment =
             matches!(self.view.format, Format::Table | Format::Tessariql) && !line.starts_with("-- limited: ");
         if is_comment {
-            self.push(escape_for_terminal(line).as_bytes());
+            self.push(escape(line).as_bytes());
         }
         if !(self.is_closed || is_comment && self.view.terminal) {
             self.warn(line);
@@ -128,7 +129,7 @@ impl<'w> Output<'w> {
     fn push(&mut self, line: &[u8]) {
         if self.view.terminal {
             let text = String::from_utf8_lossy(line);
-            let columns: Vec<_> = text.split('\t').map(escape_for_terminal).collect();
+            let columns: Vec<_> = text.split('\t').map(escape).collect();
             self.buffer.extend(columns.join("\t").bytes());
         } else {
             self.buffer.extend_from_slice(line);
@@ -158,7 +159,11 @@ impl<'w> Output<'w> {
             return Ok(());
         }
         self.clear_progress();
-        match self.out.write_all(&bytes).and_then(|()| self.out.flush()) {
+        let written = match self.view.format {
+            Format::Raw if !self.view.terminal => self.out.write_all(&bytes),
+            _ => Escaping(&mut self.out).write_all(&bytes),
+        };
+        match written.and_then(|()| self.out.flush()) {
             Err(error) if error.kind() == ErrorKind::BrokenPipe => {
                 self.is_closed = true;
                 Ok(())
@@ -170,14 +175,14 @@ impl<'w> Output<'w> {
     /// Writes a line to standard error. A failure there can't be reported, and is ignored.
     pub(super) fn warn(&mut self, text: &str) {
         self.clear_progress();
-        let _ = writeln!(self.errors, "{}", escape_for_terminal(text));
+        let _ = writeln!(self.errors, "{}", escape(text));
     }
 
     /// On a terminal, shows `text` until the next output.
     pub(super) fn progress(&mut self, text: &str) {
         self.clear_progress();
         if self.view.errors_on_terminal {
-            let _ = write!(self.errors, "{text}\r");
+            let _ = write!(self.errors, "{}\r", escape(text));
             self.shows_progress = true;
         }
     }

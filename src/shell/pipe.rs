@@ -15,8 +15,7 @@ mod produce;
 pub use consume::ConsumeArgs;
 pub use produce::ProduceArgs;
 
-use crate::text::escape_for_terminal;
-use std::io::Write;
+use terminal::errln;
 
 /// How a line represents a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -29,5 +28,5 @@ enum LineFormat {
 
 /// Prints a message on standard error, unless that is closed.
 fn report(message: &str) {
-    let _ = writeln!(std::io::stderr(), "tessaridb: {}", escape_for_terminal(message));
+    errln!("tessaridb: {message}");
 }

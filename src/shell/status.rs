@@ -5,12 +5,13 @@ mod load;
 use super::interrupt::run_within;
 use super::store::{ParameterSources, TEXT};
 use super::table::Row;
-use super::text::{escape_for_terminal, shown};
+use super::text::shown;
 use super::{ReportFormat, Shell, StoreError, response};
 use ql::Value;
 use std::fmt::Write;
-use std::io::{self, Write as _};
+use std::io::Write as _;
 use std::time::Duration;
+use terminal::{errln, escape};
 
 /// How long a node has to report the store's health. The node may have to wait for other members.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -45,13 +46,13 @@ impl Shell {
             Ok(health) => {
                 // The exit status describes the store, even if the output is a closed pipe.
                 let _ = match format {
-                    ReportFormat::Table => write!(io::stdout(), "{}", health.text),
-                    ReportFormat::Json => writeln!(io::stdout(), "{}", serde_json::json!(health.value)),
+                    ReportFormat::Table => write!(terminal::out(), "{}", health.text),
+                    ReportFormat::Json => writeln!(terminal::out(), "{}", serde_json::json!(health.value)),
                 };
                 health.status
             }
             Err(error) => {
-                let _ = writeln!(io::stderr(), "{}", escape_for_terminal(&error.to_string()));
+                errln!("{error}");
                 EXIT_DOWN
             }
         }
@@ -97,7 +98,7 @@ impl Shell {
             (Some(causes), 1) => format!(", and the store is slow ({causes})"),
             _ => String::new(),
         };
-        let mut out = format!("{}: {state}{slow}\n\n", escape_for_terminal(&self.store.name()));
+        let mut out = format!("{}: {state}{slow}\n\n", escape(&self.store.name()));
         if !members.is_empty() {
             self.view.layout().rows(&mut out, &members);
             out += &reassignments(node.field("moves"));
@@ -106,23 +107,17 @@ impl Shell {
             } else {
                 ""
             };
-            out += &format!(
-                "\nstore version {}{held}\n",
-                escape_for_terminal(&text(node, "store_version"))
-            );
+            out += &format!("\nstore version {}{held}\n", escape(&text(node, "store_version")));
         }
         if *health.field("backup_lag") != Value::None {
-            out += &format!("last backup {} ago\n", escape_for_terminal(&text(health, "backup_lag")));
+            out += &format!("last backup {} ago\n", escape(&text(health, "backup_lag")));
         }
         if *health.field("not_checked") != Value::None {
-            out += &format!(
-                "not fully checked: {}\n",
-                escape_for_terminal(&text(health, "not_checked"))
-            );
+            out += &format!("not fully checked: {}\n", escape(&text(health, "not_checked")));
         }
         out += &load::tables(load, self.view.layout());
         for problem in problems {
-            let part = |name| escape_for_terminal(&text(problem, name)).into_owned();
+            let part = |name| escape(&text(problem, name)).into_owned();
             // Writing to a string cannot fail.
             let _ = writeln!(out, "\n{}: {}", part("severity"), part("what"));
             let _ = writeln!(out, "  {}", part("advice"));

@@ -1,10 +1,11 @@
 //! Formats responses as tables, or as lists where a table would not fit.
 
 use super::response::{Part, parts};
-use super::text::{escape_for_terminal, headers, shown, width};
+use super::text::{headers, shown, width};
 use ql::{Object, Value};
 use std::fmt::Alignment;
 use std::fmt::Write;
+use terminal::escape;
 
 /// The fields of a message or an object, in the order of their columns.
 pub(super) type Row = Vec<(String, Value)>;
@@ -117,10 +118,7 @@ impl<'r> Column<'r> {
     fn new(name: &'r str, rows: &[Row]) -> Self {
         let fields = rows.iter().map(|row| row.iter().find(|(other, _)| other == name));
         let values = fields.map(|field| field.map_or(&Value::None, |(_, value)| value));
-        let cells: Vec<String> = values
-            .clone()
-            .map(|value| escape_for_terminal(&shown(value)).into_owned())
-            .collect();
+        let cells: Vec<String> = values.clone().map(|value| escape(&shown(value)).into_owned()).collect();
         let is_number = |value: &Value| {
             matches!(
                 value,
@@ -145,9 +143,7 @@ fn table(out: &mut String, columns: &[Column<'_>], screen: usize) {
         let cells: Vec<String> = columns.iter().map(cell).collect();
         format!(" {}", cells.join(" | ")).trim_end().to_owned() + "\n"
     };
-    out.push_str(&row(&|column| {
-        pad(&escape_for_terminal(column.name), column.width, Alignment::Left)
-    }));
+    out.push_str(&row(&|column| pad(&escape(column.name), column.width, Alignment::Left)));
     let dashes: Vec<String> = columns.iter().map(|column| "-".repeat(column.width + 2)).collect();
     out.extend(dashes.join("+").chars().take(screen));
     out.push('\n');
@@ -185,14 +181,14 @@ fn flatten(name: &str, value: &Value, into: &mut Vec<(String, String)>) {
             let fields = fields.iter();
             fields.for_each(|(inner, value)| flatten(&format!("{name}.{inner}"), value, into));
         }
-        value => into.push((escape_for_terminal(name).into_owned(), shown(value))),
+        value => into.push((escape(name).into_owned(), shown(value))),
     }
 }
 
 fn line(out: &mut String, text: &str) {
     let (breaks, text) = text.split_at(text.len() - text.trim_start_matches('\n').len());
     // Writing to a string cannot fail.
-    let _ = writeln!(out, "{breaks}{}", escape_for_terminal(text).trim_end());
+    let _ = writeln!(out, "{breaks}{}", escape(text).trim_end());
 }
 
 fn is_table(value: &Value) -> bool {
@@ -337,7 +333,7 @@ mod tests {
             "f\u{1b}[2J\n",
         ] {
             let shown = WIDE.show(response);
-            assert!(shown.contains("\\u{1b}[2J") && !shown.contains('\u{1b}'), "{shown}");
+            assert!(shown.contains("\\u001b[2J") && !shown.contains('\u{1b}'), "{shown}");
         }
     }
 }

@@ -1,32 +1,9 @@
 //! Values as text for a terminal.
 
 use ql::{Object, Value};
-use std::borrow::Cow;
 
 /// How many bytes of a binary value are shown in hex.
 const MAX_HEX_BYTES: usize = 32;
-
-/// Escapes characters that a terminal interprets as commands, or that reorder text. Names, keys and values can come
-/// from any client, so they are not trusted.
-pub(super) fn escape_for_terminal(text: &str) -> Cow<'_, str> {
-    if !text.contains(is_harmful) {
-        return Cow::Borrowed(text);
-    }
-    let mut out = String::with_capacity(text.len() + 16);
-    for c in text.chars() {
-        if is_harmful(c) {
-            out.extend(c.escape_default())
-        } else {
-            out.push(c)
-        }
-    }
-    Cow::Owned(out)
-}
-
-fn is_harmful(c: char) -> bool {
-    let reorders = matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    reorders || c.is_control()
-}
 
 /// Columns that a text takes on a terminal. Exact for common scripts, not for every emoji.
 pub(super) fn width(text: &str) -> usize {
@@ -126,17 +103,6 @@ mod tests {
             panic!("no array")
         };
         assert_eq!(headers(&list), "source=web, x=");
-    }
-
-    /// A key that contains `ESC ] 0 ;` would change the terminal's title. Other escape sequences do more harm.
-    #[test]
-    fn no_client_can_send_commands_to_the_terminal() {
-        assert_eq!(escape_for_terminal("plain é 漢"), "plain é 漢");
-        assert_eq!(escape_for_terminal("a\u{1b}]0;b\u{7}\n"), "a\\u{1b}]0;b\\u{7}\\n");
-        assert_eq!(
-            escape_for_terminal("\u{202e}txt.exe\u{9b}2J"),
-            "\\u{202e}txt.exe\\u{9b}2J"
-        );
     }
 
     #[test]

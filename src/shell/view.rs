@@ -4,8 +4,8 @@ use super::ShellOutcome;
 use super::error_span::underlined;
 use super::store::StoreError;
 use super::table::Layout;
-use super::text::escape_for_terminal;
 use std::io::{IsTerminal, Write, stderr, stdout};
+use terminal::escape;
 
 /// The output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -34,10 +34,14 @@ impl ReportFormat {
     pub fn print_verdict(self, field: &str, prefix: &str, result: Result<&str, String>) -> ShellOutcome {
         // The exit status has the result, even if the output is closed.
         let _ = match (self, &result) {
-            (Self::Table, Ok(message)) => writeln!(stdout(), "{message}"),
-            (Self::Table, Err(why)) => writeln!(stderr(), "{prefix}: {}", escape_for_terminal(why)),
-            (Self::Json, Ok(_)) => writeln!(stdout(), "{}", serde_json::json!({ field: true })),
-            (Self::Json, Err(why)) => writeln!(stdout(), "{}", serde_json::json!({ field: false, "reason": why })),
+            (Self::Table, Ok(message)) => writeln!(terminal::out(), "{message}"),
+            (Self::Table, Err(why)) => writeln!(terminal::err(), "{prefix}: {}", escape(why)),
+            (Self::Json, Ok(_)) => writeln!(terminal::out(), "{}", serde_json::json!({ field: true })),
+            (Self::Json, Err(why)) => writeln!(
+                terminal::out(),
+                "{}",
+                serde_json::json!({ field: false, "reason": why })
+            ),
         };
         result.map_or(ShellOutcome::Failed, |_| ShellOutcome::Done)
     }
@@ -68,13 +72,9 @@ impl View {
     }
 
     pub(super) fn show(self, response: &str) -> String {
-        match (self.format == Format::Table, self.terminal) {
-            (true, _) => self.layout().show(response),
-            (false, true) => response
-                .lines()
-                .map(|line| escape_for_terminal(line).into_owned() + "\n")
-                .collect(),
-            (false, false) => response.to_owned(),
+        match self.format {
+            Format::Table => self.layout().show(response),
+            _ => response.to_owned(),
         }
     }
 
@@ -90,7 +90,7 @@ impl View {
         if self.errors_on_terminal {
             underlined(script, &error.to_string())
         } else {
-            error.to_string()
+            escape(&error.to_string()).into_owned()
         }
     }
 }

@@ -84,6 +84,15 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("src/shell/store.rs", 1, "the shell"),
 ];
 
+/// The files that may write to standard output or error without the crate `terminal`, and why.
+const UNESCAPED: &[(&str, &str)] = &[
+    ("src/log_queue/lib.rs", "it escapes a line before it queues it"),
+    ("src/shell/interactive.rs", "for `Output`, which escapes"),
+    ("src/shell/lib.rs", "for `Output`, which escapes"),
+    ("src/shell/pipe/output.rs", "`consume` keeps the bytes of records"),
+    ("src/terminal/lib.rs", "the crate itself"),
+];
+
 struct Source {
     path: PathBuf,
     /// The path of its module, such as `["kafka", "handlers", "fetch"]`.
@@ -197,6 +206,31 @@ fn assert_layers(table: Table, directory: &str) {
             assert!(below(used) > below(layer), "{layer} is below {used}");
         }
     }
+}
+
+#[test]
+fn programs_print_only_escaped_text() {
+    let is_product = |path: &PathBuf| {
+        ["src", "cluster", "connect"].iter().any(|root| path.starts_with(root))
+            && !path
+                .with_extension("")
+                .iter()
+                .any(|part| is_test(&part.to_string_lossy()))
+            && !path.ends_with("build.rs")
+    };
+    let mut found = Vec::new();
+    for path in crate::ci::sources().filter(is_product) {
+        let may_open = UNESCAPED.iter().any(|(file, _)| path.ends_with(file));
+        let prints = |line: &str| {
+            let has = |words: &[&str]| words.iter().any(|word| line.contains(word));
+            let opens = has(&["stdout()", "stderr()"]) && !has(&["use_stderr()", "is_terminal()", "terminal_size_of"]);
+            opens && !may_open || has(&["print!(", "println!("]) && !path.starts_with("src/terminal")
+        };
+        if without_tests(&crate::ci::read(&path)).lines().any(prints) {
+            found.push(path);
+        }
+    }
+    assert_eq!(found, Vec::<PathBuf>::new());
 }
 
 #[test]

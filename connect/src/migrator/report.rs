@@ -16,12 +16,10 @@ pub(super) struct Report {
 impl Report {
     /// Prints `text` after the label `word`, such as `note`, unless the same line was printed before.
     pub fn line(&self, word: &str, text: String) {
-        // Replace control characters. The text may contain names that Kafka's clients chose, such as group ids, and
-        // these must not inject escape sequences into the terminal.
-        let line = format!("{word:<8}{text}").replace(char::is_control, " ");
+        let line = format!("{word:<8}{text}");
         if self.printed.borrow_mut().insert(line.clone()) {
             // Ignore write errors: a closed pipe must not abort a cut-over.
-            let _ = writeln!(std::io::stdout(), "{line}");
+            let _ = writeln!(terminal::out(), "{}", terminal::escape(&line));
         }
     }
 

@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use std::io::Write;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use terminal::{errln, escape};
 
 /// Standard error, shared between log lines and progress bars.
 #[derive(Debug, Clone, Default)]
@@ -14,7 +15,7 @@ pub struct Terminal(MultiProgress);
 impl Terminal {
     /// Prints a line above the progress.
     pub fn line(&self, text: &str) {
-        self.0.suspend(|| eprintln!("{text}"));
+        self.0.suspend(|| errln!("{text}"));
     }
 
     /// Shows `bar` below the log lines, until the returned bar is dropped.
@@ -40,20 +41,22 @@ impl Terminal {
                 sampled_at = Instant::now();
                 sampled = accepted;
             }
-            bar.set_message(format!("{title}\n{}", text(&observer.snapshot(), accepted, rate)));
+            let lines = text(&observer.snapshot(), accepted, rate);
+            bar.set_message(format!("{}\n{lines}", escape(&title)));
             tokio::time::sleep(Duration::from_millis(250)).await;
         }
     }
 }
 
-/// Writes log lines above the progress display.
+/// Writes log lines above the progress display. Takes one whole event in each write.
 impl Write for Terminal {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.suspend(|| std::io::stderr().write(bytes))
+        self.line(String::from_utf8_lossy(bytes).trim_end());
+        Ok(bytes.len())
     }
 
     fn flush(&mut self) -> std::io::Result<()> {
-        std::io::stderr().flush()
+        Ok(())
     }
 }
 
@@ -89,5 +92,5 @@ fn text(now: &Snapshot, accepted: u64, rate: f64) -> String {
         (None, None) if now.partitions.is_empty() => "standing by: other processes have all partitions".into(),
         (None, None) => "no records are waiting".into(),
     };
-    format!("  {figures}\n  {trouble}")
+    format!("  {figures}\n  {}", escape(&trouble))
 }

@@ -45,10 +45,11 @@ impl Trace {
     pub fn new(config: &Observe) -> Result<Option<Self>, ConfigError> {
         let Some(target) = &config.trace else { return Ok(None) };
         let output: Box<dyn Write + Send> = if target == "stdout" {
-            Box::new(std::io::stdout())
+            Box::new(terminal::out())
         } else {
             let file = OpenOptions::new().create(true).append(true).open(target);
-            Box::new(file.map_err(|e| ConfigError(format!("observe.trace {target:?}: {e}")))?)
+            let file = file.map_err(|e| ConfigError(format!("observe.trace {target:?}: {e}")))?;
+            Box::new(terminal::Escaping(file))
         };
         let (lines, queue) = sync_channel::<String>(MAX_QUEUED_LINES);
         let writer = std::thread::spawn(move || {

@@ -40,7 +40,7 @@ pub async fn run(config: &ConnectorConfig, topic: String, quiet: bool) -> Result
         denied |= response.status() == 403;
         if !quiet || response.status() != 200 {
             // Ignore write errors: publishing continues even if the reader of standard output has closed the pipe.
-            let _ = io::stdout().write_all(response.line().as_bytes());
+            let _ = terminal::out().write_all(response.line().as_bytes());
         }
     }
     let text = match failed {

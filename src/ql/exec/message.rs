@@ -39,6 +39,8 @@ pub fn memory(record: &RecordView<'_>, header: &BatchHeader) -> usize {
             b'"' => in_string = !in_string,
             b'{' if !in_string => bytes += OBJECT_BYTES,
             b'[' | b',' if !in_string => bytes += 2 * size_of::<Value>(),
+            // DEL, and the first byte of a C1 control character. The response has six bytes for each.
+            0x7f | 0xc2 => bytes += 4,
             _ => {}
         }
     }

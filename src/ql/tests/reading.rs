@@ -17,6 +17,17 @@ fn refusal(script: &str) -> Error {
 }
 
 #[test]
+fn a_string_may_name_a_character_by_four_hexadecimal_digits() {
+    assert_eq!(
+        crate::parse_literal(r"'\u001b[\u202E1'").unwrap(),
+        "\u{1b}[\u{202e}1".into()
+    );
+    for source in [r"'\u1b'", r"'\u+01b'", r"'\ud800'", r"'\u000é'", r"'\u"] {
+        assert!(crate::parse_literal(source).is_err(), "{source}");
+    }
+}
+
+#[test]
 fn statements_print_in_their_full_form() {
     for (source, printed) in [
         ("use namespace shop", "USE NAMESPACE shop"),
@@ -307,7 +318,7 @@ fn refusals_say_what_and_where() {
         ("CREATE t = { a: $x }", "the parameter $x has no value (at 16..18)"),
         (
             "CREATE t = { a: 'x\\y' }",
-            "the escapes of a string are \\n \\t \\r \\0 \\\\ \\' \\\" (at 18..20)",
+            "the escapes of a string are \\n \\t \\r \\0 \\\\ \\' \\\" \\uXXXX (at 18..20)",
         ),
         ("CREATE t = { a: 'x", "the string has no closing quote (at 16..18)"),
         (

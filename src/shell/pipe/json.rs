@@ -7,6 +7,7 @@ use record::{CopiedRecord, HeaderView, RecordView};
 use serde::de::{Error, IgnoredAny};
 use serde::{Deserialize, Deserializer};
 use std::io::{self, Write};
+use terminal::Escaping;
 
 /// A parsed line. Unknown fields are refused, because their data would be lost.
 #[derive(Deserialize)]
@@ -110,10 +111,10 @@ fn write_data(out: &mut impl Write, data: Option<&[u8]>) -> io::Result<()> {
     let Some(bytes) = data else {
         return out.write_all(b"null");
     };
-    // JSON needs six bytes for most control characters, and passes others on to the terminal.
+    // An escaped control character takes six bytes.
     let is_binary = |c: char| c.is_control() && !matches!(c, '\t' | '\n' | '\r');
     match str::from_utf8(bytes) {
-        Ok(text) if !text.contains(is_binary) => Ok(serde_json::to_writer(out, text)?),
+        Ok(text) if !text.contains(is_binary) => Ok(serde_json::to_writer(Escaping(out), text)?),
         _ => write!(out, r#"{{"base64":"{}"}}"#, Base64Display::new(bytes, &STANDARD)),
     }
 }

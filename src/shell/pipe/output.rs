@@ -1,11 +1,11 @@
 //! Writes records to standard output.
 
 use super::{LineFormat, json};
-use crate::text::escape_for_terminal;
 use record::RecordView;
 use std::fs::File;
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::os::fd::{AsFd, AsRawFd};
+use terminal::escape;
 
 pub(super) struct LineOutput {
     /// Not `io::Stdout`, which searches everything for line feeds.
@@ -30,7 +30,7 @@ impl LineOutput {
             LineFormat::Json => json::write(&mut self.out, partition, record)?,
             LineFormat::Raw if self.is_terminal => {
                 let text = String::from_utf8_lossy(value);
-                self.out.write_all(escape_for_terminal(&text).as_bytes())?;
+                self.out.write_all(escape(&text).as_bytes())?;
             }
             LineFormat::Raw => self.out.write_all(value)?,
         }

@@ -2,9 +2,9 @@
 
 use super::{bytes, text};
 use crate::table::{Layout, Row};
-use crate::text::escape_for_terminal;
 use ql::Value;
 use std::collections::BTreeSet;
+use terminal::escape;
 
 /// The causes of the bottlenecks, such as `cpu, disk`. `None` if there are none.
 pub(super) fn causes(load: &Value) -> Option<String> {
@@ -47,7 +47,7 @@ pub(super) fn bottlenecks(load: &Value) -> String {
 }
 
 fn escaped(value: &Value, name: &str) -> String {
-    escape_for_terminal(&text(value, name)).into_owned()
+    escape(&text(value, name)).into_owned()
 }
 
 fn positive(value: &Value, name: &str) -> Option<i64> {

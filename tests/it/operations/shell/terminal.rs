@@ -8,6 +8,7 @@ use std::os::fd::{AsRawFd, FromRawFd};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command};
 use std::sync::{Arc, Condvar, Mutex};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
@@ -26,6 +27,7 @@ pub struct Terminal {
     screen: Arc<Screen>,
     /// Bytes of the text that `see` has found.
     seen: usize,
+    reader: Option<JoinHandle<()>>,
     _home: TempDir,
 }
 
@@ -58,12 +60,13 @@ impl Terminal {
         let screen = Arc::<Screen>::default();
         let shown = screen.clone();
         let output = keyboard.try_clone().expect("a descriptor");
-        std::thread::spawn(move || show(output, &shown));
+        let reader = std::thread::spawn(move || show(output, &shown));
         Self {
             child,
             keyboard,
             screen,
             seen: 0,
+            reader: Some(reader),
             _home: home,
         }
     }
@@ -98,6 +101,13 @@ impl Terminal {
     /// All that was shown.
     pub fn text(&self) -> String {
         self.screen.text.lock().expect("no thread panicked").clone()
+    }
+
+    /// Waits until the process ends, and returns all that it has shown.
+    pub fn read_to_end(mut self) -> String {
+        self.ended();
+        self.reader.take().expect("a reader").join().expect("no panic");
+        self.text()
     }
 
     /// Waits until the process ends, and returns its exit status.
