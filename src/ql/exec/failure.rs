@@ -9,6 +9,13 @@ use cluster::catalog::{CatalogError, CatalogFailure, ObjectKind, Unconfirmed};
 use cluster::raft::ProposeError;
 use connections::NoMemory;
 use partition_log::ReadError;
+use std::fmt::Display;
+
+/// Logs a `cause` that names a member's files, which tenants must not see. Returns the text for the client.
+fn logged(what: &str, cause: &dyn Display) -> String {
+    tracing::warn!(%cause, "a statement has failed: {what}");
+    format!("{what}; the node's log has the reason")
+}
 
 impl From<CatalogError> for ErrorKind {
     fn from(error: CatalogError) -> Self {
@@ -27,8 +34,12 @@ impl From<CatalogError> for ErrorKind {
                 first,
             } => {
                 let s = if count == 1 { "" } else { "s" };
-                let why = format!("the {kind} {name} still holds {count} {inside}{s}, first {first}");
-                Self::NotEmpty(why)
+                let example = match inside {
+                    // An editor may drop a database, but may not see its users.
+                    ObjectKind::User => "which INFO FOR USERS lists".to_owned(),
+                    _ => format!("first {first}"),
+                };
+                Self::NotEmpty(format!("the {kind} {name} still holds {count} {inside}{s}, {example}"))
             }
             CatalogError::NoCapacity => Self::NoCapacity(error.to_string()),
             CatalogError::LastOwner { name } => Self::LastOwner(name),
@@ -63,7 +74,8 @@ impl From<ProposeError> for ErrorKind {
         match error {
             ProposeError::NotLeader { .. } => Self::NoLeader(error.to_string()),
             ProposeError::Stalled(_) | ProposeError::Late => Self::Retry(error.to_string()),
-            ProposeError::NoSpace | ProposeError::Fatal(_) => Self::Unavailable(error.to_string()),
+            ProposeError::NoSpace => Self::Unavailable(error.to_string()),
+            ProposeError::Fatal(_) => Self::Unavailable(logged("this node no longer writes", &error)),
             ProposeError::TooLarge(_) => Self::InvalidValue(error.to_string()),
             ProposeError::Unknown(why) => Self::OutcomeUnknown(why.to_owned()),
         }
@@ -115,10 +127,14 @@ impl From<AccessError> for ErrorKind {
     fn from(error: AccessError) -> Self {
         match error {
             AccessError::NotLeader => Self::NoLeader("the partition's leader does not respond".to_owned()),
-            error @ (AccessError::FencedEpoch
-            | AccessError::UnknownEpoch
-            | AccessError::Read(ReadError::Shortage { .. })) => Self::Unavailable(error.to_string()),
-            AccessError::Read(error) => Self::Internal(error.to_string()),
+            AccessError::FencedEpoch | AccessError::UnknownEpoch => Self::Unavailable(error.to_string()),
+            AccessError::Read(ReadError::Shortage { .. }) => {
+                Self::Unavailable(logged("a member is short of open files or memory; try again", &error))
+            }
+            AccessError::Read(ReadError::Storage { .. }) => {
+                Self::Internal(logged("the stored messages can't be read", &error))
+            }
+            AccessError::Read(error @ ReadError::OutOfRange { .. }) => Self::Internal(error.to_string()),
         }
     }
 }

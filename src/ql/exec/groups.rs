@@ -9,12 +9,11 @@ use super::leader_retry::retry_without_leader;
 use super::permissions::StatementPermissions;
 use crate::MessagePosition;
 use auth::group_names::{full_name, is_full_name};
-use auth::topic_names::NameError;
 use auth::topic_names::TopicNames;
 use auth::{AccessTarget, Action};
 use broker::{Broker, OffsetQuery, OffsetQueryResult, PartitionQuery};
-use cluster::catalog::Scope;
 use cluster::catalog::{Namespace, Topic};
+use cluster::catalog::{Role, Scope};
 use consumer_groups::{
     Coordinator, DescribedMember, GroupAddress, GroupDescription, GroupError, GroupSummary, GroupType,
     consumer_protocol, group_of_reader, reader_name,
@@ -71,6 +70,7 @@ pub(super) fn group_name(name: &str) -> &str {
 }
 
 /// Resolves a group's name, as the caller wrote it but without the prefix `kafka:`, to its group scope and group id.
+/// A hidden namespace or database in the name gives the same error as a missing one.
 pub(super) fn resolve<'n>(
     name: &'n str,
     permissions: &StatementPermissions<'_>,
@@ -78,6 +78,14 @@ pub(super) fn resolve<'n>(
     let found = permissions
         .names
         .group(permissions.state, permissions.access.scope(), name);
+    let may_know = |&(group_scope, id): &(Scope, &str)| {
+        permissions.may_group(Action::Describe, group_scope, id)
+            || AccessTarget::of_scope(permissions.state, group_scope).is_some_and(|on| permissions.sees(on))
+    };
+    // Any other role sees all namespaces and databases in which it can find a group.
+    if permissions.access.role() == Role::None && is_full_name(name) && !found.as_ref().is_ok_and(may_know) {
+        return Err(permissions.refusal(Action::Describe, &format!("the group {name}")));
+    }
     found.map_err(|why| ErrorKind::InvalidValue(format!("can't find the group {name}: {why}")))
 }
 
@@ -450,8 +458,8 @@ fn is_visible(group: &GroupSummary, permissions: &StatementPermissions<'_>) -> b
     is_listed(group, permissions) && may_see(group, permissions)
 }
 
-/// Whether the caller may describe all existing topics that the group's members subscribe to. If not, the group is
-/// hidden from the caller, as in the Kafka protocol.
+/// Whether the caller may describe all topics that the group's members subscribe to. If not, the group is hidden from
+/// the caller. Missing topics count too, or a member could subscribe to a name to learn whether that topic exists.
 ///
 /// A subscribed name may be invalid on this node, but valid on a node with other flags for topic names. This node can't
 /// tell which topic such a name means. In that case, the caller needs permission to see everything in the group scope.
@@ -461,10 +469,9 @@ fn may_see(group: &GroupSummary, permissions: &StatementPermissions<'_>) -> bool
     group
         .topics
         .iter()
-        .all(|name| match names.topic(permissions.state, name) {
-            Ok(topic) => permissions.sees(AccessTarget::Topic(topic)),
-            Err(NameError::Unknown) => true,
-            Err(NameError::Invalid) => permissions.sees_all(group_scope),
+        .all(|name| match names.parse(permissions.state, name) {
+            Ok(path) => permissions.sees(AccessTarget::Path(path)),
+            Err(_) => permissions.sees_all(group_scope),
         })
 }
 

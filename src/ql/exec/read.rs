@@ -93,12 +93,11 @@ impl MessageReader {
         let topic = permissions.topic(&read.topic, Action::Read)?;
         if let Some(consumer) = &read.consumer {
             if group_of_reader(consumer).is_none() {
-                let action = if read.moves_reader() {
-                    Action::Move
-                } else {
-                    Action::Read
-                };
-                permissions.may_message_group(action, topic, consumer)?;
+                // A queue's read checks this first too, so the error does not reveal whether the name is a queue's.
+                permissions.may_message_group(Action::Read, topic, consumer)?;
+                if read.moves_reader() {
+                    permissions.may_message_group(Action::Move, topic, consumer)?;
+                }
             }
             check_writable(&self.broker)?;
         }

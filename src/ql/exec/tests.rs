@@ -5,6 +5,7 @@ mod data;
 mod declarations;
 mod grants;
 mod groups;
+mod hidden;
 mod members;
 mod overviews;
 mod readers;

@@ -6,6 +6,7 @@ use crate::exec::groups::listed_name;
 use crate::exec::info::duration;
 use crate::exec::permissions::StatementPermissions;
 use crate::value::Value;
+use auth::topic_names::TopicPath;
 use auth::{AccessTarget, Action};
 use broker::Broker;
 use broker::queues::QueueStatus;
@@ -80,6 +81,14 @@ fn describe(
         Some(group_scope) => listed_name(group_scope, &queue.group, permissions),
         None => queue.group.to_string(),
     };
+    let dead_letters = rules.dead_letters.filter(|topic| {
+        let [namespace, database, topic] = &topic.path;
+        permissions.sees(AccessTarget::Path(TopicPath {
+            namespace,
+            database,
+            topic,
+        }))
+    });
     Value::object([
         ("ack_deadline", duration(rules.lock_ms)),
         (
@@ -89,10 +98,7 @@ fn describe(
                 .map(Value::from_millis)
                 .into(),
         ),
-        (
-            "dead_letter_to",
-            rules.dead_letters.map(|topic| topic.path.join(".")).into(),
-        ),
+        ("dead_letter_to", dead_letters.map(|topic| topic.path.join(".")).into()),
         ("dead_letters", status.map(|status| status.archived).into()),
         ("deliveries", rules.max_deliveries.into()),
         ("held", status.map(|status| status.held).into()),

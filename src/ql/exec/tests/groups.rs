@@ -9,7 +9,7 @@ use partition_log::Offset;
 /// Partitions 0 and 2 of `shop.orders.orders`, as encoded by a consumer group's leader.
 const SHARE: &[u8] = b"\0\x01\0\0\0\x01\0\x12shop.orders.orders\0\0\0\x02\0\0\0\0\0\0\0\x02\xff\xff\xff\xff";
 
-fn join() -> JoinRequest {
+pub(super) fn join() -> JoinRequest {
     JoinRequest {
         member_id: Arc::from(""),
         fresh_id: Arc::from("m-1"),

@@ -439,7 +439,7 @@ async fn grants_and_roles_that_cannot_be_are_refused() {
         ),
         (
             "DROP TOPIC orders; DROP TOPIC plain; DROP DATABASE orders",
-            "the database orders still holds 1 user, first ada; drop its contents first",
+            "the database orders still holds 1 user, which INFO FOR USERS lists; drop its contents first",
         ),
     ] {
         assert_eq!(
