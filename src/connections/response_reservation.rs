@@ -45,6 +45,8 @@ struct Reserved {
     bytes: usize,
     /// The part of `bytes` that belongs to [`ScratchMemory`].
     scratch: usize,
+    /// The highest value that `bytes` has had.
+    peak: usize,
     permit: ResponsePermit,
 }
 
@@ -106,6 +108,11 @@ impl ResponseReservation {
         self.reserved.lock().bytes
     }
 
+    /// The most bytes that were reserved at one time.
+    pub fn peak_bytes(&self) -> usize {
+        self.reserved.lock().peak
+    }
+
     /// The bytes that this reservation has taken from the response pool, which all connections share.
     pub fn shared_bytes(&self) -> usize {
         self.reserved.lock().permit.bytes()
@@ -146,6 +153,7 @@ impl ResponseReservation {
             }
         }
         reserved.bytes = bytes;
+        reserved.peak = reserved.peak.max(bytes);
         Ok(())
     }
 
@@ -160,6 +168,7 @@ impl ResponseReservation {
             quota.grow(&mut reserved.permit, bytes, limit).await;
         }
         reserved.bytes = reserved.bytes.max(bytes);
+        reserved.peak = reserved.peak.max(bytes);
         *self.reserved.lock() = reserved;
     }
 

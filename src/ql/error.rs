@@ -52,6 +52,10 @@ pub enum ErrorKind {
     TooManyValues(usize),
     #[error("a script's parameters, at each use, and INSERT's field names, for each row, may have at most {0} bytes")]
     TooMuchCopied(usize),
+    #[error(
+        "a script's strings may grow by at most {0} bytes when they are escaped for JSON; send binary data as bytes"
+    )]
+    TooManyEscapes(usize),
     #[error("a script may have at most {0} statements")]
     TooManyStatements(usize),
     #[error("the response to one script may have at most {0} bytes; read less at a time")]

@@ -61,7 +61,7 @@ use super::ast::{LocatedStatement, Statement};
 use super::error::{Code, Error, ErrorKind};
 use super::parser::{MAX_WAIT, Parameters};
 use crate::ast::Read;
-use crate::parser::{parse_measured, value_memory};
+use crate::parser::{MAX_UNRESERVED_MEMORY, parse_measured, value_memory};
 use crate::value::Value;
 use auth::AuditEntry;
 use auth::topic_names::TopicNames;
@@ -98,7 +98,7 @@ pub const RESPONSE_BYTES: usize = 16 * 1024 * 1024;
 const OBJECT_BYTES: usize = 1024;
 /// A script must reserve memory for its parsed statements. If too little is free, a script that needs at most this many
 /// bytes waits. A script that needs more is refused.
-const MAX_AWAITED_SCRIPT_MEMORY: usize = 4 << 20;
+const MAX_AWAITED_SCRIPT_MEMORY: usize = MAX_UNRESERVED_MEMORY;
 /// Maximum number of partitions that all READs with WAIT may watch together. Each takes about 200 bytes on this node
 /// and on the partition's leader.
 const MAX_WAITING_PARTITIONS: usize = 500_000;
@@ -134,7 +134,7 @@ async fn parse_within(
     script: &Bytes,
     parameters: &Parameters,
 ) -> Result<Vec<LocatedStatement>, Error> {
-    let (statements, memory) = parse_measured(script, parameters)?;
+    let (statements, memory) = parse_measured(script, parameters, Some(reservation))?;
     match reservation.try_reserve(memory) {
         Ok(()) => Ok(statements),
         Err(NoMemory::Busy) if memory <= MAX_AWAITED_SCRIPT_MEMORY => {
@@ -142,7 +142,7 @@ async fn parse_within(
             // after the wait.
             drop(statements);
             reservation.reserve(memory).await.map_err(ErrorKind::from)?;
-            Ok(parse_measured(script, parameters)?.0)
+            Ok(parse_measured(script, parameters, None)?.0)
         }
         Err(error) => Err(ErrorKind::from(error).into()),
     }
@@ -355,7 +355,7 @@ impl ScriptRun<'_> {
             }
             Statement::Append { topic, messages } => {
                 let topic = permissions.topic(&topic, Action::Write)?;
-                let appended = engine.writer.append(topic, messages).await;
+                let appended = engine.writer.append(topic, messages, permissions.memory).await;
                 return barrier::confirm_refusal(&engine.broker, topic, appended).await;
             }
             Statement::Consume(consume) => {

@@ -19,7 +19,7 @@ impl Serialize for Value {
             Self::Float(number) => serializer.serialize_f64(*number),
             Self::Decimal(number) => serializer.collect_str(number),
             Self::String(text) => serializer.serialize_str(text),
-            Self::Bytes(bytes) => serializer.serialize_str(&format!("{bytes:x}")),
+            Self::Bytes(bytes) => serializer.collect_str(&format_args!("{bytes:x}")),
             Self::Duration(duration) => serializer.serialize_str(&duration_text(*duration)),
             Self::Datetime(instant) => serializer.serialize_str(&rfc3339(*instant)),
             Self::Uuid(id) => serializer.collect_str(id),
@@ -32,6 +32,16 @@ impl Serialize for Value {
 /// Serializes an object without the fields that are `NONE`.
 pub(super) fn serialize_object<S: Serializer>(fields: &Object, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_map(fields.iter().filter(|(_, value)| **value != Value::None))
+}
+
+/// The number of bytes by which `text` grows as a JSON string. A control character takes six bytes.
+pub(crate) fn escape_bytes(text: impl AsRef<[u8]>) -> usize {
+    let added = |byte: &u8| match byte {
+        b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 1,
+        ..b' ' => 5,
+        _ => 0,
+    };
+    text.as_ref().iter().map(added).sum()
 }
 
 /// The name of the record header that carries [`Document::types`].
@@ -59,24 +69,30 @@ impl Document {
     /// Returns `None` if the JSON exceeds `limit` bytes. Also returns `None` if the field paths in `Document::types`
     /// together exceed `TYPES_TO_JSON` times `limit`, which can happen if many paths repeat the same long field name.
     pub fn encode(value: &Object, byte_names: &[String], limit: usize) -> Option<Self> {
+        Self::paths_bytes(value, limit)?;
         let mut json = Vec::new().limit(limit).writer();
         // Serializing fails only if the JSON exceeds `limit` bytes.
         serialize_object(value, &mut serde_json::Serializer::new(&mut json)).ok()?;
         let mut types = TypePaths {
             kinds: Kinds::new(),
             path: String::new(),
-            left: limit.saturating_mul(TYPES_TO_JSON),
         };
-        types.collect_fields(value)?;
+        types.collect_fields(value);
         for name in byte_names {
             types.path = format!("/{name}");
-            types.add(BYTE_NAMES)?;
+            types.add(BYTE_NAMES);
         }
         let kinds = types.kinds;
         Some(Self {
             json: json.into_inner().into_inner(),
             types: (!kinds.is_empty()).then(|| serde_json::to_vec(&kinds).unwrap_or_default()),
         })
+    }
+
+    /// The bytes that the paths of a message's values take in [`Self::types`]. Each path repeats the names around its
+    /// value, so they can far exceed the message. `None` if [`Self::encode`] refuses that many for this `limit`.
+    pub(crate) fn paths_bytes(value: &Object, limit: usize) -> Option<usize> {
+        Some(field_paths_bytes(value, 0)).filter(|bytes| *bytes <= limit.saturating_mul(TYPES_TO_JSON))
     }
 
     /// Decodes a stored message; `None` if it is not JSON. `types` gives the TessariQL types of values that JSON can't
@@ -145,49 +161,69 @@ impl ByteFields {
     }
 }
 
+/// The bytes of the paths that [`TypePaths`] collects in `fields`, whose own path has `prefix` bytes.
+fn field_paths_bytes(fields: &Object, prefix: usize) -> usize {
+    let step = |name: &str| 1 + name.len() + name.matches(['~', '/']).count() + escape_bytes(name);
+    let present = fields.iter().filter(|(_, value)| **value != Value::None);
+    present
+        .map(|(name, value)| paths_bytes(value, prefix + step(name)))
+        .sum()
+}
+
+/// Like [`field_paths_bytes`], for any value.
+fn paths_bytes(value: &Value, prefix: usize) -> usize {
+    let step = |index: usize| 2 + index.max(1).ilog10() as usize;
+    match value {
+        Value::Null | Value::Bool(_) | Value::Int(_) | Value::Float(_) | Value::String(_) => 0,
+        Value::Object(fields) => field_paths_bytes(fields, prefix),
+        Value::Array(items) => (0..)
+            .zip(items)
+            .map(|(at, item)| paths_bytes(item, prefix + step(at)))
+            .sum(),
+        _ => prefix,
+    }
+}
+
 /// Collects the paths of values whose type JSON lacks.
 struct TypePaths {
     kinds: Kinds,
     /// The path of the current value.
     path: String,
-    /// How many more bytes of paths may be collected. Every method returns `None` once this limit is exceeded.
-    left: usize,
 }
 
 impl TypePaths {
-    fn add(&mut self, kind: &str) -> Option<()> {
-        self.left = self.left.checked_sub(self.path.len())?;
+    fn add(&mut self, kind: &str) {
         self.kinds.entry(kind.to_owned()).or_default().push(self.path.clone());
-        Some(())
     }
 
-    fn collect_fields(&mut self, fields: &Object) -> Option<()> {
-        let mut present = fields.iter().filter(|(_, value)| **value != Value::None);
-        present.try_for_each(|(name, value)| self.collect(&name.replace('~', "~0").replace('/', "~1"), value))
+    fn collect_fields(&mut self, fields: &Object) {
+        for (name, value) in fields.iter().filter(|(_, value)| **value != Value::None) {
+            self.collect(&name.replace('~', "~0").replace('/', "~1"), value);
+        }
     }
 
     /// Finds the values within `value` that have a type unknown to JSON, and records their paths. The path of `value`
-    /// itself is `self.path` followed by `step`. Returns `None` if the paths exceed their size limit.
-    fn collect(&mut self, step: &str, value: &Value) -> Option<()> {
+    /// itself is `self.path` followed by `step`.
+    fn collect(&mut self, step: &str, value: &Value) {
         let length = self.path.len();
         self.path.push('/');
         self.path.push_str(step);
         match value {
             Value::Null | Value::Bool(_) | Value::Int(_) | Value::Float(_) | Value::String(_) => {}
-            Value::Decimal(_) => self.add("decimal")?,
-            Value::Bytes(_) => self.add(BYTES)?,
-            Value::Duration(_) => self.add("duration")?,
-            Value::Datetime(_) => self.add("datetime")?,
-            Value::Uuid(_) => self.add("uuid")?,
-            Value::None => self.add("none")?,
-            Value::Object(fields) => self.collect_fields(fields)?,
+            Value::Decimal(_) => self.add("decimal"),
+            Value::Bytes(_) => self.add(BYTES),
+            Value::Duration(_) => self.add("duration"),
+            Value::Datetime(_) => self.add("datetime"),
+            Value::Uuid(_) => self.add("uuid"),
+            Value::None => self.add("none"),
+            Value::Object(fields) => self.collect_fields(fields),
             Value::Array(items) => {
-                let mut items = items.iter().enumerate();
-                items.try_for_each(|(at, item)| self.collect(&at.to_string(), item))?;
+                for (at, item) in items.iter().enumerate() {
+                    self.collect(&at.to_string(), item);
+                }
             }
         }
         self.path.truncate(length);
-        Some(())
     }
 }
 

@@ -21,8 +21,11 @@ use super::lexer::{Lexer, Token};
 use super::value::Value;
 use budget::ScriptSize;
 use cluster::catalog::ObjectKind;
+use connections::ResponseReservation;
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+pub(crate) use budget::MAX_UNRESERVED_MEMORY;
 
 /// Maximum size of a script in bytes.
 pub const MAX_SCRIPT: usize = 16 * 1024 * 1024;
@@ -54,26 +57,28 @@ pub type Parameters = BTreeMap<String, Value>;
 
 /// Parses a script and replaces each `$name` by its value in `parameters`.
 pub fn parse(script: &str, parameters: &Parameters) -> Result<Vec<LocatedStatement>, Error> {
-    parse_measured(script.as_bytes(), parameters).map(|(statements, _)| statements)
+    parse_measured(script.as_bytes(), parameters, None).map(|(statements, _)| statements)
 }
 
-/// Parses a script from bytes. Also returns the approximate memory of the parsed statements, in bytes. A statement's
-/// result may repeat values from the script, so the estimate includes room for such copies.
-pub(crate) fn parse_measured(script: &[u8], parameters: &Parameters) -> Result<(Vec<LocatedStatement>, usize), Error> {
+/// Parses a script from bytes. Large values take their memory from `reservation` before they are built. Also returns
+/// the approximate memory of the statements that is not reserved yet, in bytes. A statement's result may repeat values
+/// from the script, so the estimate includes room for such copies.
+pub(crate) fn parse_measured(
+    script: &[u8],
+    parameters: &Parameters,
+    reservation: Option<&ResponseReservation>,
+) -> Result<(Vec<LocatedStatement>, usize), Error> {
     let script = text(script)?;
     if script.len() > MAX_SCRIPT {
         return Err(ErrorKind::ScriptTooLarge(MAX_SCRIPT).into());
     }
     let mut parser = Parser::new(script, parameters);
+    parser.reservation = reservation;
     for value in parameters.values() {
         // A script and its parameters may together contain at most `MAX_VALUES` values, so count the values in this
         // parameter. The parameter's size in bytes was already checked when the parameter was parsed.
-        let values = ScriptSize::of(value).values;
-        let script_size = ScriptSize { values, copied: 0 };
-        parser
-            .script_size
-            .take(script_size, Span::default())
-            .map_err(|error| error.kind)?;
+        let values = ScriptSize::values(ScriptSize::of(value).values);
+        parser.grow(values, Span::default()).map_err(|error| error.kind)?;
     }
     let mut statements = Vec::new();
     let mut group = None;
@@ -121,7 +126,7 @@ pub(crate) fn parse_measured(script: &[u8], parameters: &Parameters) -> Result<(
     let memory = 2 * script.len() + size_of_val(&statements[..]) + parser.script_size.memory();
     match group {
         Some(span) => Err(ErrorKind::InvalidGroup("there is no COMMIT or CANCEL for this BEGIN").at(span)),
-        None => Ok((statements, memory)),
+        None => Ok((statements, memory - parser.reserved)),
     }
 }
 
@@ -230,6 +235,10 @@ struct Parser<'s> {
     last: Span,
     /// The size of the part of the script that has been parsed so far.
     script_size: ScriptSize,
+    /// Pays for large values, if the script is parsed in order to run it.
+    reservation: Option<&'s ResponseReservation>,
+    /// The bytes that the parser has added to `reservation`.
+    reserved: usize,
     parameters: &'s Parameters,
     /// Whether the source is part of a response, to which the limits of a script do not apply.
     is_response: bool,
@@ -245,6 +254,8 @@ impl<'s> Parser<'s> {
             ahead: None,
             last: Span::default(),
             script_size: ScriptSize::default(),
+            reservation: None,
+            reserved: 0,
             parameters,
             is_response: false,
             tried: Vec::new(),

@@ -34,6 +34,8 @@ pub struct BatchLimits {
     pub walk: bool,
     /// Whether each record must have a key, as in a compacted topic. The records are then always validated.
     pub needs_keys: bool,
+    /// Whether the header keys of validated records must be UTF-8.
+    pub utf8_header_keys: bool,
 }
 
 impl BatchLimits {
@@ -50,6 +52,7 @@ impl Default for BatchLimits {
             max_decompressed_bytes: Self::DEFAULT_MAX_DECOMPRESSED_BYTES,
             walk: true,
             needs_keys: false,
+            utf8_header_keys: true,
         }
     }
 }
@@ -205,7 +208,12 @@ pub fn validate(sent: &[u8], limits: &BatchLimits) -> Result<Validated, RecordBa
         }
     };
     let (max_timestamp, records_bytes) = if limits.walk || limits.needs_keys {
-        let (max_timestamp, bytes) = walk(batch, &header, limits.max_decompressed_bytes, HeaderKeys::Utf8, note)
+        let keys = if limits.utf8_header_keys {
+            HeaderKeys::Utf8
+        } else {
+            HeaderKeys::Any
+        };
+        let (max_timestamp, bytes) = walk(batch, &header, limits.max_decompressed_bytes, keys, note)
             .map_err(|(index, fault)| RecordBatchError::Record { index, fault })?;
         (max_timestamp, Some(bytes))
     } else {

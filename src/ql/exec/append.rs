@@ -14,6 +14,7 @@ use super::placement::Placement;
 use broker::{AppendBatch, AppendError, Appended, Broker};
 use cluster::catalog::Topic;
 use cluster::raft::ProposeError;
+use connections::ResponseReservation;
 use record::{BatchBuilder, BatchHeader, NewRecord};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -53,9 +54,18 @@ impl MessageWriter {
     }
 
     /// Appends messages and returns them with their positions, in the order given.
-    pub(super) async fn append(&self, topic: &Topic, mut values: Vec<Object>) -> Result<Outcome, ErrorKind> {
+    pub(super) async fn append(
+        &self,
+        topic: &Topic,
+        mut values: Vec<Object>,
+        memory: &ResponseReservation,
+    ) -> Result<Outcome, ErrorKind> {
         check_writable(&self.broker)?;
         let limit = self.max_message_bytes(topic);
+        // The parser has reserved the memory of the values and their JSON, but not that of their types.
+        let paths = values.iter().map(|value| Document::paths_bytes(value, limit));
+        let paths = paths.sum::<Option<usize>>().ok_or_else(|| too_large(topic, limit))?;
+        memory.reserve(2 * paths).await?;
         // The batches to append, each with its partition. The batches of one partition are in message order.
         let mut builders: Vec<(u32, BatchBuilder)> = Vec::new();
         // For each partition, the index of the batch that is currently being filled, in the list above.

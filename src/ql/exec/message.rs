@@ -1,7 +1,7 @@
 //! Presents records as TessariQL messages: derives a message's value and key, and evaluates the conditions of WHERE.
 
 use super::super::ast::Filter;
-use super::super::json::{Document, TYPES_HEADER};
+use super::super::json::{Document, TYPES_HEADER, escape_bytes};
 use super::super::value::Value;
 use super::OBJECT_BYTES;
 use cluster::catalog::Topic;
@@ -26,7 +26,8 @@ pub(super) fn size(record: &RecordView<'_>) -> usize {
 
 /// Estimates the memory for a record's decoded value plus its text in the response, without decoding the record.
 pub fn memory(record: &RecordView<'_>, header: &BatchHeader) -> usize {
-    let mut bytes = OBJECT_BYTES + 4 * size(record);
+    let escapes: usize = record.headers.map(|header| escape_bytes(header.key)).sum();
+    let mut bytes = OBJECT_BYTES + 4 * size(record) + 2 * escapes;
     let mut in_string = false;
     let mut json = record
         .value
@@ -104,9 +105,16 @@ impl MessageFilter {
         }
     }
 
+    /// The temporary memory that [`Self::matches`] needs for this record, in bytes.
+    pub(super) fn memory(&self, record: &RecordView<'_>, header: &BatchHeader) -> usize {
+        let decodes = self.key.is_some() && header.is_documents();
+        if decodes { memory(record, header) } else { 0 }
+    }
+
     pub(super) fn matches(&self, record: &RecordView<'_>, header: &BatchHeader) -> bool {
-        let value = || String::from_utf8_lossy(record.value.unwrap_or_default());
-        self.contains.as_ref().is_none_or(|text| value().contains(&**text))
+        let mut chunks = record.value.unwrap_or_default().utf8_chunks();
+        let contains = |text: &str| text.is_empty() || chunks.any(|chunk| chunk.valid().contains(text));
+        self.contains.as_deref().is_none_or(contains)
             && self
                 .key
                 .as_ref()

@@ -3,7 +3,7 @@
 //! All records are checked before any is stored. Those of one partition are stored atomically, and in order.
 
 use super::compaction::key_required;
-use super::message::{key_bytes, record_value};
+use super::message::{self, key_bytes, record_value};
 use super::outcome::{Outcome, ResultRecord};
 use super::start::partitions;
 use super::{Engine, MessageWriter, OBJECT_BYTES, check_writable, too_large};
@@ -12,10 +12,12 @@ use crate::ast::{Produce, ProducedRecord, ProducedRecords};
 use crate::error::{Code, ErrorKind};
 use crate::value::Value;
 use broker::{AppendBatch, Appended, MAX_AHEAD_MS};
+use bytes::BufMut;
 use cluster::catalog::Topic;
 use connections::{NoMemory, ResponseReservation};
 use record::{
-    BatchHeader, Compression, CopiedBatch, CopiedRecord, HeaderView, Offset, RecordReader, TimestampType, batch_crc,
+    BatchHeader, BatchLimits, Compression, CopiedBatch, CopiedRecord, HeaderView, Offset, RecordBatchError,
+    RecordReader, TimestampType,
 };
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -31,15 +33,20 @@ pub fn refused_record(error: &str) -> Option<(usize, &str)> {
     Some((number.parse().ok()?, reason))
 }
 
-/// Encodes a TessariQL value as a record's key, value or header value. Returns `None` for `NULL` and `NONE`.
-fn bytes(value: &Value) -> Option<Vec<u8>> {
-    match value {
+/// Encodes a TessariQL value as a record's key, value or header value. Returns `None` for `NULL` and `NONE`. Subtracts
+/// the size of JSON from `left`, and fails as soon as it would exceed that.
+fn encode(value: &Value, left: &mut usize) -> serde_json::Result<Option<Vec<u8>>> {
+    Ok(match value {
         Value::None | Value::Null => None,
         Value::String(text) => Some(text.as_bytes().to_vec()),
         Value::Bytes(bytes) => Some(bytes.to_vec()),
-        // Serializing to JSON can't fail, because a value's objects have string keys, and its numbers are finite.
-        other => Some(serde_json::to_vec(other).unwrap_or_default()),
-    }
+        other => {
+            let mut json = Vec::new();
+            serde_json::to_writer((&mut json).limit(*left).writer(), other)?;
+            *left -= json.len();
+            Some(json)
+        }
+    })
 }
 
 fn invalid(error: impl Display) -> ErrorKind {
@@ -69,6 +76,9 @@ pub(super) async fn produce(
         let batches = batcher.build(&records)?;
         let mut reader = RecordReader::new(&batches[0].bytes, 0).map_err(invalid)?;
         let record = reader.next().map_err(invalid)?;
+        memory
+            .reserve(record.map_or(0, |record| message::memory(&record, &batches[0].header)))
+            .await?;
         let value = record.map(|record| record_value(&record, &batches[0].header));
         let appended = engine.writer.store(&batches).await?.remove(0);
         let partition = (topic.partitions.len() > 1).then_some(batches[0].partition.index);
@@ -112,7 +122,7 @@ struct ProduceBatcher {
     keyless_partition: Option<u32>,
     /// The batches of each partition, each with the offset of its next record.
     batches: BTreeMap<u32, Vec<(CopiedBatch, Offset)>>,
-    /// The number of accepted records.
+    /// The number of accepted records. After an error, the number of records before the refused one.
     count: usize,
 }
 
@@ -147,15 +157,19 @@ impl ProduceBatcher {
     }
 
     fn add_literal(&mut self, record: &ProducedRecord) -> Result<(), ErrorKind> {
+        let limit = self.writer.max_message_bytes(&self.topic);
+        let mut left = limit;
+        let mut bytes = |value| encode(value, &mut left).map_err(|_| too_large(&self.topic, limit));
         let key = if self.topic.cleanup.policy.compacts() && self.topic.by.is_some() {
             // Encode the key as the CREATE statement does, so that a tombstone has the same key bytes as the message
             // that it should delete.
             key_bytes(&record.key)
         } else {
-            bytes(&record.key)
+            bytes(&record.key)?
         };
-        let value = bytes(&record.value);
-        let headers: Vec<_> = record.headers.iter().map(|(key, value)| (key, bytes(value))).collect();
+        let value = bytes(&record.value)?;
+        let headers = record.headers.iter().map(|(key, value)| Ok((key, bytes(value)?)));
+        let headers: Vec<_> = headers.collect::<Result<_, ErrorKind>>()?;
         let headers = headers.iter().map(|(key, value)| HeaderView {
             key: key.as_bytes(),
             value: value.as_deref(),
@@ -174,14 +188,12 @@ impl ProduceBatcher {
 
     fn add_batch(&mut self, partition: Option<u32>, batch: &[u8]) -> Result<(), ErrorKind> {
         let header = BatchHeader::parse(batch).map_err(invalid)?;
-        if header.batch_len() != batch.len() as i64 || header.crc != batch_crc(batch) {
-            return Err(invalid("its batch has a wrong length or checksum"));
-        }
         if header.attributes != 0 || header.producer_id != -1 {
             return Err(invalid(
                 "its batch must have no compression, other attribute or producer id",
             ));
         }
+        self.validate(batch)?;
         let memory = self.memory.clone();
         let mut scratch = memory.scratch();
         let mut records = RecordReader::new(batch, 0).map_err(invalid)?;
@@ -193,6 +205,23 @@ impl ProduceBatcher {
             self.add(partition, CopiedRecord::of(record, &header))?;
         }
         Ok(())
+    }
+
+    /// Checks a batch's form as the Kafka port does. It may have any size, because its records get new batches.
+    fn validate(&mut self, batch: &[u8]) -> Result<(), ErrorKind> {
+        let limits = BatchLimits {
+            max_batch_bytes: usize::MAX,
+            utf8_header_keys: self.checks_header_names,
+            ..BatchLimits::default()
+        };
+        match record::validate(batch, &limits) {
+            Ok(_) => Ok(()),
+            Err(RecordBatchError::Record { index, fault }) => {
+                self.count += index as usize;
+                Err(invalid(fault))
+            }
+            Err(error) => Err(invalid(error)),
+        }
     }
 
     fn add(&mut self, partition: Option<u32>, mut record: CopiedRecord<'_>) -> Result<(), ErrorKind> {
@@ -237,11 +266,6 @@ impl ProduceBatcher {
         }
         if record.key.is_none() && topic.cleanup.policy.compacts() {
             return Err(key_required(topic, "give the field key a value"));
-        }
-        if self.checks_header_names && record.headers.iter().any(|header| str::from_utf8(header.key).is_err()) {
-            return Err(invalid(
-                "a header's name is not UTF-8; only a node with --kafka-validate header accepts that",
-            ));
         }
         let timestamp = record.timestamp;
         if topic.log_append_time || timestamp == -1 {

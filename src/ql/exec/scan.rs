@@ -293,6 +293,7 @@ impl Scan {
         };
         let reservation = self.memory.clone();
         let mut scratch = reservation.scratch();
+        let mut filter_scratch = reservation.scratch();
         let mut records = RecordReader::new(batch, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES).map_err(unreadable)?;
         let header = *records.header();
         // Never let the time in the sort key decrease within a partition, so that its messages stay in offset order
@@ -337,11 +338,11 @@ impl Scan {
                 self.partitions[index].at = record.offset;
                 return Ok(false);
             }
-            if self
-                .filter
-                .as_ref()
-                .is_none_or(|filter| filter.matches(&record, &header))
-            {
+            let filter = self.filter.as_ref();
+            if filter.is_some_and(|filter| !filter_scratch.try_grow_to(filter.memory(&record, &header))) {
+                return Err(NoMemory::Busy.into());
+            }
+            if filter.is_none_or(|filter| filter.matches(&record, &header)) {
                 let needed = memory(&record, &header);
                 let fits = needed + batch.len() <= MAX_MESSAGE_MEMORY;
                 let memory = if fits { needed } else { OBJECT_BYTES };

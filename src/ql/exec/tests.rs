@@ -1,5 +1,6 @@
 //! Scripts on a complete store with in-memory files.
 
+mod bounds;
 mod compaction;
 mod data;
 mod declarations;

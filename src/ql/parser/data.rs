@@ -38,13 +38,11 @@ impl Parser<'_> {
         self.expect("VALUES")?;
         // Count the field names towards the script's size limits once for each row, because each row becomes a message
         // with its own copy of them.
-        let message = ScriptSize {
-            values: VALUES_PER_OBJECT,
-            copied: names.iter().map(String::len).sum(),
-        };
+        let mut message = ScriptSize::values(VALUES_PER_OBJECT);
+        names.iter().for_each(|name| message.add(ScriptSize::copy(name)));
         let messages = self.list(|parser| {
             parser.expect_mark('(')?;
-            parser.script_size.take(message, parser.last)?;
+            parser.grow(message, parser.last)?;
             let row = parser.list(|parser| parser.value(0))?;
             if row.len() != names.len() {
                 let message = format!("the row has {} values for {} fields", row.len(), names.len());

@@ -20,11 +20,13 @@ impl<'s> Parser<'s> {
         // Check the script's size limits before a parameter's value is copied.
         let script_size = match &token {
             Token::Parameter(name) => self.parameters.get(*name).map_or(ScriptSize::ONE, ScriptSize::of),
+            Token::String(text) => ScriptSize {
+                values: 1,
+                ..ScriptSize::written(text)
+            },
             _ => ScriptSize::ONE,
         };
-        if !self.is_response {
-            self.script_size.take(script_size, span)?;
-        }
+        self.grow(script_size, span)?;
         match token {
             Token::Word(word) => self.keyword_value(word),
             Token::Mark('[') => self.array(depth),
@@ -149,14 +151,10 @@ impl<'s> Parser<'s> {
             let span = self.last;
             self.expect_mark(':')?;
             let value = self.value(depth + 1)?;
-            if fields.is_empty() && !self.is_response {
+            if fields.is_empty() {
                 // Towards the script's size limit, a non-empty object counts as `VALUES_PER_OBJECT` values. Add one
                 // less, because `Self::value` has already counted the object as one value.
-                let map = ScriptSize {
-                    values: VALUES_PER_OBJECT - 1,
-                    copied: 0,
-                };
-                self.script_size.take(map, span)?;
+                self.grow(ScriptSize::values(VALUES_PER_OBJECT - 1), span)?;
             }
             match fields.entry(name) {
                 Entry::Vacant(free) => free.insert(value),
@@ -177,6 +175,7 @@ impl<'s> Parser<'s> {
             _ => return Err(self.unexpected("a field's name")),
         };
         self.next()?;
+        self.grow(ScriptSize::written(&name), self.last)?;
         Ok(name)
     }
 

@@ -23,6 +23,7 @@ fn limits() -> BatchLimits {
         max_decompressed_bytes: CAP,
         walk: true,
         needs_keys: false,
+        utf8_header_keys: true,
     }
 }
 

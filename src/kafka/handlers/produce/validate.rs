@@ -97,6 +97,7 @@ fn check(item: &mut ReceivedBatch, version: i16, walk: bool, now_ms: i64, cap: u
         max_decompressed_bytes: cap,
         walk: walk || item.encoding.is_some(),
         needs_keys: item.target.topic.cleanup.policy.compacts(),
+        utf8_header_keys: true,
     };
     let (mut bytes, valid) = record::validate_or_repair(&item.sent, &limits)?;
     if valid.header.is_transactional() {
