@@ -34,11 +34,12 @@ pub const RECORD_BATCH: Target = Target {
     budget: |len| (16 << 20) + 32 * len,
 };
 
-/// `ql`: scripts.
+/// `ql`: parses scripts, and runs them.
 pub const TESSARIQL: Target = Target {
     name: "tessariql",
     run: tessariql::run,
-    budget: |len| (1 << 20) + 1024 * len,
+    // The target has closer budgets for the parser and for the request. This one includes the store and its files.
+    budget: |_| 900 << 20,
 };
 
 /// `kafka`: decodes a request frame like the Kafka port does.

@@ -1,8 +1,21 @@
-//! Scripts and literals: the printed form of a parsed statement parses to the same statement.
+//! Scripts and literals. The printed form of a parsed statement parses to the same statement, and a request allocates
+//! little more than it has reserved.
 
+mod request;
+
+use harness::allocation;
 use ql::{Parameters, parse, parse_bytes, parse_literal};
 
 pub(crate) fn run(data: &[u8]) {
+    let peak = allocation::peak(|| round_trip(data));
+    assert!(
+        peak <= (1 << 20) + 1024 * data.len(),
+        "{peak} bytes of heap to parse and print"
+    );
+    request::run(data);
+}
+
+fn round_trip(data: &[u8]) {
     let parameters = Parameters::new();
     if let Ok(statements) = parse_bytes(data, &parameters) {
         let printed: String = statements
