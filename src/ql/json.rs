@@ -34,14 +34,15 @@ pub(super) fn serialize_object<S: Serializer>(fields: &Object, serializer: S) ->
     serializer.collect_map(fields.iter().filter(|(_, value)| **value != Value::None))
 }
 
-/// The number of bytes by which `text` grows as a JSON string. A control character takes six bytes.
+/// The number of bytes by which `text` grows as a string in a JSON response. A control character takes six bytes.
 pub(crate) fn escape_bytes(text: impl AsRef<[u8]>) -> usize {
-    let added = |byte: &u8| match byte {
-        b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 1,
-        ..b' ' => 5,
+    let added = |c: char| match c {
+        '"' | '\\' | '\n' | '\r' | '\t' => 1,
+        c if c.is_control() => 6 - c.len_utf8(),
         _ => 0,
     };
-    text.as_ref().iter().map(added).sum()
+    let chunks = text.as_ref().utf8_chunks();
+    chunks.flat_map(|chunk| chunk.valid().chars()).map(added).sum()
 }
 
 /// The name of the record header that carries [`Document::types`].
