@@ -77,6 +77,8 @@ fn shortened(what: &str) -> &str {
         .map_or(what, |(end, _)| &what[..end])
 }
 
+/// The outcome that the audit log shows for a change that was applied.
+const DONE: &str = "done";
 /// The outcome that the audit log shows if it is unknown whether a change was applied.
 const UNKNOWN: &str = "unknown";
 
@@ -97,11 +99,16 @@ impl AuditEntry {
     pub fn finish<T, E>(mut self, result: &Result<T, E>, is_unknown: impl FnOnce(&E) -> bool) {
         self.outcome = outcome(result, is_unknown);
     }
+
+    /// Logs the change if it `is_applied`, and otherwise nothing.
+    pub fn finish_known(mut self, is_applied: bool) {
+        self.outcome = is_applied.then_some(DONE);
+    }
 }
 
 fn outcome<T, E>(result: &Result<T, E>, is_unknown: impl FnOnce(&E) -> bool) -> Option<&'static str> {
     match result {
-        Ok(_) => Some("done"),
+        Ok(_) => Some(DONE),
         Err(error) => is_unknown(error).then_some(UNKNOWN),
     }
 }

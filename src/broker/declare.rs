@@ -12,6 +12,7 @@
 
 use super::BrokerParts;
 use super::follower_reads::READ_LEASE;
+use crate::work::{self, ENTRY_BYTES};
 use cluster::catalog::{Catalog, CatalogCommand, CatalogFailure, CatalogReply};
 use cluster::forward::Forward;
 use cluster::routes::Routes;
@@ -104,7 +105,9 @@ impl Declarations {
         &self,
         command: CatalogCommand,
     ) -> Result<(CatalogReply, DeclarationTarget), CatalogFailure> {
+        work::count(|work| work.stored += ENTRY_BYTES + command.encode().map_or(0, |encoded| encoded.size()));
         let (index, reply) = self.catalog.propose_at(self.with_avoided(command)).await?;
+        work::count(|work| work.has_changed = true);
         let topics = topics(&reply);
         Ok((reply, DeclarationTarget { index, topics }))
     }

@@ -46,6 +46,7 @@ mod remote;
 mod snapshot;
 mod stored_ranges;
 mod usage;
+pub mod work;
 
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

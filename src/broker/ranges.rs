@@ -4,6 +4,7 @@ use super::BrokerParts;
 use super::command::{RangeCommand, RangeResponse};
 use super::follower_reads::{FollowerState, GrantedReadLeases};
 use super::machine::RangeView;
+use crate::work::{self, ENTRY_BYTES};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use cluster::catalog::{Catalog, CatalogCommand, CatalogState, MemberPhase, Topic};
@@ -284,7 +285,9 @@ impl Ranges {
         command: Payload,
     ) -> Result<impl Future<Output = Result<Bytes, ProposeError>> + Send + use<>, ProposeError> {
         let deadline = Instant::now() + self.wait;
+        let bytes = command.size();
         let response = self.forward.submit(id, command, deadline).await?;
+        work::count(|work| work.stored += bytes);
         Ok(response.map_ok(|applied| applied.response))
     }
 
@@ -296,9 +299,10 @@ impl Ranges {
     /// Like [`Self::propose`], but also returns the command's Raft log index.
     pub(super) async fn propose_at(&self, id: RangeId, command: RangeCommand) -> Result<Applied, ProposeError> {
         let deadline = Instant::now() + self.wait;
-        self.forward
-            .propose(id, Payload::head(command.encode()), deadline)
-            .await
+        let command = Payload::head(command.encode());
+        // Count first, because the caller may stop waiting for a command that is applied later.
+        work::count(|work| work.stored += ENTRY_BYTES + command.size());
+        self.forward.propose(id, command, deadline).await
     }
 
     /// Proposes a deletion, which is safe to repeat. It times out, so that a range that can't commit does not delay

@@ -8,6 +8,7 @@
 use super::coordinator::Coordinator;
 use super::placement::GroupAddress;
 use super::results::{GroupDescription, GroupError, GroupState};
+use broker::work::{self, ENTRY_BYTES};
 use cluster::catalog::Scope;
 use cluster::forward::{ForwardEndpoint, ForwardError, HandlerError};
 use proto::{GroupDeletion, GroupQuery, GroupResponse, peer_request::Request, peer_response::Part};
@@ -46,6 +47,7 @@ impl Coordinator {
 
     /// [`Coordinator::delete`] for a group on any coordinator. The caller must check the permissions.
     pub async fn delete_anywhere(&self, address: &GroupAddress) -> Result<GroupDeletion, RemoteDeletionUnsupported> {
+        work::count(|work| work.stored += ENTRY_BYTES + address.group.len());
         let node = match self.placement.remote_coordinator(address.group_scope) {
             Ok(Some(node)) => node,
             Ok(None) => return Ok(self.delete_here(address).await),

@@ -10,6 +10,7 @@ mod batches;
 mod clients;
 mod compaction;
 mod consume;
+mod contract;
 mod copy_group;
 mod declare;
 mod detached_groups;
@@ -60,7 +61,6 @@ pub use reports::{MemberReport, Reports};
 use super::ast::{LocatedStatement, Statement};
 use super::error::{Code, Error, ErrorKind};
 use super::parser::{MAX_WAIT, Parameters};
-use crate::ast::Read;
 use crate::parser::{MAX_UNRESERVED_MEMORY, parse_measured, value_memory};
 use crate::value::Value;
 use auth::AuditEntry;
@@ -74,6 +74,7 @@ use cluster::catalog::{
 };
 use cluster::membership::{LoadSource, Membership};
 use consumer_groups::Coordinator;
+use contract::Contract;
 use declare::DeclarationGroup;
 use detached_groups::ScopeChange;
 use futures::future::{BoxFuture, FutureExt};
@@ -84,9 +85,11 @@ use connections::{NoMemory, ResponseReservation, SharedLimit};
 use members::MemberDirectory;
 use permissions::StatementPermissions;
 use queues::QueuePlan;
+use quotas::Throttle;
 use read::MessageReader;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 use storage::ids::NodeId;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -155,7 +158,6 @@ impl Scripts for Engine {
             let user = permissions_of(&view, &caller.subject).map_err(ErrorKind::from)?.user();
             let statements = parse_within(&caller.reservation, &script, &parameters).boxed().await?;
             drop((script, parameters));
-            let throttle = quotas::admit(self, &caller, &statements).boxed().await?;
             let mut run = ScriptRun {
                 engine: self,
                 caller: &caller,
@@ -168,7 +170,11 @@ impl Scripts for Engine {
                     left: self.response_bytes,
                 },
                 waits_until: Instant::now() + MAX_WAIT,
+                write_delay: None,
             };
+            for located in &statements {
+                run.throttle().admit(Contract::of(&located.statement).cost)?;
+            }
             let mut outcomes = Vec::with_capacity(statements.len());
             for LocatedStatement { span, statement } in statements {
                 if caller.reservation.shared_bytes() > 0 {
@@ -176,7 +182,7 @@ impl Scripts for Engine {
                     // that memory soon, its remaining READs do not wait for new messages.
                     run.waits_until = Instant::now();
                 }
-                match run.confirmed_statement(statement).boxed().await {
+                match run.run(statement).boxed().await {
                     Ok(outcome) => outcomes.push(outcome),
                     Err(kind) => {
                         if kind.code() == Code::Forbidden {
@@ -188,8 +194,7 @@ impl Scripts for Engine {
                     }
                 }
             }
-
-            quotas::wait(self, &caller, throttle).await;
+            run.throttle().sleep(run.write_delay.unwrap_or_default()).await;
             Ok(outcomes)
         })
     }
@@ -316,6 +321,7 @@ impl Engine {
             session,
             names: &self.settings.kafka_names,
             memory: &caller.reservation,
+            throttle: Throttle { engine: self, caller },
         })
     }
 }
@@ -333,9 +339,19 @@ struct ScriptRun<'e> {
     scope_changes: BTreeSet<ScopeChange>,
     /// The deadline for all READs with WAIT in this script.
     waits_until: Instant,
+    /// How long the response must wait for the write quota. `None` until the script has written messages.
+    write_delay: Option<Duration>,
 }
 
-impl ScriptRun<'_> {
+impl<'e> ScriptRun<'e> {
+    fn throttle(&self) -> Throttle<'e> {
+        Throttle {
+            engine: self.engine,
+            caller: self.caller,
+        }
+    }
+
+    /// Does the work of a statement. Call it only through [`Self::run`].
     async fn statement(&mut self, statement: Statement) -> Result<Outcome, ErrorKind> {
         let engine = self.engine;
         let view = engine.broker.catalog().view();
@@ -347,9 +363,6 @@ impl ScriptRun<'_> {
         };
         let by = Requester::from(permissions.access.user());
         match statement {
-            // The client has disconnected, so skip reads. A read could commit offsets past messages that no client
-            // receives.
-            Statement::Read(_) | Statement::Info(_) if self.caller.disconnected.is_cancelled() => {}
             Statement::Use { namespace, database } => {
                 self.session = permissions.select(namespace.as_deref(), database)?
             }
@@ -377,17 +390,7 @@ impl ScriptRun<'_> {
                 if self.budget.left == 0 {
                     return Err(ErrorKind::ResponseTooLarge(engine.response_bytes));
                 }
-                let before = self.budget.left;
-                // Leave the `WHERE` clause out of the audit log, because it may quote the content of messages.
-                let line = || {
-                    permissions.audit_line(Statement::Read(Read {
-                        filter: None,
-                        ..read.clone()
-                    }))
-                };
-                let entry = read.moves_reader().then(|| self.begin_audit(line()));
-                let outcome = audited(entry, self.read(read).boxed()).await?;
-                quotas::charge_read(engine, &self.caller.subject, before - self.budget.left);
+                let outcome = self.read(read).boxed().await?;
                 if let Outcome::Records { next, .. } = &outcome {
                     // The response also lists the next position to read in each partition. Count this list towards the
                     // response's size limit, because it can be large: a topic may have many partitions, and a script
@@ -398,42 +401,28 @@ impl ScriptRun<'_> {
             }
             Statement::Reset(group) => {
                 let reset = reset::reset(&engine.broker, &engine.groups, &group, &permissions);
-                let entry =
-                    (!group.preview).then(|| self.begin_audit(permissions.audit_line(Statement::Reset(group.clone()))));
-                let value = audited(entry, reset.boxed()).await?;
-                return Ok(Outcome::Value(value));
+                return Ok(Outcome::Value(reset.boxed().await?));
             }
             Statement::Copy(copy) => {
-                let entry = self.begin_audit(Statement::Copy(copy.clone()).to_string());
-                let copied = copy_group::copy_groups(engine, &copy, &permissions);
-                return Ok(Outcome::Value(audited([entry], copied.boxed()).await?));
+                let copied = copy_group::copy_pair(engine, &copy, &permissions);
+                return Ok(Outcome::Value(copied.boxed().await?));
             }
             Statement::Trim(trim) => {
-                let line = permissions.audit_line(Statement::Trim(trim.clone()));
-                let entry = (!trim.preview).then(|| self.begin_audit(line));
                 let trimmed = trim::trim(&engine.broker, &trim, &permissions);
-                return Ok(Outcome::Value(audited(entry, trimmed.boxed()).await?));
+                return Ok(Outcome::Value(trimmed.boxed().await?));
             }
-            Statement::DropGroup(ref group) => {
-                let entry = self.begin_audit(statement.to_string());
-                audited([entry], drop_group::drop_group(engine, group, &permissions).boxed()).await?;
-            }
-            Statement::DropOffsets { ref group, ref topic } => {
-                let entry = self.begin_audit(permissions.audit_line(statement.clone()));
-                let dropped = drop_group::drop_offsets(engine, group, topic, &permissions);
-                audited([entry], dropped.boxed()).await?;
+            Statement::DropGroup(group) => drop_group::drop_group(engine, &group, &permissions).boxed().await?,
+            Statement::DropOffsets { group, topic } => {
+                let dropped = drop_group::drop_offsets(engine, &group, &topic, &permissions);
+                dropped.boxed().await?;
             }
             Statement::Queue(statement) => {
-                let line = permissions.audit_line(Statement::Queue(statement.clone()));
                 match queues::plan(&engine.broker, &statement, &permissions).boxed().await? {
-                    QueuePlan::Declare(command) => self.apply(by, *command, None, line).await?,
-                    QueuePlan::Reset(targets, reset) => {
-                        audited(
-                            [self.begin_audit(line)],
-                            queues::reset(&engine.broker, targets, reset).boxed(),
-                        )
-                        .await?;
+                    QueuePlan::Declare(command) => {
+                        let line = permissions.audit_line(Statement::Queue(statement));
+                        self.apply(by, *command, None, line).await?;
                     }
+                    QueuePlan::Reset(targets, reset) => queues::reset(&engine.broker, targets, reset).boxed().await?,
                     QueuePlan::Acknowledge(target, all) => {
                         return Ok(Outcome::Value(
                             queues::acknowledge(&engine.broker, target, all).boxed().await?.into(),
@@ -532,6 +521,7 @@ impl ScriptRun<'_> {
             Subject::Anonymous | Subject::User(_) => Some(by),
         };
         let command = command.on_behalf_of(by);
+        check_audit_capacity()?;
         let entries: Vec<_> = audit_lines.into_iter().map(|line| self.begin_audit(line)).collect();
         let proposed = retry_without_leader(broker, || async {
             let done = match &dropped {
@@ -546,7 +536,11 @@ impl ScriptRun<'_> {
             }
             Ok(done?)
         });
-        audited(entries, proposed.boxed()).await
+        let result = proposed.boxed().await;
+        for entry in entries {
+            entry.finish(&result, is_unknown);
+        }
+        result
     }
 
     fn begin_audit(&self, line: String) -> AuditEntry {
@@ -575,25 +569,14 @@ impl ScriptSession {
     }
 }
 
-/// Awaits a change, and finishes its audit log entries with the result. Refuses it if the audit log is full.
-async fn audited<T>(
-    entries: impl IntoIterator<Item = AuditEntry>,
-    change: BoxFuture<'_, Result<T, ErrorKind>>,
-) -> Result<T, ErrorKind> {
-    let entries: Vec<AuditEntry> = entries.into_iter().collect();
-    let capacity = if entries.is_empty() {
-        Ok(())
-    } else {
-        auth::check_audit_capacity()
-    };
-    let result = match capacity {
-        Ok(()) => change.await,
-        Err(full) => Err(ErrorKind::Retry(full.to_string())),
-    };
-    for entry in entries {
-        entry.finish(&result, |error| matches!(error, ErrorKind::OutcomeUnknown(_)));
-    }
-    result
+/// Refuses a change while the audit log is full.
+fn check_audit_capacity() -> Result<(), ErrorKind> {
+    auth::check_audit_capacity().map_err(|full| ErrorKind::Retry(full.to_string()))
+}
+
+/// Whether the change that has failed with `error` may have been applied anyway.
+fn is_unknown(error: &ErrorKind) -> bool {
+    matches!(error, ErrorKind::OutcomeUnknown(_))
 }
 
 /// Checks that this member may accept writes with its roles.

@@ -4,11 +4,13 @@ use crate::LeaderLocation;
 use crate::command::{OffsetChangeResult, RangeCommand, RangeResponse};
 use crate::committed_offsets::{ConsumerOffsets, OffsetTable};
 use crate::ranges::Ranges;
+use crate::work::{self, LOOKUP_BYTES};
 use crate::{BrokerParts, CommittedOffset, OffsetStoreError, ReaderChange, RemoteReader, StoredOffset};
 use cluster::catalog::{Catalog, Charges, ScopeKey, Topic, limit_for_new_groups};
 use cluster::raft::ProposeError;
 use futures::future::join_all;
 use partition_log::Offset;
+use prost::Message;
 use proto::{CommittedOffsetQuery, CommittedOffsetRow};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -102,6 +104,7 @@ impl OffsetStore {
     async fn outcome(&self, response: &[u8]) -> Result<(), OffsetStoreError> {
         let response = RangeResponse::decode(response);
         changed(&response)?;
+        work::count(|work| work.has_changed = true);
         let mut ignored = response.ignored_topics;
         ignored.retain(|topic| self.catalog.view().topic_by_id(*topic).is_some());
         if !ignored.is_empty() {
@@ -289,10 +292,12 @@ impl OffsetStore {
     /// Runs a query on the leader of the coordinator range. The result contains everything acknowledged before this
     /// call. Waits briefly if there is no leader.
     async fn list_committed(&self, query: CommittedOffsetQuery) -> Result<Vec<CommittedOffsetRow>, OffsetStoreError> {
-        match self.ranges.leader(RangeId(query.range)).await? {
-            LeaderLocation::Here => self.list_local(&query).await,
-            LeaderLocation::At(node) => self.remote.list_committed(node, query).await,
-        }
+        let rows = match self.ranges.leader(RangeId(query.range)).await? {
+            LeaderLocation::Here => self.list_local(&query).await?,
+            LeaderLocation::At(node) => self.remote.list_committed(node, query).await?,
+        };
+        work::count(|work| work.loaded += LOOKUP_BYTES + rows.iter().map(Message::encoded_len).sum::<usize>());
+        Ok(rows)
     }
 
     /// Runs a query on a coordinator range that this node leads.

@@ -1,9 +1,11 @@
 //! Sends queue requests to the leaders of their partitions, and serves the queue requests of other members.
 
+use super::generated::queue_partition_response::Outcome;
 use super::generated::queue_request::Operation;
 use super::generated::{QueuePartitionResponse, QueueRequest, QueueResponses};
 use super::messages::LeaderRequest;
 use super::{MAX_WAIT, QueueError, QueuePartition, QueueResult, Queues};
+use crate::work::{self, ENTRY_BYTES, Work};
 use cluster::forward::ForwardError;
 use futures::future::join_all;
 use prost::Message;
@@ -18,6 +20,20 @@ pub(super) struct LeaderTargets {
     /// The index of each of `targets` in the original request.
     request_indexes: Vec<usize>,
     targets: Vec<QueuePartition>,
+}
+
+impl QueuePartitionResponse {
+    /// Counts what the leader has loaded for this response, and the locks that it has stored.
+    fn add_to(&self, work: &mut Work) {
+        match &self.outcome {
+            Some(Outcome::Wait(_) | Outcome::Error(_)) | None => return,
+            Some(Outcome::Acquire(acquired)) if !acquired.records.is_empty() => {
+                work.stored += ENTRY_BYTES + acquired.records.spans.iter().map(Message::encoded_len).sum::<usize>();
+            }
+            Some(_) => {}
+        }
+        work.loaded += self.encoded_len();
+    }
 }
 
 impl Queues {
@@ -75,10 +91,14 @@ impl Queues {
             operation: Some(request.into_operation()),
             has_replica: Vec::new(),
         };
+        if let Some(Operation::Change(_)) = request.operation {
+            work::count(|work| work.stored += request.targets.len() * ENTRY_BYTES + request.encoded_len());
+        }
         let responses = match part.node {
             None => Ok(Box::pin(self.leader.serve(request)).await),
             Some(node) => Box::pin(self.ask_leader(node, request)).await,
         };
+        work::count(|work| responses.iter().flatten().for_each(|response| response.add_to(work)));
         let request_indexes = part.request_indexes.into_iter();
         match responses {
             Ok(responses) => request_indexes.zip(responses.into_iter().map(R::result)).collect(),

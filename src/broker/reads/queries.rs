@@ -1,6 +1,7 @@
 //! Reads from any partition. Each query is tried on this node first, and otherwise sent to the partition's leader.
 
 use crate::entry_ids::{EntryId, first_from};
+use crate::work::{self, LOOKUP_BYTES};
 use crate::{
     AccessError, BatchQuery, BatchRun, FollowerReads, LocalReader, OffsetMatch, OffsetQuery, OffsetQueryResult,
     PartitionQuery, RemoteReader,
@@ -25,6 +26,7 @@ impl Queries {
     /// leader share a request. Never waits for an election: a partition without a leader gives
     /// [`AccessError::NotLeader`].
     pub async fn query_offsets(&self, queries: Vec<PartitionQuery>) -> Vec<Result<OffsetQueryResult, AccessError>> {
+        work::count(|work| work.loaded += queries.len() * LOOKUP_BYTES);
         let slow = queries
             .iter()
             .any(|partition| partition.query.is_slow() && self.local.leads(&partition.topic, partition.index));
@@ -98,7 +100,9 @@ impl Queries {
     pub async fn read_batch_runs(&self, queries: Vec<BatchQuery>) -> Vec<Result<BatchRun, AccessError>> {
         let results = self.read_current(&queries).await;
         self.local.count_runs(queries.iter().map(BatchQuery::id), &results);
-        self.remote.read_batch_runs(&queries, results).await
+        let results = self.remote.read_batch_runs(&queries, results).await;
+        work::count(|work| work.loaded += results.iter().flatten().map(BatchRun::bytes).sum::<usize>());
+        results
     }
 
     /// Reads the partitions that this node leads, and those for which its follower replica is sufficiently up to date.

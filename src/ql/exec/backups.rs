@@ -7,7 +7,7 @@ use super::info::duration;
 use super::leader_retry::retry_without_leader;
 use super::permissions::StatementPermissions;
 use super::start::epoch_ms;
-use super::{Engine, Outcome, ScriptRun, audited, check_writable};
+use super::{Engine, Outcome, ScriptRun, check_writable};
 use crate::ast::{BackupStatement, PointInTime, RestoreStatement, TopicName};
 use crate::error::ErrorKind;
 use crate::parser::MAX_WAIT;
@@ -79,8 +79,12 @@ impl ScriptRun<'_> {
                 } else {
                     IfDiverged::Refuse
                 };
-                let save = async { Ok(self.while_wanted(backup.save(if_diverged)).await??) };
-                let point_ms = audited(is_forced.then(|| self.begin_audit(line)), save.boxed()).await?;
+                let saved = self.while_wanted(backup.save(if_diverged).boxed()).await;
+                let point_ms = match saved.and_then(|saved| Ok(saved?)) {
+                    // The round goes on without this statement, and may still overwrite the backup.
+                    Err(ErrorKind::Unavailable(why)) if is_forced => return Err(ErrorKind::OutcomeUnknown(why)),
+                    saved => saved?,
+                };
                 return Ok(Outcome::Value(Value::object([("point", Value::from_millis(point_ms))])));
             }
             BackupStatement::Check => {

@@ -5,7 +5,7 @@ use super::leader_retry::retry_without_leader;
 use super::outcome::Outcome;
 use super::permissions::StatementPermissions;
 use super::start::partitions;
-use crate::ast::{Info, QueueAction, Statement, TopicName};
+use crate::ast::{Statement, TopicName};
 use crate::error::{Code, ErrorKind};
 use crate::value::Value;
 use auth::Action;
@@ -16,10 +16,12 @@ use std::sync::Arc;
 
 /// How current this member's catalog must be for a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Consistency {
-    /// The statement needs no read barrier, and uses the local catalog as it is. This is for statements that describe
-    /// this member, or whose result comes from a partition's leader.
+pub(super) enum Consistency {
+    /// The statement needs no read barrier, and uses the local catalog as it is.
     Local,
+    /// The statement's result comes from a partition's leader. It needs a read barrier only if the local catalog would
+    /// refuse it, because the missing object or permission may have been declared just now.
+    IfUnknown,
     /// The statement runs behind a read barrier.
     Confirmed,
     /// The statement tries a read barrier, but also runs if the barrier fails. Operators need such statements to
@@ -27,41 +29,19 @@ enum Consistency {
     Diagnostic,
 }
 
-fn consistency(statement: &Statement, permissions: &StatementPermissions<'_>) -> Consistency {
-    let is_local = match statement {
-        Statement::Info(Info::Node | Info::Health | Info::Load | Info::Diagnostics | Info::Clients(_))
-        | Statement::Commit
-        | Statement::Cancel => true,
-        Statement::Info(_) => return Consistency::Diagnostic,
+/// Whether the local catalog knows the objects of a statement, and permits it.
+fn is_known(statement: &Statement, permissions: &StatementPermissions<'_>) -> bool {
+    match statement {
         Statement::Use { namespace, database } => permissions.select(namespace.as_deref(), database.clone()).is_ok(),
         Statement::Append { topic, .. } => permissions.topic(topic, Action::Write).is_ok(),
         Statement::Produce(record) => permissions.topic(&record.topic, Action::Write).is_ok(),
         Statement::Read(read) => may_read(permissions, &read.topic, read.partition, read.consumer.as_deref()),
-        Statement::Queue(queue) => {
-            matches!(queue.action, QueueAction::Ack(_) | QueueAction::Nack { .. })
-                && may_read(permissions, &queue.topic, queue.partition, Some(&queue.group))
-        }
-        Statement::Reset(_)
-        | Statement::Copy(_)
-        | Statement::Declare(_)
-        | Statement::Trim(_)
-        | Statement::DropGroup(_)
-        | Statement::DropOffsets { .. }
-        | Statement::Administer(_)
-        | Statement::Consume(_)
-        | Statement::Backup(_)
-        | Statement::Begin => false,
-    };
-    if is_local {
-        Consistency::Local
-    } else {
-        Consistency::Confirmed
+        Statement::Queue(queue) => may_read(permissions, &queue.topic, queue.partition, Some(&queue.group)),
+        _ => false,
     }
 }
 
-/// Whether a read can skip the read barrier. It can if the local catalog permits the read, and knows the topic, the
-/// `partition` and the queue `group`. Anything that is missing may have been declared just now, so a barrier is needed
-/// before the read is refused.
+/// Whether the local catalog permits a read, and knows the topic, the `partition` and the queue `group`.
 fn may_read(
     permissions: &StatementPermissions<'_>,
     topic: &TopicName,
@@ -80,48 +60,47 @@ fn may_read(
 }
 
 impl ScriptRun<'_> {
-    /// Runs a statement, behind a read barrier if it needs one.
-    pub(super) async fn confirmed_statement(&mut self, statement: Statement) -> Result<Outcome, ErrorKind> {
+    /// Runs the read barrier that `statement` needs, unless the script has passed one. Returns false if the statement
+    /// may run although its barrier has failed.
+    pub(super) async fn confirm(&mut self, consistency: Consistency, statement: &Statement) -> Result<bool, ErrorKind> {
         let broker = &self.engine.broker;
         let confirm = || broker.catalog().confirm().map(|view| view.map(drop)).boxed();
-        let consistency = self.consistency(&statement)?;
-        match (consistency, self.barrier) {
-            (Consistency::Confirmed, None | Some(Err(_))) => {
-                retry_without_leader(broker, || async { Ok(confirm().await?) }).await?;
-                self.barrier = Some(Ok(()));
-            }
-            (Consistency::Diagnostic, None) => self.barrier = Some(confirm().await),
-            _ => {}
+        let is_local = {
+            let view = broker.catalog().view();
+            let permissions = self.engine.permissions(self.caller, &self.session, &view)?;
+            consistency == Consistency::Local
+                || (consistency == Consistency::IfUnknown && is_known(statement, &permissions))
+        };
+        if is_local || self.barrier == Some(Ok(())) {
+            return Ok(true);
         }
-        let mut result = self.statement(statement).await;
-        if consistency == Consistency::Diagnostic && self.barrier != Some(Ok(())) {
-            match &mut result {
-                Ok(Outcome::Value(value)) => mark_unconfirmed(value),
-                Err(error) if is_final(error) => *error = Unconfirmed.into(),
-                _ => {}
-            }
+        if consistency != Consistency::Diagnostic {
+            retry_without_leader(broker, || async { Ok(confirm().await?) }).await?;
+            self.barrier = Some(Ok(()));
+        } else if self.barrier.is_none() {
+            self.barrier = Some(confirm().await);
         }
-        result
-    }
-
-    fn consistency(&self, statement: &Statement) -> Result<Consistency, ErrorKind> {
-        let view = self.engine.broker.catalog().view();
-        Ok(consistency(
-            statement,
-            &self.engine.permissions(self.caller, &self.session, &view)?,
-        ))
+        Ok(self.barrier == Some(Ok(())))
     }
 }
 
-fn is_final(error: &ErrorKind) -> bool {
-    matches!(error.code(), Code::Invalid | Code::Forbidden | Code::Conflict)
+/// Marks the result of a statement whose read barrier has failed. An error that looks final may come from an outdated
+/// catalog, so it is replaced.
+pub(super) fn mark_unconfirmed(result: &mut Result<Outcome, ErrorKind>) {
+    match result {
+        Ok(Outcome::Value(value)) => mark_value(value),
+        Err(error) if matches!(error.code(), Code::Invalid | Code::Forbidden | Code::Conflict) => {
+            *error = Unconfirmed.into();
+        }
+        _ => {}
+    }
 }
 
 /// Adds the field `unconfirmed` to an object, or to each row of a list.
-fn mark_unconfirmed(value: &mut Value) {
+fn mark_value(value: &mut Value) {
     match value {
         Value::Object(fields) => drop(fields.insert("unconfirmed".to_owned(), Value::Bool(true))),
-        Value::Array(rows) => rows.iter_mut().for_each(mark_unconfirmed),
+        Value::Array(rows) => rows.iter_mut().for_each(mark_value),
         _ => {}
     }
 }

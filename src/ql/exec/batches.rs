@@ -29,7 +29,9 @@ impl ScriptRun<'_> {
         until: Instant,
     ) -> Result<(Value, usize), ErrorKind> {
         let engine = self.engine;
-        let max_bytes = max_bytes.unwrap_or(MAX_BYTES).min(MAX_BYTES);
+        let max_bytes = self
+            .throttle()
+            .limit_load(max_bytes.unwrap_or(MAX_BYTES).min(MAX_BYTES));
         let account = engine.auth.account(&self.caller.subject);
         let _watched = engine.waits.try_take(account, offsets.len()).ok_or_else(too_many)?;
         loop {
@@ -100,20 +102,23 @@ impl ScriptRun<'_> {
             let expected = BatchQuery::memory(max_bytes, self.engine.writer.max_message_bytes(topic));
             memory.reserve(with_copies(expected)).await?;
         }
-        let query = |&(index, offset): &(u32, i64)| BatchQuery {
+        // A member reads no further partition once it has more than the sum of the shares. So the shares add up to one
+        // byte less than `max_bytes`, and everything that is loaded can be served.
+        let total = max_bytes.saturating_sub(1);
+        let query = |(n, &(index, offset)): (usize, &(u32, i64))| BatchQuery {
             topic: topic.clone(),
             index,
             offset: Offset(offset),
-            max_bytes: max_bytes.div_ceil(offsets.len()),
+            max_bytes: total / offsets.len() + usize::from(n < total % offsets.len()),
             backwards: false,
         };
-        let queries = offsets.iter().map(query).collect();
+        let queries = offsets.iter().enumerate().map(query).collect();
         let runs = self.engine.broker.queries.read_batch_runs(queries).await;
         let mut served = Vec::new();
         let mut bytes = 0;
         for (&(index, offset), run) in offsets.iter().zip(runs) {
             let run = run?;
-            if bytes < max_bytes && (!run.batches.is_empty() || run.from.0 > offset) {
+            if !run.batches.is_empty() || run.from.0 > offset {
                 bytes += run.bytes();
                 served.push((index, run));
             }

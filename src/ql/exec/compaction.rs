@@ -6,6 +6,7 @@ use super::super::value::{Object, Value};
 use super::leader_retry::{retry_without_leader, wait_for_leaders};
 use super::message::key_bytes;
 use super::permissions::StatementPermissions;
+use super::quotas::Cost;
 use auth::Action;
 use broker::{BatchQuery, Broker};
 use cluster::catalog::{Cleanup, CleanupChange, CleanupPolicy, Topic, TopicChange};
@@ -114,7 +115,12 @@ pub(super) async fn check_stored_keys(
         return Ok(());
     }
     for index in 0..topic.partitions.len() as u32 {
-        if !retry_without_leader(broker, || ends_have_keys(broker, topic, index)).await? {
+        let throttle = permissions.throttle;
+        throttle.wait_for(Cost::Read).await?;
+        throttle.check_connected()?;
+        let check = retry_without_leader(broker, || ends_have_keys(broker, topic, index));
+        let (have_keys, _) = throttle.charge(Cost::Read, check).await;
+        if !have_keys? {
             return Err(ErrorKind::InvalidValue(format!(
                 "partition {index} of {} holds messages without a key, which compaction would delete; declare a new \
                      topic with COMPACT and copy the messages",

@@ -5,8 +5,8 @@ use super::leader_retry::{retry_without_leader, with_commit_timeout};
 use super::permissions::StatementPermissions;
 use super::readers::{committed_offset_at, find_reader};
 use super::start::{epoch_ms, partitions};
-use super::{OBJECT_BYTES, Outcome, ScriptRun, audited, check_writable, quotas};
-use crate::ast::{Consume, ConsumeStep, OffsetMove, PointInTime, Statement};
+use super::{OBJECT_BYTES, Outcome, ScriptRun, check_writable};
+use crate::ast::{Consume, ConsumeStep, OffsetMove, PointInTime};
 use crate::error::ErrorKind;
 use crate::value::Value;
 use auth::Action;
@@ -65,9 +65,7 @@ impl ScriptRun<'_> {
             } => {
                 let until = self.waits_until.min(Instant::now() + wait.unwrap_or_default());
                 let read = || self.read_batches(&consume, offsets, *max_bytes, until);
-                let (value, bytes) = retry_without_leader(broker, read).await?;
-                quotas::charge_read(self.engine, &self.caller.subject, bytes);
-                (value, bytes)
+                retry_without_leader(broker, read).await?
             }
             ConsumeStep::Commit { group, moves } => {
                 self.commit_group(&consume, group, moves, &permissions).await?;
@@ -146,8 +144,7 @@ impl ScriptRun<'_> {
         if !changes.is_empty() {
             changes.push(ReaderChange::ChargeTo(permissions.access.account()));
         }
-        let entry = self.begin_audit(permissions.audit_line(Statement::Consume(consume.clone())));
-        let committed = retry_without_leader(broker, || async {
+        retry_without_leader(broker, || async {
             let change = broker
                 .committed_offsets
                 .change(group.scope.key(), &group.reader, changes.clone());
@@ -155,8 +152,8 @@ impl ScriptRun<'_> {
                 Err(OffsetStoreError::Conflict) => Err(ErrorKind::OffsetsMoved(name.to_owned())),
                 changed => Ok(changed?),
             }
-        });
-        audited([entry], committed.boxed()).await
+        })
+        .await
     }
 
     /// The group's committed offset in each partition of the topic.
@@ -181,6 +178,7 @@ impl ScriptRun<'_> {
         if !permissions.may_group(Action::Read, scope, id) {
             return Err(ErrorKind::MovesGroup(name.to_owned()));
         }
+        permissions.check_readable_in(scope, topic, name)?;
         check_writable(&self.engine.broker)?;
         match groups.describe(id, scope).await? {
             Some(group) if group.group_type == GroupType::Share => {

@@ -6,14 +6,15 @@
 use super::groups::{group_name, resolve};
 use super::leader_retry::{retry_without_leader, with_commit_timeout};
 use super::permissions::StatementPermissions;
-use super::{Engine, OBJECT_BYTES, check_writable};
-use crate::ast::CopyGroups;
+use super::{Engine, OBJECT_BYTES, Outcome, ScriptRun, check_writable};
+use crate::ast::{CopyGroups, Statement};
 use crate::error::ErrorKind;
+use crate::parser::value_memory;
 use crate::value::Value;
 use auth::{AccessTarget, Action};
 use broker::queues::{Inspection, QueuePartition};
 use broker::{Broker, CommittedOffset, ReaderChange};
-use cluster::catalog::{CatalogCommand, Queue, QueueKind, Scope, Topic};
+use cluster::catalog::{CatalogCommand, Queue, QueueKind, Scope};
 use consumer_groups::{GroupType, MAX_READER_NAME, reader_name};
 use futures::FutureExt;
 use partition_log::Offset;
@@ -30,25 +31,35 @@ struct StoppedGroup<'n> {
     offsets: BTreeMap<PartitionId, CommittedOffset>,
 }
 
-/// Runs COPY GROUP. Each group is copied atomically. After an error, the earlier groups remain copied, and the
-/// statement can be repeated.
-pub(super) async fn copy_groups(
+impl ScriptRun<'_> {
+    /// Runs COPY GROUP as one statement for each pair, so each pair is copied atomically, charged and audited. After an
+    /// error, the earlier groups remain copied, and the statement can be repeated.
+    pub(super) async fn copy_groups(&mut self, copy: CopyGroups) -> Result<Outcome, ErrorKind> {
+        let mut rows = Vec::new();
+        for pair in copy.pairs {
+            let pairs = vec![pair];
+            if let Outcome::Value(row) = self.run_atomic(Statement::Copy(CopyGroups { pairs, ..copy })).await? {
+                rows.push(row);
+            }
+        }
+        Ok(Outcome::Value(Value::Array(rows)))
+    }
+}
+
+/// Copies the only pair of `copy`, and returns its row of the result.
+pub(super) async fn copy_pair(
     engine: &Engine,
     copy: &CopyGroups,
     permissions: &StatementPermissions<'_>,
 ) -> Result<Value, ErrorKind> {
+    debug_assert_eq!(copy.pairs.len(), 1);
+    let (from, to) = &copy.pairs[0];
     check_writable(&engine.broker)?;
-    let mut rows = Vec::new();
-    for (from, to) in &copy.pairs {
-        let reserved = permissions.memory.bytes();
-        let attempt = || copy_group(engine, from, to, copy.replace, permissions).boxed();
-        let row = retry_without_leader(&engine.broker, attempt).await?;
-        permissions
-            .memory
-            .try_resize(reserved + crate::parser::value_memory(&row))?;
-        rows.push(row);
-    }
-    Ok(Value::Array(rows))
+    let reserved = permissions.memory.bytes();
+    let attempt = || copy_group(engine, from, to, copy.replace, permissions).boxed();
+    let row = retry_without_leader(&engine.broker, attempt).await?;
+    permissions.memory.try_resize(reserved + value_memory(&row))?;
+    Ok(row)
 }
 
 async fn copy_group(
@@ -87,7 +98,7 @@ async fn copy_group(
         if !permissions.access.may(Action::Read, AccessTarget::Topic(topic)) {
             return Err(permissions.refusal(Action::Read, &format!("all topics of the group {from}")));
         }
-        if is_readable_in(target_scope, topic, permissions) {
+        if permissions.is_readable_in(target_scope, topic) {
             copied.insert(topic.id);
         } else {
             left_out.push(Value::String(topic.full_name()));
@@ -116,20 +127,15 @@ async fn copy_group(
         ("partitions", Value::Int(source.offsets.len() as i64)),
         ("to", to.into()),
     ]);
+    if source.offsets.is_empty() {
+        return Ok(row);
+    }
     if is_share {
         define_queues(&engine.broker, source, target, replace, permissions).await?;
     } else {
         commit_offsets(&engine.broker, source, target, permissions).await?;
     }
     Ok(row)
-}
-
-/// Whether a user whose groups belong to `group_scope` can have `topic` in its scope. In any other topic, an offset
-/// would only show a lag that grows for ever.
-fn is_readable_in(group_scope: Scope, topic: &Topic, permissions: &StatementPermissions<'_>) -> bool {
-    let state = permissions.state;
-    let mut scopes = state.scopes_around(Scope::Database(topic.database));
-    scopes.any(|scope| scope == group_scope || permissions.names.group_scope_for(state, scope) == group_scope)
 }
 
 /// Reads a group's offsets. Fails if the group has members. `name` is the group's name for that error.

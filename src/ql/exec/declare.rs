@@ -9,7 +9,8 @@ use super::grants;
 use super::permissions::StatementPermissions;
 use super::permissions::path;
 use crate::ast::Statement;
-use crate::ast::{Consume, QueueStatement, Read, ResetGroup, TrimTopic};
+use crate::ast::{Consume, ConsumeStep, QueueStatement, Read, ResetGroup, TrimTopic};
+use crate::print::Quoted;
 use auth::Auth;
 use auth::topic_names::is_part;
 use auth::{AccessTarget, Action, parse_hash};
@@ -278,6 +279,19 @@ impl StatementPermissions<'_> {
     pub(super) fn audit_line(&self, mut change: Statement) -> String {
         use Declaration::{AlterTopic, DefineDatabase, DefineTopic, DropDatabase, DropTopic};
         match &mut change {
+            // The `WHERE` clause may quote the content of messages.
+            Statement::Read(read) => read.filter = None,
+            // Names with many escapes must not push the target out of the bounded line.
+            Statement::Copy(copy) => copy.pairs.iter_mut().for_each(|(from, _)| shorten(from)),
+            Statement::Consume(Consume {
+                step: ConsumeStep::Commit { group, .. },
+                ..
+            })
+            | Statement::Reset(ResetGroup { group, .. })
+            | Statement::DropOffsets { group, .. } => shorten(group),
+            _ => {}
+        }
+        match &mut change {
             Statement::Administer(Administration::Grant(grant) | Administration::Revoke(grant)) => {
                 if let Ok(resource) = self.resource(grant) {
                     grant.on = grants::target(resource);
@@ -315,5 +329,14 @@ impl StatementPermissions<'_> {
         Ok(auth
             .hash_for(self.access.account(), password.expose().as_bytes())
             .await?)
+    }
+}
+
+/// Cuts a group's name if it would take a large part of an audit line. A name without escapes is never that long.
+fn shorten(name: &mut String) {
+    const MAX_QUOTED_BYTES: usize = 2_000;
+    const KEPT_CHARACTERS: usize = 200;
+    if Quoted(name).to_string().len() > MAX_QUOTED_BYTES {
+        *name = name.chars().take(KEPT_CHARACTERS).chain("...".chars()).collect();
     }
 }

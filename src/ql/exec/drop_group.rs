@@ -12,7 +12,6 @@ use broker::ReaderChange;
 use cluster::catalog::{MAX_GROUP_ID, Scope, Topic};
 use consumer_groups::{GroupAddress, GroupState, GroupType, reader_name};
 use proto::GroupDeletion;
-use storage::ids::PartitionId;
 
 /// Deletes a group without members, with its offsets or queues.
 pub(super) async fn drop_group(
@@ -74,9 +73,10 @@ pub(super) async fn drop_offsets(
         if described.state != GroupState::Empty && may_read {
             return Err(ErrorKind::GroupInUse(name.to_owned()));
         }
-        let changes = (0..topic.partitions.len() as u32)
-            .map(|index| ReaderChange::Delete(PartitionId { topic: topic.id, index }))
-            .collect();
+        // This read is behind a read barrier, so an offset that it lacks needs no deletion.
+        let stored = broker.committed_offsets.of_reader(group_scope.key(), &reader).await?;
+        let in_topic = stored.into_iter().filter(|(id, _)| id.topic == topic.id);
+        let changes = in_topic.map(|(id, _)| ReaderChange::Delete(id)).collect();
         let deleted = broker.committed_offsets.change(group_scope.key(), &reader, changes);
         Ok(with_commit_timeout(broker, deleted).await??)
     })

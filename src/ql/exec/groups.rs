@@ -366,7 +366,9 @@ async fn next_page(
         let topics: usize = group.topics.iter().map(|name| size_of_val(name) + name.len()).sum();
         size_of_val(group) + group.group.len() + size_of_val(&group.committed_offsets[..]) + topics
     };
-    permissions.memory.try_reserve(page.iter().flatten().map(bytes).sum())?;
+    let loaded = page.iter().flatten().map(bytes).sum();
+    broker::work::count(|work| work.loaded += loaded);
+    permissions.memory.try_reserve(loaded)?;
     Ok(page)
 }
 

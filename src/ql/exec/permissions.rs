@@ -8,6 +8,7 @@
 use super::super::ast::TopicName;
 use super::super::error::ErrorKind;
 use super::ScriptSession;
+use super::quotas::Throttle;
 use auth::topic_names::TopicNames;
 use auth::topic_names::TopicPath;
 use auth::{AccessTarget, Action, Permissions};
@@ -28,6 +29,7 @@ pub(super) struct StatementPermissions<'v> {
     pub(super) names: &'v TopicNames,
     /// The reservation that holds the memory of the script's response.
     pub(super) memory: &'v Arc<ResponseReservation>,
+    pub(super) throttle: Throttle<'v>,
 }
 
 impl<'v> StatementPermissions<'v> {
@@ -118,6 +120,24 @@ impl<'v> StatementPermissions<'v> {
     pub(super) fn may_move(&self, group_scope: Scope, group: &str, name: &str) -> Result<(), ErrorKind> {
         if !self.may_group(Action::Move, group_scope, group) {
             return Err(ErrorKind::MovesGroup(name.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Whether a user whose groups belong to `group_scope` can have `topic` in its scope. An offset in any other topic
+    /// would show a lag that grows for ever, and keep the group's owner from dropping the group.
+    pub(super) fn is_readable_in(&self, group_scope: Scope, topic: &Topic) -> bool {
+        let mut scopes = self.state.scopes_around(Scope::Database(topic.database));
+        scopes.any(|scope| scope == group_scope || self.names.group_scope_for(self.state, scope) == group_scope)
+    }
+
+    /// Fails unless a group of `group_scope` can have offsets in `topic`. `name` is the group's name for the error.
+    pub(super) fn check_readable_in(&self, group_scope: Scope, topic: &Topic, name: &str) -> Result<(), ErrorKind> {
+        if !self.is_readable_in(group_scope, topic) {
+            return Err(ErrorKind::InvalidValue(format!(
+                "the topic {} is outside the scope of the group {name}; use a group of the topic's database",
+                topic.full_name()
+            )));
         }
         Ok(())
     }

@@ -1,95 +1,143 @@
 //! Quotas: how they apply to scripts, and INFO FOR QUOTAS.
 //!
-//! A user who exceeds a quota is throttled by a delay. The delay for a script's writes comes after the script has run,
-//! before its response. The delay for its reads comes before the user's next script that reads. This way, a waiting
-//! script holds neither unwritten messages nor read results in memory. Scripts that neither write nor read messages
-//! never wait.
+//! A statement is charged for the bytes that the broker has loaded and stored for it, also if it fails. A user who
+//! exceeds a quota is throttled by a delay, which comes before the next statement that needs this quota. Only a script's
+//! first write of messages does not wait, and delays the response instead. This way, a script of one statement waits
+//! with neither unwritten messages nor read results in memory.
 
-use super::super::ast::{ConsumeStep, LocatedStatement, ProducedRecord, ProducedRecords, Statement};
 use super::super::error::ErrorKind;
 use super::super::print_statement::quota_entity;
-use super::super::value::{Object, Value};
+use super::super::value::Value;
 use super::Engine;
-use auth::{AboveQuota, Caller, QuotaClient, Subject};
+use auth::{Caller, QuotaClient};
 use broker::StorageUse;
+use broker::work::Meter;
 use cluster::catalog::{CatalogState, QuotaKind};
 use std::time::Duration;
 
-/// Applies the user's quotas to a script. If the script reads, waits until the user's earlier reads are no longer
-/// throttled. Charges the script's writes to the write quota, and returns how long the response must be delayed for
-/// them.
-pub(super) async fn admit(
-    engine: &Engine,
-    caller: &Caller,
-    script: &[LocatedStatement],
-) -> Result<Duration, ErrorKind> {
-    let quotas = &engine.auth.quotas;
-    let subject = &caller.subject;
-    let client = QuotaClient { subject, id: None };
-    let refused = |above: AboveQuota| ErrorKind::Unavailable(above.to_string());
-    let statements = || script.iter().map(|located| &located.statement);
-    if statements().any(reads_messages) {
-        wait(engine, caller, quotas.admit(client, QuotaKind::Read).map_err(refused)?).await;
-    }
-    if quotas.rate(client, QuotaKind::Write).is_some()
-        && let bytes @ 1.. = statements().map(written_bytes).sum()
-    {
-        quotas.admit(client, QuotaKind::Write).map_err(refused)?;
-        return Ok(quotas.charge(client, QuotaKind::Write, bytes));
-    }
-    Ok(Duration::ZERO)
+/// How often a running script checks whether its user is still too far above a quota.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The rate quotas that a statement waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cost {
+    /// The statement is not charged, and never waits. It must stay usable to diagnose and end an overload.
+    Free,
+    Read,
+    Write,
+    ReadAndWrite,
 }
 
-/// Sleeps for `delay`. Returns early if the client disconnects or the node stops.
-pub(super) async fn wait(engine: &Engine, caller: &Caller, delay: Duration) {
-    if !delay.is_zero() {
-        caller.meter.count_throttle(delay);
-        let waited = caller.disconnected.run_until_cancelled(tokio::time::sleep(delay));
-        engine.stopping.run_until_cancelled(waited).await;
-    }
-}
-
-fn reads_messages(statement: &Statement) -> bool {
-    match statement {
-        Statement::Consume(consume) => matches!(consume.step, ConsumeStep::Batches { .. }),
-        other => matches!(other, Statement::Read(_)),
-    }
-}
-
-/// The approximate bytes of the messages that a statement writes.
-fn written_bytes(statement: &Statement) -> usize {
-    fn of_fields(fields: &Object) -> usize {
-        1 + fields.iter().map(|(name, value)| name.len() + of(value)).sum::<usize>()
-    }
-    fn of(value: &Value) -> usize {
-        match value {
-            Value::String(text) => 1 + text.len(),
-            Value::Bytes(bytes) => 1 + bytes.len(),
-            Value::Array(items) => 1 + items.iter().map(of).sum::<usize>(),
-            Value::Object(fields) => of_fields(fields),
-            _ => size_of::<i64>(),
+impl Cost {
+    fn quotas(self) -> &'static [QuotaKind] {
+        match self {
+            Self::Free => &[],
+            Self::Read => &[QuotaKind::Read],
+            Self::Write => &[QuotaKind::Write],
+            Self::ReadAndWrite => &[QuotaKind::Read, QuotaKind::Write],
         }
     }
-    fn of_record(record: &ProducedRecord) -> usize {
-        let headers = record.headers.iter().map(|(name, value)| name.len() + of(value));
-        1 + of(&record.key) + of(&record.value) + headers.sum::<usize>()
-    }
-    match statement {
-        Statement::Append { messages, .. } => messages.iter().map(of_fields).sum(),
-        Statement::Produce(produce) => match &produce.records {
-            ProducedRecords::One(record) => of_record(record),
-            ProducedRecords::Many(records) => records.iter().map(of_record).sum(),
-            ProducedRecords::Batches(batches) => batches.iter().map(|(_, batch)| batch.len()).sum(),
-        },
-        _ => 0,
-    }
 }
 
-/// Charges the bytes that a READ has returned to the user's quota. Any throttle delays the user's next script that
-/// reads.
-pub(super) fn charge_read(engine: &Engine, subject: &Subject, bytes: usize) {
-    let client = QuotaClient { subject, id: None };
-    engine.auth.quotas.charge(client, QuotaKind::Read, bytes);
+/// What [`Throttle::charge`] has found.
+pub(super) struct Charge {
+    /// How long the user must wait to be within its write quota again.
+    pub(super) write_delay: Duration,
+    /// See [`broker::work::Work::has_changed`].
+    pub(super) has_changed: bool,
+}
+
+/// Applies the quotas of one caller.
+#[derive(Clone, Copy)]
+pub(super) struct Throttle<'e> {
+    pub(super) engine: &'e Engine,
+    pub(super) caller: &'e Caller,
+}
+
+impl Throttle<'_> {
+    fn client(&self) -> QuotaClient<'_> {
+        let subject = &self.caller.subject;
+        QuotaClient { subject, id: None }
+    }
+
+    /// Fails if the user is too far above a quota of `cost`. Call this for all statements before the first one runs.
+    pub(super) fn admit(self, cost: Cost) -> Result<(), ErrorKind> {
+        for kind in cost.quotas() {
+            let admitted = self.engine.auth.quotas.admit(self.client(), *kind);
+            admitted.map_err(|above| ErrorKind::Unavailable(above.to_string()))?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the user has paid for its earlier work. A script that has begun is not refused for its debt, because
+    /// its earlier statements remain applied. That debt falls, since [`Self::admit`] refuses new scripts.
+    ///
+    /// # Errors
+    /// The client has disconnected during the wait, or the node is stopping.
+    pub(super) async fn wait_for(self, cost: Cost) -> Result<(), ErrorKind> {
+        for kind in cost.quotas() {
+            loop {
+                let debt = self.engine.auth.quotas.admit(self.client(), *kind);
+                if !self.sleep(debt.unwrap_or(RECHECK_INTERVAL)).await {
+                    self.check_connected()?;
+                    return Err(ErrorKind::Unavailable("the node is stopping".to_owned()));
+                }
+                if debt.is_ok() {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Sleeps for `delay`. Returns false if the client disconnects or the node stops first.
+    pub(super) async fn sleep(self, delay: Duration) -> bool {
+        if delay.is_zero() {
+            return true;
+        }
+        self.caller.meter.count_throttle(delay);
+        let slept = self.caller.disconnected.run_until_cancelled(tokio::time::sleep(delay));
+        self.engine
+            .stopping
+            .run_until_cancelled(slept)
+            .await
+            .flatten()
+            .is_some()
+    }
+
+    /// Runs `step`, and then charges the broker's work for it.
+    pub(super) async fn charge<T>(self, cost: Cost, step: impl Future<Output = T>) -> (T, Charge) {
+        let meter = Meter::default();
+        let output = meter.scope(step).await;
+        let work = meter.take();
+        let charge = |kind, bytes| {
+            if cost == Cost::Free || bytes == 0 {
+                return Duration::ZERO;
+            }
+            self.engine.auth.quotas.charge(self.client(), kind, bytes)
+        };
+        charge(QuotaKind::Read, work.loaded);
+        let charge = Charge {
+            write_delay: charge(QuotaKind::Write, work.stored),
+            has_changed: work.has_changed,
+        };
+        (output, charge)
+    }
+
+    /// Lowers `bytes` to what the user may read in one second, as for a Kafka fetch. For statements that may return
+    /// less than they could, and whose client then continues.
+    pub(super) fn limit_load(self, bytes: usize) -> usize {
+        let rate = self.engine.auth.quotas.rate(self.client(), QuotaKind::Read);
+        rate.map_or(bytes, |rate| bytes.min(rate.try_into().unwrap_or(usize::MAX)))
+    }
+
+    /// Fails if the client has disconnected. A statement that reads in several steps calls this before each.
+    pub(super) fn check_connected(self) -> Result<(), ErrorKind> {
+        if self.caller.disconnected.is_cancelled() {
+            return Err(ErrorKind::Unavailable("the client has disconnected".to_owned()));
+        }
+        Ok(())
+    }
 }
 
 pub(super) fn info_quotas(state: &CatalogState, storage: &StorageUse) -> Value {

@@ -123,13 +123,14 @@ impl MessageReader {
         };
         let Some(consumer) = &work.read.consumer else {
             let start = start.unwrap_or_else(|| vec![Offset(0); partitions.len()]);
-            let scan = self.scanner.scan(work.scan(start)).await?;
+            let scan = self.scanner.scan(work.scan(start), work.permissions.throttle).await?;
             let notes = work.lapsed(&scan);
             return Ok(work.finish(scan, notes));
         };
         let (group_scope, reader) = find_reader(consumer, topic, work.permissions)?;
         if let Some(group) = group_of_reader(&reader) {
             work.permissions.may_move(group_scope, group, consumer)?;
+            work.permissions.check_readable_in(group_scope, topic, consumer)?;
             self.groups
                 .check_unambiguous(group_name(consumer), topic, work.permissions)
                 .boxed()
@@ -166,7 +167,7 @@ impl MessageReader {
             .clone()
             .map(|index| seen.get(&index).copied().unwrap_or_default().max(Offset(0)));
         let from = start.map_or_else(|| stored.collect(), <[Offset]>::to_vec);
-        let scan = self.scanner.scan(work.scan(from)).await?;
+        let scan = self.scanner.scan(work.scan(from), work.permissions.throttle).await?;
 
         let commit_ms = self.broker.now_ms();
         let mut changes = Vec::new();

@@ -51,6 +51,7 @@ async fn reset_once(
     if !reset.preview {
         permissions.may_move(group_scope, &group.group, &reset.group)?;
     }
+    permissions.check_readable_in(group_scope, topic, &reset.group)?;
     if !reset.preview && group.members > 0 {
         return Err(ErrorKind::GroupHasMembers(reset.group.clone()));
     }

@@ -15,6 +15,7 @@ use super::super::error::ErrorKind;
 use super::super::value::Value;
 use super::message::memory;
 use super::message::{MAX_MESSAGE_MEMORY, MessageFilter, record_value, size};
+use super::quotas::Throttle;
 use super::{OBJECT_BYTES, ResultBudget};
 use broker::{AccessError, BatchQuery, BatchRun, OffsetQuery, OffsetQueryResult, PartitionQuery, Queries};
 use cluster::catalog::Topic;
@@ -444,7 +445,7 @@ impl Scanner {
 
     /// Reads the partitions, in several rounds if needed, until `scan` has found the requested messages or reached a
     /// limit. Returns the scan with its results.
-    pub(super) async fn scan(&self, mut scan: Scan) -> Result<Scan, ErrorKind> {
+    pub(super) async fn scan(&self, mut scan: Scan, throttle: Throttle<'_>) -> Result<Scan, ErrorKind> {
         let partition_memory = scan.partitions.len() * PARTITION_BYTES;
         scan.memory.reserve(partition_memory).await?;
         scan.until = scan.filter.as_ref().map(|_| Instant::now() + self.search_time);
@@ -461,14 +462,16 @@ impl Scanner {
         scan.begin(edges)?;
         let mut part_bytes = FIRST_ROUND_BYTES;
         let mut bytes = 0;
+        let search_bytes = throttle.limit_load(self.search_bytes);
         loop {
+            throttle.check_connected()?;
             let mut wanted = scan.wanted();
             if wanted.is_empty() {
                 break;
             }
             // A scan with a filter stops at its limits only after it has read something. So a client that keeps
             // continuing the scan always makes progress.
-            if scan.filter.is_some() && bytes > 0 && (bytes >= self.search_bytes || scan.is_over()) {
+            if scan.filter.is_some() && bytes > 0 && (bytes >= search_bytes || scan.is_over()) {
                 scan.is_unfinished = true;
                 break;
             }
