@@ -45,7 +45,7 @@ impl TopicName {
 
 /// A TessariQL statement. `Display` prints text that parses back to the same statement, except that secrets are
 /// redacted.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, strum::IntoStaticStr, strum::VariantNames)]
 pub enum Statement {
     /// `USE`: selects a namespace or a database for the rest of the script, or both.
     Use {
@@ -104,7 +104,7 @@ pub struct QueueStatement {
 }
 
 /// What a [`QueueStatement`] does. Times are in milliseconds.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, strum::IntoStaticStr, strum::VariantNames)]
 pub enum QueueAction {
     /// `DEFINE GROUP`.
     Define(QueueClauses),
@@ -133,7 +133,7 @@ pub struct QueueClauses {
 }
 
 /// A statement about the backup.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, strum::IntoStaticStr, strum::VariantNames)]
 pub enum BackupStatement {
     /// `ALTER STORE BACKUP`. An omitted clause keeps its previous value, or else gets its default.
     Start {
@@ -282,7 +282,7 @@ pub enum ResetTarget {
 }
 
 /// What an `INFO FOR` statement asks about.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, strum::IntoStaticStr, strum::VariantNames)]
 pub enum Info {
     Store,
     Namespace,
@@ -307,7 +307,7 @@ pub enum Info {
 }
 
 /// A declaration of a namespace, a database or a topic.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, strum::IntoStaticStr, strum::VariantNames)]
 pub enum Declaration {
     DefineNamespace {
         if_not_exists: bool,
@@ -352,7 +352,7 @@ pub struct NamespaceSettings {
 }
 
 /// A change of members, users, quotas or grants.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, strum::IntoStaticStr, strum::VariantNames)]
 pub enum Administration {
     DefineReplica {
         if_not_exists: bool,

@@ -26,7 +26,7 @@ impl QueuePartitionResponse {
     /// Counts what the leader has loaded for this response, and the locks that it has stored.
     fn add_to(&self, work: &mut Work) {
         match &self.outcome {
-            Some(Outcome::Wait(_) | Outcome::Error(_)) | None => return,
+            Some(Outcome::Change(_) | Outcome::Wait(_) | Outcome::Error(_)) | None => return,
             Some(Outcome::Acquire(acquired)) if !acquired.records.is_empty() => {
                 work.stored += ENTRY_BYTES + acquired.records.spans.iter().map(Message::encoded_len).sum::<usize>();
             }

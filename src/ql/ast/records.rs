@@ -57,7 +57,7 @@ pub struct Consume {
 }
 
 /// What a [`Consume`] statement does. No list names a partition twice.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, strum::IntoStaticStr, strum::VariantNames)]
 pub enum ConsumeStep {
     /// `READ OFFSETS`.
     Offsets {

@@ -14,7 +14,9 @@ mod quotas;
 mod repaired_names;
 pub(crate) mod share_worker;
 mod shares;
+mod statements;
 mod tools;
+mod work;
 
 use super::authorization::calls::*;
 use crate::resp::wire::Wire as RespWire;
@@ -69,6 +71,23 @@ impl SharedStore {
     fn user(&self, name: &str, permissions: &str) -> Wire {
         self.own(&format!("DEFINE USER {name} {permissions} PASSWORD '{PASSWORD}'"));
         self.wire(name)
+    }
+
+    /// What the audit log lists as the user's changes so far. The node must log JSON.
+    fn changes_of(&self, user: &str) -> Vec<String> {
+        // The log is written in order, so it is complete once it has this change.
+        let marker = uuid::Uuid::new_v4().simple().to_string();
+        self.own(&format!("ALTER QUOTA FOR CLIENT '{marker}' READ NONE"));
+        until("the log is complete", || self.node.log().contains(&marker));
+        let log = self.node.log();
+        let events = log
+            .lines()
+            .filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
+        events
+            .map(|event| event.get("fields").cloned().unwrap_or(event))
+            .filter(|event| event["event"] == "change" && event["user"] == user)
+            .map(|event| event["what"].as_str().unwrap().to_owned())
+            .collect()
     }
 
     #[track_caller]
