@@ -339,7 +339,7 @@ struct ScriptRun<'e> {
     scope_changes: BTreeSet<ScopeChange>,
     /// The deadline for all READs with WAIT in this script.
     waits_until: Instant,
-    /// How long the response must wait for the write quota. `None` until the script has written messages.
+    /// How long the response must wait for the write quota. `None` until a statement of `Cost::Write` has run.
     write_delay: Option<Duration>,
 }
 

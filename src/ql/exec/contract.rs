@@ -59,7 +59,8 @@ impl Contract {
             },
             Statement::Consume(consume) => match consume.step {
                 ConsumeStep::Offsets { .. } | ConsumeStep::Batches { .. } => query(Read, Confirmed),
-                ConsumeStep::Commit { .. } => command(ReadAndWrite, Confirmed, Offsets),
+                // A consumer must be able to commit what it has processed, while its next read is throttled.
+                ConsumeStep::Commit { .. } => command(Write, Confirmed, Offsets),
             },
             Statement::Reset(reset) if reset.preview => query(Read, Confirmed),
             Statement::Trim(trim) if trim.preview => query(Read, Confirmed),

@@ -2,7 +2,7 @@
 //!
 //! A statement is charged for the bytes that the broker has loaded and stored for it, also if it fails. A user who
 //! exceeds a quota is throttled by a delay, which comes before the next statement that needs this quota. Only a script's
-//! first write of messages does not wait, and delays the response instead. This way, a script of one statement waits
+//! first write of messages, acknowledgement or commit does not wait, and delays the response instead. This way, a script of one statement waits
 //! with neither unwritten messages nor read results in memory.
 
 use super::super::error::ErrorKind;

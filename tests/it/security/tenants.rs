@@ -20,6 +20,7 @@ mod work;
 
 use super::authorization::calls::*;
 use crate::resp::wire::Wire as RespWire;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use harness::process::Process;
 use harness::wait::until;
 use harness::wire::Wire;
@@ -73,6 +74,17 @@ impl SharedStore {
         self.wire(name)
     }
 
+    /// The value of a series in the metrics, or 0 if it has none yet.
+    fn metric(&self, series: &str) -> usize {
+        let request = format!("GET /metrics HTTP/1.1\r\n{}Connection: close\r\n\r\n", headers("root"));
+        let (status, text) = harness::process::http(self.node.http, &request).unwrap();
+        assert_eq!(status, 200, "{text}");
+        let value = text
+            .lines()
+            .find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
+        value.map_or(0, |value| value.parse().unwrap())
+    }
+
     /// What the audit log lists as the user's changes so far. The node must log JSON.
     fn changes_of(&self, user: &str) -> Vec<String> {
         // The log is written in order, so it is complete once it has this change.
@@ -95,6 +107,12 @@ impl SharedStore {
         let peak = self.node.peak_memory_kib() >> 10;
         assert!(peak < mib, "the node took {peak} MiB after {after}");
     }
+}
+
+/// The headers of a user's HTTP request.
+fn headers(user: &str) -> String {
+    let credentials = BASE64_STANDARD.encode(format!("{user}:{PASSWORD}"));
+    format!("Host: localhost\r\nAuthorization: Basic {credentials}\r\n")
 }
 
 /// Checks that a tenant can write and read its topic, and begin new groups.

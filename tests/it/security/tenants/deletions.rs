@@ -32,7 +32,10 @@ fn deletions_need_their_permissions_and_are_audited() {
 fn offsets_that_members_or_other_tenants_use_are_not_deleted() {
     let store = SharedStore::start(PLAIN);
     let mut wire = store.user("ada", "ON shop.db ROLE editor");
-    store.own("CREATE legacy.db.t = {}; READ FROM legacy.db.t FOR CONSUMER 'kafka:@shop.db:mixed'");
+    assert_eq!(
+        offset_commit(&mut store.wire("root"), "@shop.db:mixed", "legacy.db.t"),
+        0
+    );
     assert_eq!(store.try_as("ada", "DROP GROUP 'mixed'").0, 403);
     store.own("DROP GROUP '@shop.db:mixed'; DEFINE TOPIC shop.db.old");
 

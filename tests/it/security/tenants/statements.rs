@@ -145,7 +145,7 @@ fn every_statement_is_charged_and_audited_as_listed() {
 
     let throttled = |quota: &str| {
         let series = format!("tessaridb_throttled_requests_total{{quota=\"{quota}\"}}");
-        store.node.try_metric(&series).unwrap_or_default()
+        store.metric(&series)
     };
     let mut faults = Vec::new();
     for (n, (expected, script)) in statements().enumerate() {

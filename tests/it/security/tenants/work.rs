@@ -18,7 +18,7 @@ fn with_large_batch() -> SharedStore {
 }
 
 fn loaded(store: &SharedStore) -> usize {
-    store.node.metric("tessaridb_read_bytes_total") as usize
+    store.metric("tessaridb_read_bytes_total")
 }
 
 #[test]
@@ -47,12 +47,12 @@ fn a_script_waits_between_its_reads_and_ends_with_its_client() {
     store.own("ALTER QUOTA FOR USER ada READ 1000");
     let script = "READ FROM two PARTITION 1 WHERE VALUE CONTAINS 'absent';".repeat(100);
     let mut client = TcpStream::connect(("127.0.0.1", store.node.http)).unwrap();
-    let head = "POST /script HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic YWRhOmNvcnJlY3QgaG9yc2U=";
-    write!(client, "{head}\r\nContent-Length: {}\r\n\r\n{script}", script.len()).unwrap();
+    let head = format!("POST /script HTTP/1.1\r\n{}", headers("ada"));
+    write!(client, "{head}Content-Length: {}\r\n\r\n{script}", script.len()).unwrap();
     until("the script has begun", || loaded(&store) > LARGE);
     drop(client);
     until("the script has ended", || {
-        store.node.metric("tessaridb_http_scripts_running") == 0
+        store.metric("tessaridb_http_scripts_running") == 0
     });
     assert!(loaded(&store) < 2 * LARGE);
 }
@@ -62,12 +62,12 @@ fn a_commit_or_a_drop_of_no_offsets_writes_nothing() {
     let store = with_large_batch();
     store.user("bob", "ON shop.db ROLE editor");
     assert_eq!(store.try_as("bob", "RESET NEW GROUP 'g' ON t TO EARLIEST").0, 200);
-    let syncs = || store.node.metric("tessaridb_write_ahead_log_sync_seconds_count");
+    let syncs = || store.metric("tessaridb_write_ahead_log_sync_seconds_count");
     let before = syncs();
     let script = "DROP OFFSETS FOR GROUP 'g' ON two; COMMIT GROUP 'g' ON two OFFSETS [];".repeat(100);
     assert_eq!(store.try_as("ada", &script).0, 200);
     // The node may sync a few times for its own upkeep.
-    assert!(syncs() < before + 50);
+    assert!((1..before + 50).contains(&syncs()));
     assert_eq!(store.changes_of("ada"), [""; 0]);
 }
 
