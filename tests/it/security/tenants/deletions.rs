@@ -30,7 +30,7 @@ fn deletions_need_their_permissions_and_are_audited() {
 
 #[test]
 fn offsets_that_members_or_other_tenants_use_are_not_deleted() {
-    let store = SharedStore::start(PLAIN);
+    let store = SharedStore::start(&[]);
     let mut wire = store.user("ada", "ON shop.db ROLE editor");
     assert_eq!(
         offset_commit(&mut store.wire("root"), "@shop.db:mixed", "legacy.db.t"),
@@ -40,14 +40,17 @@ fn offsets_that_members_or_other_tenants_use_are_not_deleted() {
     store.own("DROP GROUP '@shop.db:mixed'; DEFINE TOPIC shop.db.old");
 
     assert_eq!(
-        [offset_commit(&mut wire, "g", "t"), offset_commit(&mut wire, "g", "old")],
+        [
+            offset_commit(&mut wire, "g", "shop.db.t"),
+            offset_commit(&mut wire, "g", "shop.db.old")
+        ],
         [0; 2]
     );
-    join_with_much_metadata(&mut wire, "g", "t");
+    join_with_much_metadata(&mut wire, "g", "shop.db.t");
     for statement in ["DROP GROUP 'g'", "DROP OFFSETS FOR GROUP 'g' ON t"] {
         let (status, error) = store.try_as("ada", statement);
         assert!(status == 409 && error.contains("stop its consumers"), "{error}");
     }
     store.own("DROP OFFSETS FOR GROUP '@shop.db:g' ON shop.db.old");
-    assert_eq!(committed_topics(&mut wire, "g"), ["t"]);
+    assert_eq!(committed_topics(&mut wire, "g"), ["shop.db.t"]);
 }
