@@ -31,6 +31,17 @@ impl ConnectionActivity {
         }
         work.await
     }
+
+    /// Resolves once the client has disconnected, and calls [`Self::input_ended`].
+    pub async fn disconnected(&self) {
+        let Some(&socket) = self.socket.get() else {
+            return std::future::pending().await;
+        };
+        while !has_disconnected(socket) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        self.input_ended();
+    }
 }
 
 /// The file descriptor of the stream's socket. `None` in a simulation.

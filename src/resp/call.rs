@@ -1,9 +1,11 @@
 //! The context of a command: the node's shared state, and the connection that sent it.
 
 use super::config::RespConfig;
+use super::contract::{Changes, Needs};
 use super::decode::CommandLimits;
 use super::errors::{ErrorWord, RespError};
 use super::keys::{Key, shown};
+use super::quota::Usage;
 use super::reply::RespVersion;
 use super::table::CommandRow;
 use super::transaction::Transaction;
@@ -12,6 +14,7 @@ use auth::AuditEntry;
 use auth::topic_names::{NameError, TopicAccessError};
 use auth::{Action, Auth, ClientMeter, NotAuthenticated, Origin, Subject, Surface};
 use broker::Broker;
+use broker::work::Meter;
 use cluster::catalog::{CatalogState, Topic};
 use connections::{MemoryBudget, RepeatFilter, ResponseReservation};
 use metrics::RespMetrics;
@@ -66,17 +69,19 @@ pub(crate) struct RespPeer {
     pub shared: Arc<RespContext>,
     pub remote: SocketAddr,
     /// Remembers which permission denials and XADD trims are already in the audit log, so that each is logged only
-    /// once.
+    /// once for each user.
     pub logged: RepeatFilter,
     /// The memory reserved for the reply that is being built or written.
     reservation: Mutex<Arc<ResponseReservation>>,
     /// The memory budget for the connection's requests.
     budget: Mutex<Arc<MemoryBudget>>,
-    /// Set once the client has closed its sending side, and so may have disconnected. A running XREAD then returns
-    /// early.
+    /// Set once the client has closed its sending side, and so may have disconnected. Long reads then end early.
     pub has_ended: AtomicBool,
     /// Counts the client's traffic.
     pub meter: ClientMeter,
+    /// Counts what the broker loads and stores for the connection.
+    pub work: Meter,
+    pub usage: Mutex<Usage>,
     subject: Mutex<Subject>,
 }
 
@@ -94,6 +99,8 @@ impl RespPeer {
             budget: Mutex::new(Arc::new(shared.budget.clone())),
             shared,
             has_ended: AtomicBool::new(false),
+            work: Meter::default(),
+            usage: Mutex::default(),
             subject: Mutex::new(Subject::Anonymous),
         }
     }
@@ -137,12 +144,6 @@ impl RespPeer {
     /// reply would occupy memory that no reservation covers.
     pub fn renew_reservation(&self) {
         *self.reservation.lock() = self.shared.new_reservation(&self.subject(), self.remote);
-    }
-
-    /// Begins an audit log entry for a change. Fails if the audit log is full.
-    pub fn begin_audit(&self, what: String) -> Result<AuditEntry, RespError> {
-        auth::check_audit_capacity().map_err(RespError::try_again)?;
-        Ok(self.shared.auth.audit().begin(&self.subject(), self.origin(), what))
     }
 
     pub fn origin(&self) -> Origin {
@@ -224,9 +225,18 @@ impl RespCall<'_> {
         self.shared.config.reply_bytes.saturating_sub(self.bytes_before())
     }
 
+    /// Begins an audit log entry for a change. Fails if the audit log is full.
+    pub fn begin_audit(&self, what: String) -> Result<AuditEntry, RespError> {
+        debug_assert_eq!(self.row.kind.contract().changes, Changes::Audited);
+        auth::check_audit_capacity().map_err(RespError::try_again)?;
+        let audit = self.shared.auth.audit();
+        Ok(audit.begin(&self.peer.subject(), self.peer.origin(), what))
+    }
+
     /// Resolves a key to its topic, and checks the caller's permission for `action`. Returns `None` if the topic does
     /// not exist and the caller is allowed to know that.
     pub fn topic(&self, action: Action, key: &[u8]) -> Result<Option<Arc<Topic>>, RespError> {
+        debug_assert_eq!(self.row.kind.contract().needs, Needs::Permission);
         let view = self.shared.view();
         let subject = self.peer.subject();
         let permissions = auth::permissions_of(&view, &subject)?;
@@ -242,10 +252,11 @@ impl RespCall<'_> {
     pub fn forbidden(&self, action: Action, key: &[u8]) -> RespError {
         let key = shown(key);
         let name = self.row.name;
-        if self.peer.logged.is_new((self.number, &key)) {
+        let subject = self.peer.subject();
+        if self.peer.logged.is_new((subject.user_id(), self.number, &key)) {
             let line = format!("{name}: {action:?} {key}");
             let audit = self.shared.auth.audit();
-            audit.refused(&self.peer.subject(), &self.peer.origin(), &line);
+            audit.refused(&subject, &self.peer.origin(), &line);
         }
         let why = format!("this user has no permissions to run the '{name}' command on {key}");
         RespError::new(ErrorWord::NoPerm, why)

@@ -10,12 +10,13 @@
 
 use super::call::{RespContext, RespPeer, RespSession};
 use super::command_metrics::count_done;
+use super::contract::LOADS_AND_STORES;
 use super::decode::{Command, CommandDecoder, ProtocolError};
 use super::dispatch::{self, CommandDuration, Request};
 use super::errors::RespError;
 use super::reply::Reply;
+use super::table::CommandKind;
 use super::transaction::Transaction;
-use auth::{AboveQuota, QuotaClient};
 use bytes::{BufMut, BytesMut};
 use cluster::catalog::QuotaKind;
 use cluster::lease::Origin;
@@ -29,7 +30,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tls::ClientStream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 
@@ -89,16 +90,18 @@ pub(crate) async fn serve(
         part: BytePermit::default(),
         pending: VecDeque::new(),
         out: Vec::new(),
-        throttle: Duration::ZERO,
         refusal: None,
         shared: &peer.shared,
         peer,
     };
-    tokio::select! {
+    let end = tokio::select! {
         biased;
         () = peer.ended() => RespEnd::Revoked,
-        ended = connection.run() => ended.unwrap_or_else(RespEnd::Io),
-    }
+        ended = peer.work.scope(connection.run()) => ended.unwrap_or_else(RespEnd::Io),
+    };
+    // A command that got no reply is charged too.
+    peer.charge();
+    end
 }
 
 struct RespConnection<'s> {
@@ -117,8 +120,6 @@ struct RespConnection<'s> {
     part: BytePermit,
     pending: VecDeque<PendingAppend>,
     out: Vec<u8>,
-    /// How long the next command must wait, because the previous command exceeded a quota.
-    throttle: Duration,
     /// Set if the connection closes because its newly authenticated user already has too many connections.
     refusal: Option<TooManyConnections>,
 }
@@ -132,14 +133,27 @@ impl RespConnection<'_> {
             while self.pending.len() < max_pending && self.reason_to_end().is_none() {
                 match self.decoder.next(&mut self.buffer, self.peer.limits()) {
                     Ok(Some(command)) => {
-                        self.free_buffer(&command);
-                        self.handle(Request::new(command)).await?;
+                        let request = Request::new(command);
+                        // MULTI waits on behalf of its transaction, which can't wait later.
+                        let is_multi = request.is(CommandKind::Multi);
+                        self.wait_for_quota(if is_multi { LOADS_AND_STORES } else { request.costs() })
+                            .await?;
+                        if self.reason_to_end().is_some() {
+                            break;
+                        }
+                        self.free_buffer(&request.command);
+                        self.handle(request).await?;
                         if self.session.is_closing {
                             return Ok(self.refusal.map_or(RespEnd::Closed, RespEnd::TooManyConnections));
                         }
-                        self.wait_for_quota().await?;
                     }
-                    Ok(None) => break,
+                    Ok(None) => {
+                        // Wait before a large command is received, because it would hold its memory during the wait.
+                        if self.buffer.len() >= READ_AHEAD_BYTES {
+                            self.wait_for_quota(LOADS_AND_STORES).await?;
+                        }
+                        break;
+                    }
                     Err(malformed) => {
                         self.reply_to_all().await?;
                         if !matches!(malformed, ProtocolError::Tls) {
@@ -260,12 +274,12 @@ impl RespConnection<'_> {
         };
         self.activity.request_arrived();
         peer.meter.count_request(request.command.size(), request.is_handshake());
-        if let Err(above_quota) = self.admit(&request) {
+        if let Err(above_quota) = peer.check_quotas(request.costs()) {
             self.reply_to_all().await?;
             if let Some(transaction) = &mut self.session.transaction {
                 transaction.refuse();
             }
-            self.done(&start, RespError::try_again(above_quota).into());
+            self.done(&start, above_quota.into());
             return Ok(());
         }
         let mut weight = request.command.weight();
@@ -283,6 +297,7 @@ impl RespConnection<'_> {
             .await?;
         if request.is_append() {
             let response = self.while_replying(dispatch::begin(peer, &request)).await?;
+            peer.charge();
             self.pending.push_back(PendingAppend {
                 response,
                 start,
@@ -295,6 +310,7 @@ impl RespConnection<'_> {
         self.activity
             .set_long_poll(request.duration() == CommandDuration::MayBlock);
         let user = peer.subject().user_id();
+        peer.usage.lock().loaded = 0;
         let Some(mut reply) = self.execute(&request).await? else {
             self.session.is_closing = true;
             return Ok(());
@@ -306,11 +322,7 @@ impl RespConnection<'_> {
             self.refusal = Some(full);
             self.session.is_closing = true;
         }
-        let before = self.out.len();
         self.done(&start, reply);
-        if request.is_read() && peer.is_authenticated() {
-            self.charge(QuotaKind::Read, self.out.len() - before);
-        }
         // A transaction may still be open after a refused MULTI, EXEC or DISCARD, and its queued commands may hold
         // memory. Treat these commands as a partly received request, so that the connection times out and frees the
         // memory if the client goes silent.
@@ -325,7 +337,10 @@ impl RespConnection<'_> {
         // Keep only as much reserved memory as the buffered replies take. The command may have reserved more, to read
         // stored batches or to build a reply that an error then replaced.
         peer.reservation().shrink_to(self.out.len());
-        if self.out.len() >= WRITE_BATCH_BYTES || self.session.is_closing {
+        // Do not hold back a small reply that took much work. Only a failed write tells a client that has gone from one
+        // that has closed just its sending side, and so ends the rest of a pipeline.
+        let loaded = peer.usage.lock().loaded;
+        if self.out.len().max(loaded) >= WRITE_BATCH_BYTES || self.session.is_closing {
             self.flush().await?;
         }
         if has_new_user {
@@ -337,36 +352,11 @@ impl RespConnection<'_> {
         Ok(())
     }
 
-    /// Checks the quota of a command that writes or reads entries. A write is charged to the quota at once.
-    fn admit(&mut self, request: &Request) -> Result<(), AboveQuota> {
-        let kind = match request {
-            _ if request.is_append() => QuotaKind::Write,
-            // EXEC needs no quota check, because the commands of its transaction were checked when they were queued.
-            _ if request.is_read() && !request.is_exec() => QuotaKind::Read,
-            _ => return Ok(()),
-        };
-        if self.peer.is_authenticated() {
-            let subject = &self.peer.subject();
-            self.shared.auth.quotas.admit(QuotaClient { subject, id: None }, kind)?;
-            if kind == QuotaKind::Write {
-                self.charge(kind, request.command.from(1).map(<[u8]>::len).sum());
-            }
-        }
-        Ok(())
-    }
-
-    fn charge(&mut self, kind: QuotaKind, bytes: usize) {
-        let subject = &self.peer.subject();
-        let client = QuotaClient { subject, id: None };
-        self.throttle = self.shared.auth.quotas.charge(client, kind, bytes).max(self.throttle);
-        self.peer.meter.count_throttle(self.throttle);
-    }
-
-    /// If the client has exceeded a quota, replies to its pending commands and then waits for the throttle time. Never
-    /// waits between MULTI and EXEC, because the queued commands would hold their memory meanwhile.
-    async fn wait_for_quota(&mut self) -> io::Result<()> {
-        if !self.throttle.is_zero() && self.session.transaction.is_none() {
-            let delay = std::mem::take(&mut self.throttle);
+    /// If the client has exceeded one of these quotas, replies to its pending commands and then waits for the throttle
+    /// time. Never waits between MULTI and EXEC, because the queued commands would hold their memory meanwhile.
+    async fn wait_for_quota(&mut self, kinds: &[QuotaKind]) -> io::Result<()> {
+        let delay = self.peer.throttle(kinds);
+        if !delay.is_zero() && self.session.transaction.is_none() {
             self.reply_to_all().await?;
             self.flush().await?;
             let waited = self.activity.throttle(delay);
@@ -479,6 +469,7 @@ impl RespConnection<'_> {
     }
 
     fn done(&mut self, start: &CommandStart, reply: Reply) {
+        self.peer.charge();
         let word = reply.refused();
         match reply {
             // Move the encoded reply instead of copying it, as it may be large.
@@ -510,7 +501,7 @@ impl RespConnection<'_> {
 }
 
 /// Reads further input into `buffer` while a command runs, to notice a disconnect. Resolves when the input ends or
-/// fails. Once the buffer is full, it stops reading and never resolves.
+/// fails. Once the buffer is full, it polls the socket instead.
 async fn until_input_ends(stream: &mut (impl AsyncRead + Unpin), buffer: &mut BytesMut, activity: &ConnectionActivity) {
     while buffer.len() < READ_AHEAD_BYTES {
         let left = READ_AHEAD_BYTES - buffer.len();
@@ -519,7 +510,7 @@ async fn until_input_ends(stream: &mut (impl AsyncRead + Unpin), buffer: &mut By
             return activity.input_ended();
         }
     }
-    activity.watching_disconnect(std::future::pending()).await
+    activity.disconnected().await;
 }
 
 /// Makes room in `buffer` for a read of up to `bytes`, if little capacity is left. This is needed repeatedly, because

@@ -15,7 +15,7 @@ pub(crate) async fn declare(call: &RespCall<'_>, command: CatalogCommand, audit_
     let broker = &call.shared.broker;
     let by = permissions_of(&call.shared.view(), &call.peer.subject())?.user().into();
     let command = command.on_behalf_of(Some(by));
-    let entry = call.peer.begin_audit(audit_line)?;
+    let entry = call.begin_audit(audit_line)?;
     let propose = || async { Ok(with_commit_timeout(broker, broker.declarations.declare(command.clone())).await??) };
     let declared = retry_without_leader(broker, propose).await;
     entry.finish(&declared, |error| matches!(error, ErrorKind::OutcomeUnknown(_)));

@@ -2,6 +2,7 @@
 
 use super::call::{RespCall, RespPeer, RespSession};
 use super::command_metrics::UNKNOWN;
+use super::contract::Needs;
 use super::decode::Command;
 use super::errors::RespError;
 use super::keys::shown;
@@ -11,6 +12,7 @@ use super::transaction::{self, Transaction};
 use super::write::{append, xadd, xtrim};
 use super::xread::{XreadArguments, xread};
 use super::{barrier, groups, locks, read, session};
+use cluster::catalog::QuotaKind;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 
@@ -48,15 +50,14 @@ impl Request {
         self.is(CommandKind::Xadd)
     }
 
-    /// Whether the command's reply may contain stream entries.
+    /// The quotas that can delay or refuse the command.
+    pub(crate) fn costs(&self) -> &'static [QuotaKind] {
+        self.row.map_or(&[], |row| row.kind.contract().costs)
+    }
+
+    /// True if the command loads entries, offsets or the state of a group.
     pub(crate) fn is_read(&self) -> bool {
-        use CommandKind::{Exec, Xautoclaim, Xclaim, Xinfo, Xrange, Xread, Xreadgroup, Xrevrange};
-        self.row.is_some_and(|row| {
-            matches!(
-                row.kind,
-                Exec | Xautoclaim | Xclaim | Xinfo | Xrange | Xread | Xreadgroup | Xrevrange
-            )
-        })
+        self.costs().contains(&QuotaKind::Read)
     }
 
     /// True for the commands with which clients set up a connection.
@@ -82,7 +83,7 @@ impl Request {
             {
                 CommandDuration::MayBlock
             }
-            Some(CommandKind::Xread | CommandKind::Xreadgroup | CommandKind::Exec) => CommandDuration::Long,
+            _ if self.is_exec() || self.is_read() => CommandDuration::Long,
             _ => CommandDuration::Short,
         }
     }
@@ -93,7 +94,7 @@ impl Request {
         let shared = &*peer.shared;
         let command = &self.command;
         // Check authentication first, because an anonymous client must not even learn which commands exist.
-        if !self.row.is_some_and(|row| row.kind.is_allowed_before_authentication()) {
+        if self.row.is_none_or(|row| row.kind.contract().needs != Needs::Nothing) {
             auth::permissions_of(&shared.view(), &peer.subject())?;
         }
         let Some(row) = self.row else {
@@ -165,7 +166,7 @@ pub(crate) async fn run(call: &RespCall<'_>, session: &mut RespSession, command:
         CommandKind::Client => session::client(call, session, command),
         CommandKind::Command => session::command(command),
         CommandKind::Info => Ok(session::info(call, command)),
-        CommandKind::Exists => read::exists(call, command),
+        CommandKind::Exists => read::exists(call, command).await,
         CommandKind::Type => read::kind(call, command),
         CommandKind::Xlen => read::xlen(call, command).await,
         CommandKind::Xrange | CommandKind::Xrevrange => read::xrange(call, command).await,

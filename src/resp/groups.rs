@@ -118,10 +118,13 @@ impl<'c> StreamGroup<'c> {
     }
 
     /// Reserves the memory to load batches of the stream. `before` is the size of the reply so far.
-    async fn reserve_load(&self, before: usize) {
+    /// Fails if the command may load no more.
+    async fn reserve_load(&self, before: usize) -> Result<(), RespError> {
+        self.call.peer.check_load()?;
         self.call
             .reserve(before + self.stream.load_bytes(self.call, SMALL_READ_BYTES))
             .await;
+        Ok(())
     }
 
     fn target(&self) -> QueuePartition {

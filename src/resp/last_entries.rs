@@ -45,6 +45,7 @@ impl StreamPartition {
     ) -> Result<Offset, RespError> {
         let mut offset = range.end;
         while count > 0 && offset > range.start {
+            call.peer.check_load()?;
             call.reserve(self.load_bytes(call, SMALL_READ_BYTES)).await;
             let query = BatchQuery {
                 topic: self.topic.clone(),

@@ -20,10 +20,11 @@ use broker::{OffsetQuery, PartitionQuery};
 use partition_log::Offset;
 
 /// EXISTS key ..: the number of existing keys.
-pub(crate) fn exists(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
+pub(crate) async fn exists(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
     let mut count = 0;
     for key in command.from(1) {
         count += i64::from(key_exists(call, key)?);
+        tokio::task::consume_budget().await;
     }
     Ok(Reply::Int(count))
 }
@@ -111,6 +112,7 @@ pub(crate) async fn xrange(call: &RespCall<'_>, command: &Command) -> Result<Rep
         stream.read_entries(call, span, 0).await?
     };
     if taken.is_cut {
+        call.peer.check_load()?;
         // Fail instead of truncating the range, because the client would assume that it is complete.
         return Err(RespError::invalid(format!(
             "the entries of this range exceed the {bytes} bytes that a reply may have; read fewer with COUNT"

@@ -66,7 +66,8 @@ impl Reply {
                 }
             }
             (Self::Written(bytes), _) => out.extend_from_slice(bytes),
-            (Self::Refused(refusal), _) => line(out, b'-', &refusal.to_string()),
+            // An error can quote a name. Its control characters could end the line early, or control a terminal.
+            (Self::Refused(refusal), _) => line(out, b'-', &refusal.to_string().replace(char::is_control, " ")),
         }
     }
 }
@@ -82,15 +83,10 @@ pub(crate) fn bulk(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Writes a line that starts with the type byte `kind`. CR and LF in `text` become spaces, as they would end the line
-/// early.
+/// Writes a line that starts with the type byte `kind`. `text` must contain neither CR nor LF.
 fn line(out: &mut Vec<u8>, kind: u8, text: &str) {
     out.push(kind);
-    let clean = text.bytes().map(|byte| match byte {
-        b'\r' | b'\n' => b' ',
-        byte => byte,
-    });
-    out.extend(clean);
+    out.extend_from_slice(text.as_bytes());
     out.extend_from_slice(b"\r\n");
 }
 
@@ -125,8 +121,8 @@ mod tests {
     }
 
     #[test]
-    fn an_error_is_one_line_whatever_a_client_put_into_it() {
-        let refusal = RespError::invalid("unknown command 'a\r\n+OK\r\n'");
+    fn an_error_has_no_control_characters_whatever_a_client_put_into_it() {
+        let refusal = RespError::invalid("unknown command 'a\r\n+OK\x1b\u{9b}'");
         assert_eq!(
             written(&refusal.into(), RespVersion::Two),
             "-ERR unknown command 'a  +OK  '\r\n"

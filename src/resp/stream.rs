@@ -53,7 +53,7 @@ pub(crate) struct EncodedEntries {
     pub first_id: Option<EntryId>,
     /// The offset after the last offset that was read.
     pub next: Offset,
-    /// True if the byte limit ended the read.
+    /// True if the byte limit or [`RespPeer::check_load`](super::call::RespPeer::check_load) ended the read.
     pub is_cut: bool,
 }
 
@@ -185,6 +185,10 @@ impl StreamPartition {
         // needs.
         let mut bytes_wanted = SMALL_READ_BYTES;
         while taken.next < span.to && taken.len() < span.count {
+            match call.peer.check_load() {
+                Err(_) if taken.len() > 0 => return Ok(EncodedEntries { is_cut: true, ..taken }),
+                checked => checked?,
+            }
             call.reserve(before + taken.size() + self.load_bytes(call, bytes_wanted))
                 .await;
             let run = queries

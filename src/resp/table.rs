@@ -1,4 +1,4 @@
-//! The command table: what COMMAND reports, and the handler of each command.
+//! The command table: what COMMAND reports, and the handler of each command. See also [`super::contract`].
 
 use std::ops::RangeInclusive;
 
@@ -41,11 +41,6 @@ pub(crate) enum CommandKind {
 }
 
 impl CommandKind {
-    /// True if the command is allowed before authentication.
-    pub(crate) fn is_allowed_before_authentication(self) -> bool {
-        matches!(self, Self::Auth | Self::Hello | Self::Quit | Self::Reset)
-    }
-
     /// True if the command runs at once after MULTI, instead of being queued.
     pub(crate) fn runs_within_transaction(self) -> bool {
         matches!(

@@ -20,6 +20,7 @@ use super::reply::{Reply, array};
 use super::table::CommandKind;
 use super::write::{append, xadd};
 use connections::BytePermit;
+use itertools::Itertools;
 use std::time::Instant;
 
 #[derive(Default, derive_more::Debug)]
@@ -113,6 +114,9 @@ pub(crate) async fn exec(peer: &RespPeer, session: &mut RespSession) -> Result<R
         let why = "Transaction discarded because of previous errors.";
         return Err(RespError::new(ErrorWord::ExecAbort, why));
     }
+    // Check the quotas again, because the commands may have been queued long ago.
+    let costs = transaction.commands.iter().flat_map(Request::costs).copied();
+    peer.check_quotas(&costs.unique().collect_vec())?;
     let Transaction { commands, permit, .. } = transaction;
     // Release the memory permit that the transaction took while it queued its commands. The connection has acquired
     // another permit for the same bytes to run EXEC, so they would otherwise be counted twice.
@@ -134,6 +138,10 @@ pub(crate) async fn exec(peer: &RespPeer, session: &mut RespSession) -> Result<R
         let since = Instant::now();
         let replies = if run[0].is_append() {
             append_together(peer, run).await
+        } else if run[0].is_read()
+            && let Err(refusal) = peer.check_load()
+        {
+            vec![refusal.into()]
         } else if out.len() >= max_bytes {
             let why = format!("not run: the replies of this transaction exceed {max_bytes} bytes");
             vec![RespError::invalid(why).into()]

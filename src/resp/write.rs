@@ -110,11 +110,12 @@ async fn prepare(call: &RespCall<'_>, command: &Command) -> Result<Option<Prepar
     let batch = writer.prepare(&topic, partition, value, byte_names).await?;
     let index = batch.partition.index;
     let stream = StreamPartition { topic, index };
+    let event = |trim: &Trim| (peer.subject().user_id(), stream.partition(), trim.max_length());
     let audit = trim
-        .filter(|trim| peer.logged.is_new((stream.partition(), trim.max_length())))
+        .filter(|trim| peer.logged.is_new(event(trim)))
         .map(|trim| {
-            peer.begin_audit(audit_line("xadd", &stream, &trim))
-                .inspect_err(|_| peer.logged.forget((stream.partition(), trim.max_length())))
+            call.begin_audit(audit_line("xadd", &stream, &trim))
+                .inspect_err(|_| peer.logged.forget(event(&trim)))
         })
         .transpose()?;
     Ok(Some(PreparedEntry {
@@ -255,7 +256,7 @@ pub(crate) async fn xtrim(call: &RespCall<'_>, command: &Command) -> Result<Repl
         return Ok(Reply::Int(0));
     };
     let deleter = &call.shared.broker.deleter;
-    let entry = call.peer.begin_audit(audit_line("xtrim", &stream, &trim))?;
+    let entry = call.begin_audit(audit_line("xtrim", &stream, &trim))?;
     let deleted = deleter.delete_below(stream.partition(), to).await;
     entry.finish(&deleted, |error| {
         matches!(error, DeleteError::Propose(ProposeError::Unknown(_)))

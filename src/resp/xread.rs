@@ -232,7 +232,7 @@ impl StreamCursor<'_> {
 }
 
 /// Reads the streams in order and returns those with entries. Ends early if the reply is full, the client has
-/// disconnected or the node stops. The next XREAD gets the rest.
+/// disconnected or may load no more, or the node stops. The next XREAD gets the rest.
 async fn read<'c>(
     call: &RespCall<'_>,
     max_entries: usize,
@@ -244,7 +244,7 @@ async fn read<'c>(
     let mut size = 0;
     let count = cursors.len();
     for (at, cursor) in cursors.iter_mut().enumerate() {
-        let ends = size >= max_bytes || call.peer.has_ended.load(Relaxed);
+        let ends = size >= max_bytes || call.peer.has_ended.load(Relaxed) || call.peer.check_load().is_err();
         if shared.stopping.is_cancelled() || (ends && !found.is_empty()) {
             break;
         }

@@ -133,7 +133,7 @@ impl Process {
         self.certificates = Some(certificates.clone());
     }
 
-    /// From now on, scripts that name no user run as this one.
+    /// From now on, HTTP requests that name no user run as this one.
     pub fn set_user(&mut self, name: &'static str, password: &'static str) {
         self.user = Some((name, password));
     }
@@ -216,8 +216,9 @@ impl Process {
 
     /// Sends a GET request, with TLS if the node has it. Returns status and body; `None` if there is no response.
     pub fn get(&self, path: &str) -> Option<(u16, String)> {
+        let authorization = self.authorization(None);
         self.http(&format!(
-            "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
+            "GET {path} HTTP/1.1\r\nHost: localhost\r\n{authorization}Connection: close\r\n\r\n"
         ))
     }
 
@@ -384,11 +385,16 @@ impl Process {
         self.ask_as(Some(user), JSON, script)
     }
 
-    fn ask_as(&self, user: Option<(&str, &str)>, accept: &str, script: &str) -> Option<(u16, String)> {
-        let authorization = user.or(self.user).map_or_else(String::new, |(user, password)| {
+    /// The header line with the credentials, if there are any.
+    fn authorization(&self, user: Option<(&str, &str)>) -> String {
+        user.or(self.user).map_or_else(String::new, |(user, password)| {
             let basic = BASE64_STANDARD.encode(format!("{user}:{password}"));
             format!("Authorization: Basic {basic}\r\n")
-        });
+        })
+    }
+
+    fn ask_as(&self, user: Option<(&str, &str)>, accept: &str, script: &str) -> Option<(u16, String)> {
+        let authorization = self.authorization(user);
         let head = format!(
             "POST /script HTTP/1.1\r\nHost: localhost\r\nAccept: {accept}\r\nConnection: close\r\n\
              {authorization}Content-Length: {}\r\n\r\n",

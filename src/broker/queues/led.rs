@@ -7,8 +7,8 @@ use super::spans::ALL;
 use super::table::WindowTable;
 use super::window::Window;
 use super::{
-    FoundRecords, GroupCursor, InspectedWindow, Inspection, MAX_RECORDS, QueueError, QueuePartition, QueueResult,
-    RecordState, WindowChange, WindowCommand, WindowSummary, Worker,
+    Acknowledgements, FoundRecords, GroupCursor, InspectedWindow, Inspection, MAX_RECORDS, QueueError, QueuePartition,
+    QueueResult, RecordState, WindowChange, WindowCommand, WindowSummary, Worker,
 };
 use crate::command::{RangeCommand, encode_account};
 use crate::entry_ids::EntryId;
@@ -190,9 +190,14 @@ impl LedWindow {
 
     fn has_no_effect(&self, change: Option<&WindowChange>) -> bool {
         let is_known = || self.with_window(|window, _| window.known(&self.command.worker).is_some());
+        let misses = |all: &Acknowledgements| self.with_window(|window, _| !window.awaits_any(all));
         match change {
             Some(WindowChange::EndSession(())) => !is_known(),
-            Some(WindowChange::Claim(claim)) => claim.ids.is_empty() && is_known(),
+            Some(WindowChange::AddWorker(())) => is_known(),
+            Some(WindowChange::Claim(claim)) if claim.is_forced => claim.ids.is_empty() && is_known(),
+            Some(WindowChange::Claim(claim)) => is_known() && misses(&Acknowledgements::accept_ids(&claim.ids)),
+            // A share consumer must get an error for records that it does not hold.
+            Some(WindowChange::Acknowledge(all)) => self.command.worker.session.is_none() && misses(all),
             _ => false,
         }
     }

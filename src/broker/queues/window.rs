@@ -124,6 +124,15 @@ impl Window {
         self.known(worker).is_some_and(|known| known.session != worker.session)
     }
 
+    /// Whether `all` names a record that is held, or that waits for its dead letter.
+    pub(super) fn awaits_any(&self, all: &Acknowledgements) -> bool {
+        all.runs.iter().any(|run| {
+            let is_held = |span: &Span| span.holder.is_some() && run.id_ms.is_none_or(|ms| ms == span.id_ms);
+            let mut spans = self.spans.within(run.start..run.end);
+            spans.any(|span| is_held(&span) || span.is_dead())
+        })
+    }
+
     /// Applies a command. Expired locks and redelivery delays are ended first, even if the command's own change is then
     /// refused.
     pub(super) fn apply(&mut self, command: &WindowCommand) -> Result<Changed, QueueError> {

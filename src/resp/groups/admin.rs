@@ -1,5 +1,6 @@
 //! XGROUP: creates, repositions and destroys groups, and creates and deletes their consumers.
 
+use super::info::with_consumers;
 use super::{StreamGroup, consumer, find_stream, name, number};
 use crate::call::RespCall;
 use crate::declare::{create_stream, declare};
@@ -50,7 +51,11 @@ async fn create_consumer(group: &StreamGroup<'_>, command: &Command) -> Result<R
 async fn delete_consumer(group: &StreamGroup<'_>, command: &Command) -> Result<Reply, RespError> {
     group.check_may_move(command.argument(2))?;
     let worker = consumer(command.argument(4))?;
-    let entry = group.call.peer.begin_audit(audit_line(command, &group.stream))?;
+    let consumers = with_consumers(group).await?.workers;
+    if !consumers.iter().any(|known| known.worker.key() == worker.key()) {
+        return Ok(Reply::Int(0));
+    }
+    let entry = group.call.begin_audit(audit_line(command, &group.stream))?;
     let removed = group
         .retry(|| group.queues().remove_worker(&worker, group.target()))
         .await;
@@ -205,7 +210,7 @@ async fn set_id(group: &StreamGroup<'_>, command: &Command) -> Result<Reply, Res
     let call = group.call;
     group.check_may_move(command.argument(2))?;
     let (to, cursor) = GroupStart::parse(command)?.resolve(call, &group.stream).await?;
-    let entry = call.peer.begin_audit(audit_line(command, &group.stream))?;
+    let entry = call.begin_audit(audit_line(command, &group.stream))?;
     let reset = Reset {
         to,
         cursor: Some(cursor),

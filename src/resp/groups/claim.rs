@@ -10,7 +10,7 @@ use crate::errors::RespError;
 use crate::id;
 use crate::keys::shown;
 use crate::reply::Reply;
-use auth::Action;
+use auth::{Action, AuditEntry};
 use broker::entry_ids::{EntryId, offset_of};
 use broker::queues::{Claim, FoundRecords, Inspection, MAX_RECORDS, Span, Worker};
 use itertools::Itertools;
@@ -30,8 +30,8 @@ struct Claimed {
 }
 
 impl StreamGroup<'_> {
-    /// Reads the entries with these ids in offset order, and stops when the reply is full. `bytes` is the size of the
-    /// reply so far.
+    /// Reads the entries with these ids in offset order, and stops when the reply is full or the command may load no
+    /// more. `bytes` is the size of the reply so far.
     pub(super) async fn load(&self, ids: &[EntryId], mut bytes: usize) -> Result<Loaded, RespError> {
         let queues = &self.call.shared.broker.queues;
         let offsets: BTreeSet<i64> = ids.iter().filter_map(|id| Some(offset_of(*id)?.0)).collect();
@@ -47,7 +47,10 @@ impl StreamGroup<'_> {
                 }
             });
             let spans = joined.map(Span::new).collect_vec();
-            self.reserve_load(bytes).await;
+            match self.reserve_load(bytes).await {
+                Err(_) if from > 0 => break,
+                reserved => reserved?,
+            }
             let FoundRecords { records, runs } = self
                 .retry(|| queues.read(self.target(), spans.clone(), READ_BYTES))
                 .await?;
@@ -84,10 +87,16 @@ impl StreamGroup<'_> {
             .filter(|(id, entry)| entry.is_none() && id.ms > 0)
             .map(|(id, _)| *id)
             .collect_vec();
-        self.accept(&deleted).await?;
         claim.ids.retain(|id| loaded.get(id).is_some_and(Option::is_some));
+        let is_audited = claim.is_forced && !claim.ids.is_empty();
+        let audit = is_audited.then(|| self.begin_force(claim.ids.len())).transpose()?;
+        self.accept(&deleted).await?;
         let has_fields = claim.is_delivery;
-        let ids = self.take_over(worker, claim).await?.into_iter();
+        let ids = self.take_over(worker, claim).await;
+        if let Some(audit) = audit {
+            audit.finish(&ids, |_| true);
+        }
+        let ids = ids?.into_iter();
         let entries = ids.map(|id| match loaded.remove(&id).flatten() {
             Some(entry) if has_fields => Reply::Written(entry),
             _ => id.into(),
@@ -97,6 +106,15 @@ impl StreamGroup<'_> {
             deleted,
             left_out,
         })
+    }
+
+    fn begin_force(&self, entries: usize) -> Result<AuditEntry, RespError> {
+        self.call.begin_audit(format!(
+            "xclaim: FORCE {}/{} {}, {entries} entries",
+            self.stream.topic.full_name(),
+            self.stream.index,
+            shown(self.queue.group.as_bytes()),
+        ))
     }
 }
 
@@ -137,22 +155,10 @@ pub(crate) async fn xclaim(call: &RespCall<'_>, command: &Command) -> Result<Rep
         }
         at += 1;
     }
-    let mut audit = None;
     if claim.is_forced {
         group.check_may_move(command.argument(1))?;
-        audit = Some(call.peer.begin_audit(format!(
-            "xclaim: FORCE {}/{} {}, {} entries",
-            group.stream.topic.full_name(),
-            group.stream.index,
-            shown(command.argument(2)),
-            claim.ids.len()
-        ))?);
     }
-    let claimed = group.claim(&worker, claim).await;
-    if let Some(audit) = audit {
-        audit.finish(&claimed, |_| true);
-    }
-    Ok(Reply::Array(claimed?.entries))
+    Ok(Reply::Array(group.claim(&worker, claim).await?.entries))
 }
 
 /// `XAUTOCLAIM key group consumer min-idle-time start`, with the options COUNT and JUSTID.

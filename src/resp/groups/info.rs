@@ -99,7 +99,7 @@ fn estimate_lag(
 }
 
 /// Inspects the group. The result has its consumers, sorted by name, and its first pending entry.
-async fn with_consumers(group: &StreamGroup<'_>) -> Result<InspectedWindow, RespError> {
+pub(super) async fn with_consumers(group: &StreamGroup<'_>) -> Result<InspectedWindow, RespError> {
     let consumers = group.inspect(Inspection::default()).await?.summary.workers;
     group.call.reserve(consumers as usize * ROW_BYTES).await;
     let mut response = group

@@ -119,7 +119,7 @@ impl<'r> GroupRead<'r> {
         let mut limits = AcquireLimits::new(self.requested.count, READ_BYTES);
         limits.has_records = self.bytes > 0;
         let worker = self.worker;
-        group.reserve_load(self.bytes).await;
+        group.reserve_load(self.bytes).await?;
         let acquired = loop {
             let acquired = group
                 .retry(|| async { queues.acquire(worker, &[group.target()], limits).await.remove(0) })

@@ -11,6 +11,7 @@ use bytes::BytesMut;
 use connections::{MemoryBudget, PortLimits};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpSocket;
 
 /// Connects a client that has a small receive buffer and does not read.
@@ -114,6 +115,36 @@ async fn an_empty_read_in_a_transaction_keeps_the_memory_of_earlier_replies() {
     server.port.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disconnect_ends_the_reads_of_a_pipeline_and_of_a_transaction() {
+    const READS: u64 = 300;
+    let trio = SpreadCluster::new().await;
+    let (server, key) = with_large_entries(&trio).await;
+    let read_bytes = || trio.get(1).broker.metrics().read_bytes.get();
+    // This command loads a batch of 900,000 bytes, and has an empty reply.
+    let reads = format!("XCLAIM {key} g c 0 1-1\r\n").repeat(READS as usize);
+    let create = format!("XGROUP CREATE {key} g 0");
+    Client::new(&server).await.ask(&create, "+OK").await;
+    for is_transaction in [false, true] {
+        let before = read_bytes();
+        let mut client = Client::new(&server).await;
+        if is_transaction {
+            client.ask("MULTI", "+OK").await;
+        }
+        client.0.write_all(reads.as_bytes()).await.unwrap();
+        if is_transaction {
+            client.expect_reply(&["+QUEUED"; READS as usize].join(" ")).await;
+            client.send("EXEC").await;
+        }
+        drop(client);
+        until("the reads have begun", || read_bytes() > before).await;
+        until("the connection has ended", || server.port.connections() == 0).await;
+        let batches = (read_bytes() - before) / 900_000;
+        assert!(batches < READS / 10, "{is_transaction}: {batches}");
+    }
+    server.port.stop().await;
+}
+
 fn command(line: &str) -> Command {
     let limits = CommandLimits {
         bytes: 1 << 20,
@@ -181,7 +212,7 @@ async fn a_read_of_many_streams_ends_early_for_a_client_that_has_ended_and_for_a
     // A client that only closed its sending side gets its reply.
     let reported = format!("*1 *2 ${} {key} *1 {}", key.len(), entry(&format!("{TIME}-1"), "x"));
     client.send(&format!("XREAD STREAMS {key} 0")).await;
-    tokio::io::AsyncWriteExt::shutdown(&mut client.0).await.unwrap();
+    client.0.shutdown().await.unwrap();
     client.expect_reply(&reported).await;
     client.is_closed().await;
     server.shared.stopping.cancel();

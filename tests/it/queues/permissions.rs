@@ -116,7 +116,8 @@ fn moving_or_discarding_work_is_in_the_audit_log() {
     let node = node();
     node.script(DEFINE);
     let mut redis = Wire::connect(node.resp);
-    redis.ask(&["XCLAIM", "jobs", "g", "c", "0", "2-0", "FORCE"]);
+    let id = redis.first_id("jobs");
+    redis.ask(&["XCLAIM", "jobs", "g", "c", "0", &id, "FORCE"]);
     redis.ask(&["XGROUP", "DELCONSUMER", "jobs", "g", "c"]);
     node.script("ALTER GROUP 'g' ON TOPIC jobs START AT 2; READ FROM jobs FOR CONSUMER 'plain' AFTER 3");
     for line in [

@@ -126,7 +126,7 @@ fn the_quota_of_a_user_holds_for_redis_clients_and_scripts() {
 
     let start = Instant::now();
     assert!(redis.ask(&["XRANGE", "t", "-", "+"]).len() > 3 * RATE);
-    redis.ask(&["PING"]);
+    redis.ask(&["XLEN", "t"]);
     assert!(start.elapsed() >= DEBT);
 
     node.script(&format!("ALTER QUOTA FOR DEFAULT USER READ {}", RATE - 1));

@@ -11,6 +11,7 @@ mod offsets;
 mod passwords;
 mod permissions;
 mod quotas;
+mod redis_commands;
 mod repaired_names;
 pub(crate) mod share_worker;
 mod shares;
