@@ -84,8 +84,10 @@ impl ScriptTarget {
                 caller,
                 runtime,
                 ..
-            } => (scripts.clone(), caller.clone(), runtime),
+            } => (scripts.clone(), caller, runtime),
         };
+        // Each script needs its own reservation, or their sum would reach the limit of one response.
+        let caller = Caller::new(caller.subject.clone(), caller.origin);
         let parameters = ql::parse_parameters(parameters.clone())?;
         let script = script.to_owned();
         // Spawn the script as a task instead of running it on this thread, so that closing the store cancels it. After

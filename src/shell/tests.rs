@@ -23,8 +23,9 @@ struct Fake {
 }
 
 impl Scripts for Fake {
-    fn execute(&self, _: Caller, script: Bytes, parameters: Parameters) -> Execution<'_> {
+    fn execute(&self, caller: Caller, script: Bytes, parameters: Parameters) -> Execution<'_> {
         Box::pin(async move {
+            caller.reservation.try_reserve(1 << 20).map_err(ErrorKind::from)?;
             self.scripts.lock().push(String::from_utf8_lossy(&script).into_owned());
             let response = |located: ql::ast::LocatedStatement| match located.statement {
                 Statement::Info(_) => Ok(Outcome::Value(located.statement.to_string().into())),
@@ -111,6 +112,16 @@ fn run(shell: &mut Shell, script: &str) -> (ShellOutcome, String, String) {
         String::from_utf8(out).unwrap(),
         String::from_utf8(errors).unwrap(),
     )
+}
+
+#[test]
+fn the_scripts_of_a_local_shell_do_not_share_a_reservation() {
+    let runtime = runtime();
+    let [local, _] = stores(&runtime, &Arc::default(), &CancellationToken::new());
+    let mut shell = Shell::new(local, []);
+    for _ in 0..1000 {
+        assert_eq!(run(&mut shell, "INFO FOR NODE").0, ShellOutcome::Done);
+    }
 }
 
 #[test]

@@ -96,7 +96,10 @@ async fn a_kafka_group_and_its_named_reader_share_their_committed_offsets() {
 async fn groups_of_other_scopes_appear_in_the_topics_they_read_with_their_full_names() {
     let store = Store::with_topic().await;
     store.text("INSERT INTO plain (n) VALUES (1), (2), (3), (4)").await;
-    let groups = [("g", 1), ("@:g", 2), ("@shop:g", 3)];
+    store
+        .done("DEFINE NAMESPACE other; USE NAMESPACE other; DEFINE DATABASE orders")
+        .await;
+    let groups = [("g", 1), ("@:g", 2), ("@shop:g", 3), ("@other.orders:g", 4)];
     for (name, count) in groups {
         let read = format!("READ FROM plain FOR CONSUMER 'kafka:{name}' LIMIT {count}");
         assert_eq!(store.text(&read).await.lines().count(), count);
@@ -114,7 +117,7 @@ async fn groups_of_other_scopes_appear_in_the_topics_they_read_with_their_full_n
     let outcomes = store.run_as(ada, "INFO FOR TOPIC shop.orders.plain").await.unwrap();
     let reported = outcomes[0].to_string();
     let seen = groups.map(|(name, _)| reported.contains(&format!("'kafka:{name}'")));
-    assert_eq!(seen, [true, false, true], "{reported}");
+    assert_eq!(seen, [true, false, true, false], "{reported}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -30,27 +30,21 @@ fn deletions_need_their_permissions_and_are_audited() {
 
 #[test]
 fn offsets_that_members_or_other_tenants_use_are_not_deleted() {
-    let store = SharedStore::start(&[]);
+    let store = SharedStore::start(PLAIN);
     let mut wire = store.user("ada", "ON shop.db ROLE editor");
-    assert_eq!(
-        offset_commit(&mut store.wire("root"), "@shop.db:mixed", "legacy.db.t"),
-        0
-    );
+    store.own("CREATE legacy.db.t = {}; READ FROM legacy.db.t FOR CONSUMER 'kafka:@shop.db:mixed'");
     assert_eq!(store.try_as("ada", "DROP GROUP 'mixed'").0, 403);
     store.own("DROP GROUP '@shop.db:mixed'; DEFINE TOPIC shop.db.old");
 
     assert_eq!(
-        [
-            offset_commit(&mut wire, "g", "shop.db.t"),
-            offset_commit(&mut wire, "g", "shop.db.old")
-        ],
+        [offset_commit(&mut wire, "g", "t"), offset_commit(&mut wire, "g", "old")],
         [0; 2]
     );
-    join_with_much_metadata(&mut wire, "g", "shop.db.t");
+    join_with_much_metadata(&mut wire, "g", "t");
     for statement in ["DROP GROUP 'g'", "DROP OFFSETS FOR GROUP 'g' ON t"] {
         let (status, error) = store.try_as("ada", statement);
         assert!(status == 409 && error.contains("stop its consumers"), "{error}");
     }
     store.own("DROP OFFSETS FOR GROUP '@shop.db:g' ON shop.db.old");
-    assert_eq!(committed_topics(&mut wire, "g"), ["shop.db.t"]);
+    assert_eq!(committed_topics(&mut wire, "g"), ["t"]);
 }
