@@ -25,6 +25,8 @@ pub(super) enum Representation {
     Json,
     /// TessariQL.
     Text,
+    /// TessariQL without `\u` escapes, which a shell of 0.2.0 can't parse. Later shells escape what they print.
+    ShellText,
     /// JSON with [`parts`].
     Parts,
 }
@@ -44,13 +46,16 @@ pub(super) fn outcomes(result: Result<Vec<Outcome>, Error>, form: Representation
             )
                 .into_response()
         }
-        Ok(outcomes) if form == Representation::Text => {
+        Ok(outcomes) if matches!(form, Representation::Text | Representation::ShellText) => {
             let mut out = String::new();
             for outcome in &outcomes {
                 // Writing to a string cannot fail.
                 let _ = write!(out, "{outcome}");
             }
-            escaped(out).into_response()
+            if form == Representation::Text {
+                out = escaped(out);
+            }
+            out.into_response()
         }
         Ok(outcomes) => json(StatusCode::OK, &Results { results: &outcomes }),
         Err(error) => refusal(error.code(), &error.to_string()),

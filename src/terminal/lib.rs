@@ -7,6 +7,7 @@
 //! still parses to the same value.
 
 use std::borrow::Cow;
+use std::fmt::Write as _;
 use std::io::{self, Write};
 
 /// Like `println!`, but prints exactly one line: see [`escape`].
@@ -48,7 +49,8 @@ fn escape_if(text: &str, needs_escape: impl Fn(char) -> bool) -> Cow<'_, str> {
         match c {
             c if !needs_escape(c) => out.push(c),
             '\n' | '\r' | '\t' => out.extend(c.escape_default()),
-            c => out += &format!("\\u{:04x}", u32::from(c)),
+            // Writing to a string cannot fail.
+            c => _ = write!(out, "\\u{:04x}", u32::from(c)),
         }
     }
     Cow::Owned(out)
