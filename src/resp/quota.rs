@@ -66,8 +66,9 @@ impl RespPeer {
         let max_bytes = self.shared.config.reply_bytes;
         let is_large = self.usage.lock().loaded > max_bytes;
         if is_large && (self.has_ended.load(Relaxed) || !self.throttle(&[QuotaKind::Read]).is_zero()) {
-            return Err(RespError::try_again(format!(
-                "a client that is above its quota, or has closed its connection, may load {max_bytes} bytes at a time"
+            return Err(RespError::invalid(format!(
+                "a client that is above its quota, or has closed its connection, may load {max_bytes} bytes at a \
+                 time; read fewer with COUNT"
             )));
         }
         Ok(())
