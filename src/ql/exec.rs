@@ -74,7 +74,6 @@ use cluster::catalog::{
 };
 use cluster::membership::{LoadSource, Membership};
 use consumer_groups::Coordinator;
-use contract::Contract;
 use declare::DeclarationGroup;
 use detached_groups::ScopeChange;
 use futures::future::{BoxFuture, FutureExt};
@@ -170,11 +169,9 @@ impl Scripts for Engine {
                     left: self.response_bytes,
                 },
                 waits_until: Instant::now() + MAX_WAIT,
-                write_delay: None,
+                write_delay: Duration::ZERO,
             };
-            for located in &statements {
-                run.throttle().admit(Contract::of(&located.statement).cost)?;
-            }
+            run.admit(&statements).boxed().await?;
             let mut outcomes = Vec::with_capacity(statements.len());
             for LocatedStatement { span, statement } in statements {
                 if caller.reservation.shared_bytes() > 0 {
@@ -194,7 +191,7 @@ impl Scripts for Engine {
                     }
                 }
             }
-            run.throttle().sleep(run.write_delay.unwrap_or_default()).await;
+            run.throttle().sleep(run.write_delay).await;
             Ok(outcomes)
         })
     }
@@ -339,8 +336,8 @@ struct ScriptRun<'e> {
     scope_changes: BTreeSet<ScopeChange>,
     /// The deadline for all READs with WAIT in this script.
     waits_until: Instant,
-    /// How long the response must wait for the write quota. `None` until a statement of `Cost::Write` has run.
-    write_delay: Option<Duration>,
+    /// How long the response must wait for the write quota.
+    write_delay: Duration,
 }
 
 impl<'e> ScriptRun<'e> {

@@ -116,7 +116,11 @@ pub(super) async fn check_stored_keys(
     }
     for index in 0..topic.partitions.len() as u32 {
         let throttle = permissions.throttle;
-        throttle.wait_for(Cost::Read).await?;
+        let debt = throttle.admit(Cost::Read)?;
+        // A script that holds memory of the shared pool must not keep other requests waiting for it.
+        if permissions.memory.shared_bytes() == 0 {
+            throttle.sleep(debt).await;
+        }
         throttle.check_connected()?;
         let check = retry_without_leader(broker, || ends_have_keys(broker, topic, index));
         let (have_keys, _) = throttle.charge(Cost::Read, check).await;

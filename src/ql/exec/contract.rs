@@ -7,9 +7,10 @@
 use super::barrier::Consistency;
 use super::quotas::Cost;
 use super::{Outcome, ScriptRun, check_audit_capacity, is_unknown};
-use crate::ast::{BackupStatement, ConsumeStep, Info, QueueAction, Statement};
+use crate::ast::{BackupStatement, ConsumeStep, Info, LocatedStatement, QueueAction, Statement};
 use crate::error::ErrorKind;
 use futures::FutureExt;
+use std::time::Duration;
 
 /// What a statement changes. This decides what the audit log gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +71,7 @@ impl Contract {
             Statement::Trim(_) | Statement::DropGroup(_) => command(ReadAndWrite, Confirmed, Data),
             Statement::Queue(queue) => match queue.action {
                 QueueAction::Ack(_) | QueueAction::Nack { .. } => command(Write, IfUnknown, Unlisted),
-                QueueAction::StartAt(_) => command(Write, Confirmed, Data),
+                QueueAction::StartAt(_) => command(ReadAndWrite, Confirmed, Data),
                 QueueAction::Define(_) => command(ReadAndWrite, Confirmed, Catalog),
                 QueueAction::Alter(_) | QueueAction::Drop => command(Free, Confirmed, Catalog),
             },
@@ -97,6 +98,21 @@ impl Contract {
 }
 
 impl ScriptRun<'_> {
+    /// Refuses a script whose user is too far above one of its quotas, before any statement has an effect. Otherwise
+    /// waits until the user's earlier work is paid for. A write of messages waits after the script instead.
+    pub(super) async fn admit(&self, script: &[LocatedStatement]) -> Result<(), ErrorKind> {
+        let mut delay = Duration::ZERO;
+        for located in script {
+            let cost = Contract::of(&located.statement).cost;
+            let debt = self.throttle().admit(cost)?;
+            if cost != Cost::Write {
+                delay = delay.max(debt);
+            }
+        }
+        self.throttle().sleep(delay).await;
+        Ok(())
+    }
+
     /// Runs one statement of the script under its [`Contract`].
     pub(super) async fn run(&mut self, statement: Statement) -> Result<Outcome, ErrorKind> {
         match statement {
@@ -113,8 +129,14 @@ impl ScriptRun<'_> {
             return Ok(Outcome::Done);
         }
         let throttle = self.throttle();
-        if contract.cost != Cost::Write || self.write_delay.is_some() {
-            throttle.wait_for(contract.cost).boxed().await?;
+        if contract.cost != Cost::Write
+            && let Err(above_quota) = throttle.admit(contract.cost)
+        {
+            // An error would discard the messages that an earlier READ of this script has already committed.
+            return match statement {
+                Statement::Read(read) => Ok(read.postponed()),
+                _ => Err(above_quota),
+            };
         }
         let is_confirmed = self.confirm(contract.consistency, &statement).boxed().await?;
         let mut entry = None;
@@ -127,7 +149,7 @@ impl ScriptRun<'_> {
 
         let (mut result, charge) = throttle.charge(contract.cost, self.statement(statement).boxed()).await;
         if contract.cost == Cost::Write {
-            self.write_delay = Some(charge.write_delay);
+            self.write_delay = self.write_delay.max(charge.write_delay);
         }
         match (entry, &result) {
             (None, _) => {}

@@ -100,6 +100,9 @@ pub enum Cut {
     /// Some partitions of a queue returned an error, and others returned messages.
     #[display("not all partitions could be read")]
     Failure,
+    /// The read did not begin, because the script's earlier statements have taken its user too far above a quota.
+    #[display("the client is too far above its quota")]
+    Quota,
 }
 
 /// The end of the text of [`Note::Unfinished`].

@@ -1,9 +1,8 @@
 //! Quotas: how they apply to scripts, and INFO FOR QUOTAS.
 //!
 //! A statement is charged for the bytes that the broker has loaded and stored for it, also if it fails. A user who
-//! exceeds a quota is throttled by a delay, which comes before the next statement that needs this quota. Only a script's
-//! first write of messages, acknowledgement or commit does not wait, and delays the response instead. This way, a script of one statement waits
-//! with neither unwritten messages nor read results in memory.
+//! exceeds a quota is throttled by a delay. It comes before a script that reads, and after one that writes messages.
+//! It never comes between statements, because the script would hold its results in memory, and the locks of its queues.
 
 use super::super::error::ErrorKind;
 use super::super::print_statement::quota_entity;
@@ -15,15 +14,13 @@ use broker::work::Meter;
 use cluster::catalog::{CatalogState, QuotaKind};
 use std::time::Duration;
 
-/// How often a running script checks whether its user is still too far above a quota.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
-
 /// The rate quotas that a statement waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cost {
     /// The statement is not charged, and never waits. It must stay usable to diagnose and end an overload.
     Free,
     Read,
+    /// The statement stores about as much as its text holds, so the limit on a script's size bounds its work.
     Write,
     ReadAndWrite,
 }
@@ -60,49 +57,23 @@ impl Throttle<'_> {
         QuotaClient { subject, id: None }
     }
 
-    /// Fails if the user is too far above a quota of `cost`. Call this for all statements before the first one runs.
-    pub(super) fn admit(self, cost: Cost) -> Result<(), ErrorKind> {
+    /// Returns how long the user must wait to have paid for its earlier work. Fails if that would take too long.
+    pub(super) fn admit(self, cost: Cost) -> Result<Duration, ErrorKind> {
+        let mut delay = Duration::ZERO;
         for kind in cost.quotas() {
             let admitted = self.engine.auth.quotas.admit(self.client(), *kind);
-            admitted.map_err(|above| ErrorKind::Unavailable(above.to_string()))?;
+            delay = delay.max(admitted.map_err(|above| ErrorKind::Unavailable(above.to_string()))?);
         }
-        Ok(())
+        Ok(delay)
     }
 
-    /// Waits until the user has paid for its earlier work. A script that has begun is not refused for its debt, because
-    /// its earlier statements remain applied. That debt falls, since [`Self::admit`] refuses new scripts.
-    ///
-    /// # Errors
-    /// The client has disconnected during the wait, or the node is stopping.
-    pub(super) async fn wait_for(self, cost: Cost) -> Result<(), ErrorKind> {
-        for kind in cost.quotas() {
-            loop {
-                let debt = self.engine.auth.quotas.admit(self.client(), *kind);
-                if !self.sleep(debt.unwrap_or(RECHECK_INTERVAL)).await {
-                    self.check_connected()?;
-                    return Err(ErrorKind::Unavailable("the node is stopping".to_owned()));
-                }
-                if debt.is_ok() {
-                    break;
-                }
-            }
+    /// Sleeps for `delay`. Returns early if the client disconnects or the node stops.
+    pub(super) async fn sleep(self, delay: Duration) {
+        if !delay.is_zero() {
+            self.caller.meter.count_throttle(delay);
+            let slept = self.caller.disconnected.run_until_cancelled(tokio::time::sleep(delay));
+            self.engine.stopping.run_until_cancelled(slept).await;
         }
-        Ok(())
-    }
-
-    /// Sleeps for `delay`. Returns false if the client disconnects or the node stops first.
-    pub(super) async fn sleep(self, delay: Duration) -> bool {
-        if delay.is_zero() {
-            return true;
-        }
-        self.caller.meter.count_throttle(delay);
-        let slept = self.caller.disconnected.run_until_cancelled(tokio::time::sleep(delay));
-        self.engine
-            .stopping
-            .run_until_cancelled(slept)
-            .await
-            .flatten()
-            .is_some()
     }
 
     /// Runs `step`, and then charges the broker's work for it.

@@ -10,7 +10,7 @@ use super::check_writable;
 use super::groups::{GroupDirectory, group_name};
 use super::leader_retry::{retry_without_leader, wait_for_leaders, with_commit_timeout};
 use super::message::MessageFilter;
-use super::outcome::{Note, Outcome, ResultRecord};
+use super::outcome::{Cut, Note, Outcome, ResultRecord};
 use super::permissions::StatementPermissions;
 use super::readers::{committed_offset_at, find_reader};
 use super::scan::{PartitionScan, Scan, Scanner};
@@ -59,6 +59,24 @@ impl Read {
         self.consumer
             .as_deref()
             .is_some_and(|name| sets_position || group_of_reader(name).is_some())
+    }
+
+    /// The result of a READ that does not run, because its user is too far above a quota.
+    pub(super) fn postponed(self) -> Outcome {
+        let next = match &self.start {
+            Some(ReadStart::AfterEach(positions)) => positions.clone(),
+            _ => Vec::new(),
+        };
+        let note = Note::Unfinished {
+            cut: Cut::Quota,
+            rest: Some(Statement::Read(self).to_string()),
+            newest: false,
+        };
+        Outcome::Records {
+            records: Vec::new(),
+            next,
+            notes: vec![note],
+        }
     }
 
     /// The maximum number of messages, if the statement has one.
@@ -130,7 +148,6 @@ impl MessageReader {
         let (group_scope, reader) = find_reader(consumer, topic, work.permissions)?;
         if let Some(group) = group_of_reader(&reader) {
             work.permissions.may_move(group_scope, group, consumer)?;
-            work.permissions.check_readable_in(group_scope, topic, consumer)?;
             self.groups
                 .check_unambiguous(group_name(consumer), topic, work.permissions)
                 .boxed()

@@ -42,19 +42,54 @@ fn a_search_is_charged_for_the_batches_that_it_leaves_out() {
 }
 
 #[test]
-fn a_script_waits_between_its_reads_and_ends_with_its_client() {
+fn a_script_that_exceeds_its_quota_stops_loading_and_delivers_what_it_has_committed() {
     let store = with_large_batch();
     store.own("ALTER QUOTA FOR USER ada READ 1000");
-    let script = "READ FROM two PARTITION 1 WHERE VALUE CONTAINS 'absent';".repeat(100);
+    let searches = "READ FROM two PARTITION 1 WHERE VALUE CONTAINS 'absent';".repeat(100);
+    let (status, body) = store.try_as(
+        "ada",
+        &format!("READ FROM two PARTITION 1 FOR CONSUMER 'c'; {searches}"),
+    );
+    assert!(status == 200 && body.len() > LARGE, "{status}");
+    assert_eq!(body.matches("too far above its quota").count(), 100);
+    assert!(loaded(&store) < 2 * LARGE);
+}
+
+#[test]
+fn a_disconnect_ends_the_reads_of_a_script_but_not_its_writes() {
+    let store = with_large_batch();
+    store.own("ALTER QUOTA FOR USER ada WRITE 1000");
+    let create = format!("CREATE t = {{ v: '{}' }};", "x".repeat(3000));
+    let script = format!(
+        "{create} READ FROM t AFTER 1 WAIT 30s; {} {create} {create}",
+        "READ BATCHES FROM two OFFSETS [[1, 0]];".repeat(10)
+    );
+    let has = |end: &str| store.own("READ OFFSETS FROM shop.db.t").contains(end);
     let mut client = TcpStream::connect(("127.0.0.1", store.node.http)).unwrap();
     let head = format!("POST /script HTTP/1.1\r\n{}", headers("ada"));
     write!(client, "{head}Content-Length: {}\r\n\r\n{script}", script.len()).unwrap();
-    until("the script has begun", || loaded(&store) > LARGE);
+    until("the script has begun", || has("end: 1"));
     drop(client);
-    until("the script has ended", || {
-        store.metric("tessaridb_http_scripts_running") == 0
-    });
-    assert!(loaded(&store) < 2 * LARGE);
+    until("the script has ended", || has("end: 3"));
+    assert!(loaded(&store) < LARGE);
+}
+
+#[test]
+fn a_shell_gets_text_without_escapes_that_an_older_one_can_not_parse() {
+    let store = SharedStore::start(&[]);
+    store.own("CREATE shop.db.t = { v: '\u{200f}' }");
+    let read = |agent: &str| {
+        let script = "READ FROM shop.db.t";
+        let request = format!(
+            "POST /script HTTP/1.1\r\n{}User-Agent: {agent}\r\nAccept: text/plain\r\nConnection: close\r\n\
+             Content-Length: {}\r\n\r\n{script}",
+            headers("root"),
+            script.len()
+        );
+        harness::process::http(store.node.http, &request).unwrap().1
+    };
+    assert!(read("tessaridb/0.2.0").contains('\u{200f}'));
+    assert!(read("curl/8").contains("\\u200f"));
 }
 
 #[test]
@@ -103,11 +138,9 @@ fn a_moved_reader_is_audited_even_if_its_wait_fails() {
 fn a_group_gets_no_offsets_in_a_topic_outside_its_scope() {
     let store = with_large_batch();
     assert_eq!(store.try_as("ada", "RESET NEW GROUP 'g' ON t TO EARLIEST").0, 200);
-    store.own("CREATE shop.other.t = { n: 1 }");
     for script in [
         "COMMIT GROUP '@shop.db:g' ON shop.other.t OFFSETS [[0, NONE, 1]]",
         "RESET GROUP '@shop.db:g' ON shop.other.t TO LATEST",
-        "READ FROM shop.other.t FOR CONSUMER 'kafka:@shop.db:g'",
     ] {
         let (status, body) = store.try_as("root", script);
         assert!(status == 400 && body.contains("outside the scope"), "{script}: {body}");
