@@ -36,8 +36,8 @@ pub use error::{CatalogError, ObjectKind};
 pub use grants::{Grant, Grants, Operation, Resource, ResourceKind};
 pub use group_settings::{GroupSetting, GroupSettings, SettingValue};
 pub use member::{
-    KafkaAddress, MAX_LISTENERS, Member, MemberChange, MemberCommand, MemberPhase, MemberSpec, ReportedAddresses,
-    Roles, check_rack,
+    Departure, DropMode, KafkaAddress, MAX_LISTENERS, Member, MemberChange, MemberCommand, MemberPhase, MemberSpec,
+    ReportedAddresses, Roles, check_rack,
 };
 pub use migration::{KafkaSource, MigratingTopic, MigrationCommand};
 pub use model::{

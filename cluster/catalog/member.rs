@@ -83,6 +83,31 @@ pub enum MemberPhase {
     Leaving,
 }
 
+/// How a member is dropped. A repeated drop can change the mode only to a later one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DropMode {
+    /// The member runs, so the drop needs a successor. The member keeps each vote until the successor has it, unless
+    /// it is silent for the time of `REPLACE AFTER`.
+    Running,
+    /// The member does not respond, and needs no successor. If it returns, it keeps the votes that it still has.
+    Unreachable,
+    /// The operator accepts that ranges end with fewer replicas.
+    Forced,
+}
+
+/// A drop that has not ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Departure {
+    pub mode: DropMode,
+    /// The roles that the member gets back if the drop is cancelled.
+    pub roles: Roles,
+    /// The member leaves a data range only if this many replicas remain, or as many as the range's factor.
+    pub replicas: usize,
+    /// The member leaves the catalog only if this many voters remain. At most three.
+    pub catalog_voters: usize,
+}
+
 /// The addresses and the rack that a running node reports about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -139,6 +164,9 @@ pub struct Member {
     /// removed, or goes to another member instead. Empty before store version 2.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub former_ranges: BTreeSet<RangeId>,
+    /// Set while the member is leaving, if it was dropped from store version 3 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub departure: Option<Departure>,
 }
 
 impl Member {
@@ -250,8 +278,14 @@ pub enum MemberCommand {
     },
     /// Changes a member's row.
     Alter { name: String, change: MemberChange },
-    /// Drops a member, and bans its node for ever. The member's catalog row is removed once the node holds no data.
+    /// Drops a member, and bans its node. The member's catalog row is removed once the node holds no data.
     Drop { name: String },
+    /// Like `Drop`, but `mode` says whether the member needs a successor. Needs store version 3.
+    Decommission { name: String, mode: DropMode },
+    /// Makes a leaving member a full member again, and lifts the ban of its node. Needs store version 3.
+    CancelDrop { name: String },
+    /// Like `NodeRoles`, but refused unless other members can take the node's replicas. Needs store version 3.
+    StopServing { node: NodeId, roles: Roles },
     /// Sets the roles of a node.
     NodeRoles { node: NodeId, roles: Roles },
     /// Stores the addresses that a node reports about itself.

@@ -23,6 +23,7 @@ use uuid::Uuid;
 
 mod charges;
 mod content;
+mod departures;
 mod dropped;
 mod groups;
 mod invariants;

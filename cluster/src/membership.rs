@@ -24,6 +24,7 @@ mod commits;
 mod congestion;
 mod connectivity;
 mod controller;
+mod departures;
 mod discovery;
 mod disks;
 mod fault_tolerance;
@@ -43,7 +44,8 @@ mod service;
 mod status;
 mod steps;
 
-pub use fault_tolerance::{check_roles, ranges_at_risk};
+pub use departures::{check_roles, drop_command};
+pub use fault_tolerance::ranges_at_risk;
 pub use identity::{Addresses, Identity, has_declarations};
 pub use in_sync::NotInSync;
 pub use overview::{MemberState, Overview};

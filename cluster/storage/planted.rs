@@ -68,6 +68,8 @@ pub enum Bug {
     StartsOutdated,
     /// A range drops one of its replicas although the remaining replicas are damaged or can't accept writes.
     IgnoresRemainingReplicas,
+    /// A dropped member gives up its votes although its successor has not joined.
+    LeavesWithoutSuccessor,
     /// No member offers to relay calls between two members that can't reach each other directly.
     NeverRelays,
     /// A member that was frozen or cut off for longer than a lease keeps its client connections, and executes the stale

@@ -9,7 +9,8 @@ image:
   # Names of Secrets.
   pullSecrets: []
 
-# 3 or more, 1 for a trial, or 0 to run only connectors. Before you lower it, run DROP REPLICA.
+# 3 or more, 1 for a trial, or 0 to run only connectors. Before you lower it, run DROP REPLICA,
+# with FORCE if fewer members remain than the replication factor.
 members: 3
 # A Job declares pod N as the member tessaridb_N, and pods get no clients before that. Turn this off if you declare the
 # members yourself, or if they have other names.

@@ -362,7 +362,13 @@ pub enum Administration {
         name: String,
         change: MemberChange,
     },
-    DropReplica(String),
+    DropReplica {
+        name: String,
+        /// `FORCE`: ranges may end with fewer replicas than their replication factor.
+        is_forced: bool,
+    },
+    /// `ALTER REPLICA name CANCEL DROP`.
+    CancelDrop(String),
     /// `DEFINE NODE ROLES`: the roles of this node.
     NodeRoles(Roles),
     /// `ALTER STORE` with a setting for the reassignment of replicas, such as `PAUSE MOVES`.

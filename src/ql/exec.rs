@@ -456,7 +456,8 @@ impl<'e> ScriptRun<'e> {
                 if !matches!(command, CatalogCommand::Member(_)) {
                     check_writable(&engine.broker)?;
                 }
-                let note = grant_notes::note(&command, permissions.state);
+                let note = grant_notes::note(&command, permissions.state)
+                    .or_else(|| declare::drop_note(&command, permissions.state));
                 if let Some(note) = &note {
                     permissions.memory.try_reserve(OBJECT_BYTES + note.len())?;
                 }

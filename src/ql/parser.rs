@@ -338,7 +338,10 @@ impl<'s> Parser<'s> {
             "NAMESPACE" => Statement::Declare(Declaration::DropNamespace(self.name(ObjectKind::Namespace)?)),
             "DATABASE" => Statement::Declare(Declaration::DropDatabase(self.name(ObjectKind::Database)?)),
             "TOPIC" => Statement::Declare(Declaration::DropTopic(self.topic()?)),
-            "REPLICA" => Statement::Administer(Administration::DropReplica(self.name(ObjectKind::Replica)?)),
+            "REPLICA" => Statement::Administer(Administration::DropReplica {
+                name: self.name(ObjectKind::Replica)?,
+                is_forced: self.eat("FORCE")?,
+            }),
             _ => Statement::Administer(Administration::DropUser(self.name(ObjectKind::User)?)),
         })
     }

@@ -333,7 +333,11 @@ impl Display for Administration {
             }
             Self::HoldVersion { is_held: true } => f.write_str("ALTER STORE HOLD VERSION"),
             Self::HoldVersion { is_held: false } => f.write_str("ALTER STORE RELEASE VERSION"),
-            Self::DropReplica(name) => write!(f, "DROP REPLICA {}", Identifier(name)),
+            Self::DropReplica { name, is_forced } => {
+                let force = if *is_forced { " FORCE" } else { "" };
+                write!(f, "DROP REPLICA {}{force}", Identifier(name))
+            }
+            Self::CancelDrop(name) => write!(f, "ALTER REPLICA {} CANCEL DROP", Identifier(name)),
             Self::NodeRoles(roles) => write!(f, "DEFINE NODE ROLES {}", role_names(*roles)),
             Self::DefineUser {
                 if_not_exists,

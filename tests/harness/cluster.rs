@@ -386,17 +386,22 @@ impl Cluster {
         })
     }
 
-    /// Drops a member. It may already be gone, if the response to an earlier attempt was lost.
+    /// Drops a member that is dead or has a successor. Retries, because a death may not have been noticed yet.
     pub fn drop_member(&self, node: usize, member: usize) {
-        let (status, why) = self.verdict(node, &format!("DROP REPLICA m{member}"));
-        let reported = self.anywhere(&[node], "INFO FOR NODE");
-        let row = reported
-            .split('{')
-            .find(|row| row.contains(&format!("name: 'm{member}'")));
-        assert!(
-            status == 200 || row.is_none_or(|row| row.contains("draining")),
-            "{status} {why}\n{reported}"
-        );
+        self.until_dropped(node, &format!("DROP REPLICA m{member}"));
+    }
+
+    /// Drops a member, and accepts that ranges end with fewer replicas.
+    pub fn force_drop(&self, node: usize, member: usize) {
+        self.until_dropped(node, &format!("DROP REPLICA m{member} FORCE"));
+    }
+
+    /// The member may already be gone, if the response to an earlier attempt was lost.
+    fn until_dropped(&self, node: usize, script: &str) {
+        eventually(script, || match self.verdict(node, script) {
+            (status, why) if status == 200 || why.contains("does not exist") => Ok(()),
+            refusal => Err(refusal),
+        });
     }
 
     /// Checks that a dropped member can't rejoin.

@@ -30,6 +30,7 @@ mod paused_members;
 mod placement;
 mod racks;
 mod reassignments;
+mod replication_factor;
 #[cfg(target_os = "linux")]
 mod stale_responses;
 mod visibility;

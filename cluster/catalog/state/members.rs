@@ -44,7 +44,7 @@ impl CatalogState {
         })
     }
 
-    /// Whether the node was dropped, and so may never join the store again.
+    /// Whether the node was dropped, and so may never join the store again, unless its drop is cancelled in time.
     pub fn is_banned(&self, node: NodeId) -> bool {
         self.banned.contains(&node)
     }
@@ -83,17 +83,13 @@ impl CatalogState {
                 reply = CatalogReply::Broker(self.define_member(spec)?);
             }
             MemberCommand::Alter { name, change } => self.alter_member(&name, change)?,
-            MemberCommand::Drop { name } => {
-                let member = existing(self.member_named(&name), &name)?;
-                self.banned.extend(member.node);
-                match member.phase {
-                    MemberPhase::Declared => drop(self.members.remove(&member.broker)),
-                    _ => self.put_member(Member {
-                        phase: MemberPhase::Leaving,
-                        roles: Roles::NONE,
-                        ..member
-                    }),
-                }
+            MemberCommand::Drop { name } => self.drop_member(&name, None)?,
+            MemberCommand::Decommission { name, mode } => self.drop_member(&name, Some(mode))?,
+            MemberCommand::CancelDrop { name } => self.cancel_drop(&name)?,
+            MemberCommand::StopServing { node, roles } => {
+                let member = existing(self.member(node), node)?;
+                self.check_stop_serving(&member, |_| true)?;
+                self.change_roles(member, roles)?;
             }
             MemberCommand::NodeRoles { node, roles } => self.change_roles(existing(self.member(node), node)?, roles)?,
             MemberCommand::ReportAddresses { node, addresses } => self.member_mut(node)?.reported = addresses,
@@ -232,6 +228,7 @@ impl CatalogState {
             phase,
             reported: ReportedAddresses::default(),
             former_ranges: BTreeSet::new(),
+            departure: None,
         }
     }
 
@@ -240,7 +237,7 @@ impl CatalogState {
         Ok(Arc::make_mut(&mut self.members[&broker]))
     }
 
-    fn put_member(&mut self, member: Member) {
+    pub(super) fn put_member(&mut self, member: Member) {
         self.members.insert(member.broker, Arc::new(member));
     }
 
@@ -310,7 +307,9 @@ impl CatalogState {
 
     fn change_roles(&mut self, member: Member, roles: Roles) -> Result<(), CatalogError> {
         if member.phase == MemberPhase::Leaving && roles != Roles::NONE {
-            return Err(CatalogError::InvalidValue("the member is leaving".into()));
+            return Err(CatalogError::InvalidValue(
+                "the member is leaving; to keep it, run ALTER REPLICA .. CANCEL DROP".into(),
+            ));
         }
         self.put_member(Member { roles, ..member });
         Ok(())
@@ -398,7 +397,7 @@ impl CatalogState {
     }
 }
 
-fn existing(row: Option<&Arc<Member>>, name: impl ToString) -> Result<Member, CatalogError> {
+pub(super) fn existing(row: Option<&Arc<Member>>, name: impl ToString) -> Result<Member, CatalogError> {
     let row = row.ok_or_else(|| unknown(ObjectKind::Replica, name))?;
     Ok((**row).clone())
 }

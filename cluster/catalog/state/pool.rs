@@ -34,10 +34,18 @@ struct Drawbacks {
 }
 
 impl CatalogState {
-    /// The number of replicas that each range should have. This is the highest replication factor among the namespaces
-    /// that use the range. An unused range has the factor that it was created for. The number never exceeds the number
-    /// of members that hold data.
+    /// The number of replicas that each range should have now: its [factor](Self::replication_factors), limited by the
+    /// number of members that hold data.
     pub fn replicas_wanted(&self) -> BTreeMap<RangeId, usize> {
+        let most = self.data_members().count().max(1);
+        let factors = self.replication_factors().into_iter();
+        factors.map(|(range, factor)| (range, factor.min(most))).collect()
+    }
+
+    /// The replication factor of each range. This is the highest factor among the namespaces that use the range. An
+    /// unused range has the factor that it was created for.
+    pub fn replication_factors(&self) -> BTreeMap<RangeId, usize> {
+        let factor = |replication: Option<u8>| usize::from(replication.unwrap_or(DEFAULT_REPLICAS)).max(1);
         let mut wanted: BTreeMap<RangeId, usize> = BTreeMap::new();
         let mut want = |range: RangeId, replicas: usize| {
             let most = wanted.entry(range).or_insert(replicas);
@@ -45,20 +53,19 @@ impl CatalogState {
         };
         let mut namespaces = BTreeMap::new();
         for namespace in self.namespaces() {
-            let replicas = self.replicas(namespace.replication);
+            let replicas = factor(namespace.replication);
             namespaces.insert(namespace.id, replicas);
             want(namespace.coordinator, replicas);
         }
         if let Some(range) = self.store_coordinator() {
-            want(range, self.replicas(None));
+            want(range, factor(None));
         }
         for topic in self.topics_by_id.values() {
             let replicas = namespaces.get(&topic.namespace).copied().unwrap_or(1);
             topic.partitions.iter().for_each(|range| want(*range, replicas));
         }
         for row in self.ranges() {
-            let replicas = || self.replicas(row.replication);
-            wanted.entry(row.id).or_insert_with(replicas);
+            wanted.entry(row.id).or_insert_with(|| factor(row.replication));
         }
         wanted
     }

@@ -1,5 +1,6 @@
 //! The controller on the catalog's leader: derives catalog commands from the members' status reports.
 
+use super::departures::awaited_handover;
 use super::gossip::{ClusterView, Gossip, ReplicaReport};
 use super::placement::{DiskHistory, placement};
 use super::steps::Goal;
@@ -128,8 +129,20 @@ pub fn system_goal(state: &CatalogState, known: &BTreeSet<NodeId>, seen: &Cluste
     let mut counts = (3..=chosen.len()).rev();
     let count = counts.find(|count| state.crowded_rack(&chosen[..*count]).is_none());
     chosen.truncate(count.unwrap_or(chosen.len()));
+    // A dropped member keeps its vote until enough other members can vote.
+    let mut promised = 0;
+    for member in state.members() {
+        let Some((node, departure)) = member.node.zip(awaited_handover(member, seen)) else {
+            continue;
+        };
+        let report = seen.range(SYSTEM_RANGE);
+        if report.is_none_or(|report| report.voters().any(|voter| voter == node)) {
+            promised = departure.catalog_voters.max(promised);
+            chosen.extend((chosen.len() < departure.catalog_voters).then_some(node));
+        }
+    }
     // An even number of voters survives no more failures than one voter fewer.
-    if chosen.len().is_multiple_of(2) {
+    if chosen.len().is_multiple_of(2) && chosen.len() > promised {
         chosen.pop_if(|node| state.member(*node).is_some_and(|member| !member.coordinates()));
     }
     goal.voters = chosen.into_iter().collect();

@@ -1,6 +1,6 @@
-//! Finds what one more failure would stop, and refuses roles that would cost ranges a replica.
+//! Finds what one more failure would stop.
 
-use crate::catalog::{CatalogError, CatalogState, Member, MemberPhase, Roles};
+use crate::catalog::{CatalogState, MemberPhase};
 use crate::routes::MemberStatus;
 use std::cell::LazyCell;
 use storage::ids::{RangeId, SYSTEM_RANGE};
@@ -30,35 +30,4 @@ pub fn ranges_at_risk(state: &CatalogState, members: &MemberStatus) -> Vec<Range
     });
     let catalog = has_no_spare(SYSTEM_RANGE, members.catalog_voters.len()).then_some(SYSTEM_RANGE);
     data.map(|row| row.id).chain(catalog).collect()
-}
-
-/// Checks that the store would survive as many failures as now if `member` had `roles`. The member that proposes the
-/// change calls this, because the result depends on which members are reachable.
-///
-/// # Errors
-/// A reachable member would give up replicas that no other member can take.
-pub fn check_roles(
-    state: &CatalogState,
-    members: &MemberStatus,
-    member: &Member,
-    roles: Roles,
-) -> Result<(), CatalogError> {
-    let is_reachable = member.node.is_some_and(|node| !members.unreachable.contains(&node));
-    let serving = state.data_members().count();
-    if roles.serving || !member.holds_data() || !is_reachable || serving < MIN_TOLERANT_VOTERS {
-        return Ok(());
-    }
-    let reachable = state
-        .data_members()
-        .filter(|node| !members.unreachable.contains(node))
-        .count();
-    let wanted = state.replicas_wanted().values().copied().max().unwrap_or(0);
-    if wanted < reachable {
-        return Ok(());
-    }
-    Err(CatalogError::InvalidValue(format!(
-        "{} must keep the role serving, because some ranges need {wanted} replicas and no other member can take one. \
-         Drain it with ROLES serving, or add a member first",
-        member.label().unwrap_or("this member")
-    )))
 }

@@ -60,7 +60,9 @@ pub fn placement(state: &CatalogState, seen: &ClusterView, history: &DiskHistory
         let (voters, leader) = layout.nodes(range);
         let row: &RangeRow = range.row;
         // Skip a range without a leader: it can't be reassigned until it has elected one.
-        let is_due = (voters != row.voters || leader != row.leader && !keeps_leaders) && seen.range(row.id).is_some();
+        // A lost range that has one again, as after a cancelled drop, loses its mark.
+        let has_changed = voters != row.voters || leader != row.leader && !keeps_leaders || row.lost;
+        let is_due = has_changed && seen.range(row.id).is_some();
         is_due.then_some(MemberCommand::Place {
             range: row.id,
             voters,

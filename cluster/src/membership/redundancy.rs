@@ -1,6 +1,7 @@
 //! Decides whether a replica of a range may be given up. Rejoins, drains, reassignments and replacements all call
 //! [`may_give_up`].
 
+use super::departures::awaited_handover;
 use super::disks;
 use super::gossip::{ClusterView, RangeReport, ReplicaReport};
 use crate::catalog::CatalogState;
@@ -160,6 +161,10 @@ pub fn replicas(
     let has_unfit_disk = |node| disks::is_unfit(seen, node, report.voters());
     let replica = |(&node, report): (&NodeId, &ReplicaReport)| {
         let own = seen.recent(node);
+        // A member that was dropped while it ran may only be restarting.
+        let may_return = state
+            .member(node)
+            .is_some_and(|member| awaited_handover(member, seen).is_some());
         let replica = Replica {
             voter: report.voter,
             is_caught_up: report.is_caught_up() && !report.lacks_committed,
@@ -168,7 +173,7 @@ pub fn replicas(
             is_full: seen.disk(node) == DiskState::Full && !seen.stopping(node),
             is_held_down: false,
             is_drained: state.member(node).is_some_and(|member| !member.coordinates()),
-            gone: !report.heard && state.is_banned(node),
+            gone: !report.heard && state.is_banned(node) && !may_return,
             has_damaged_records: own.is_some_and(|own| own.damaged_ranges.contains(&range)),
             has_damaged_data_dir: own.is_some_and(|own| own.has_damaged_data_dir),
         };

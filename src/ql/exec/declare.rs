@@ -17,9 +17,10 @@ use auth::{AccessTarget, Action, parse_hash};
 use broker::Broker;
 use cluster::catalog::identifier::Identifier;
 use cluster::catalog::{
-    self, CatalogCommand, CatalogState, MemberChange, MemberCommand, PasswordHash, Requester, Role, ScopeName, UserRef,
+    self, CatalogCommand, CatalogState, MemberChange, MemberCommand, MemberPhase, PasswordHash, Requester, Role,
+    ScopeName, UserRef,
 };
-use cluster::membership::check_roles;
+use cluster::membership::{check_roles, drop_command};
 use std::sync::Arc;
 use storage::clock::own_ms;
 use uuid::Uuid;
@@ -191,18 +192,37 @@ impl StatementPermissions<'_> {
                 change: MemberChange::Roles(roles),
             } => self.state.member_named(name).zip(Some(*roles)),
             Administration::NodeRoles(roles) => self.state.member(broker.node()).zip(Some(*roles)),
+            // The first member of a store has replicas before it is declared.
+            Administration::DefineReplica { spec, .. } => {
+                let member = spec.node.and_then(|node| self.state.member(node));
+                member.filter(|member| member.name.is_none()).zip(spec.roles)
+            }
             _ => None,
         };
         if let Some((member, roles)) = new_roles {
             self.may(Action::Administer, AccessTarget::Store, "the store")?;
-            check_roles(self.state, &broker.routes().members(), member, roles)?;
+            let checked = check_roles(self.state, &broker.routes().members(), member, roles)?;
+            if let Some(command) = checked.filter(|_| !matches!(change, Administration::DefineReplica { .. })) {
+                return self.member(command);
+            }
         }
         Ok(match change {
             Administration::DefineReplica { if_not_exists, spec } => {
                 self.member(MemberCommand::Define { spec, if_not_exists })?
             }
             Administration::AlterReplica { name, change } => self.member(MemberCommand::Alter { name, change })?,
-            Administration::DropReplica(name) => self.member(MemberCommand::Drop { name })?,
+            Administration::DropReplica { name, is_forced } => {
+                self.may(Action::Administer, AccessTarget::Store, "the store")?;
+                CatalogCommand::Member(drop_command(self.state, &broker.routes().members(), name, is_forced)?)
+            }
+            Administration::CancelDrop(name) => {
+                let command = self.member(MemberCommand::CancelDrop { name })?;
+                if !self.state.has_departures() {
+                    let why = "CANCEL DROP needs store version 3. Upgrade all members, and release the version";
+                    return Err(ErrorKind::InvalidValue(why.into()));
+                }
+                command
+            }
             Administration::AlterReassignments(change) => self.member(MemberCommand::AlterReassignments(change))?,
             Administration::HoldVersion { is_held } => self.member(MemberCommand::HoldVersion { is_held })?,
             Administration::NodeRoles(roles) => {
@@ -330,6 +350,20 @@ impl StatementPermissions<'_> {
             .hash_for(self.access.account(), password.expose().as_bytes())
             .await?)
     }
+}
+
+/// The note in the result of `DROP REPLICA`, unless the member has not joined and so is removed at once.
+pub(super) fn drop_note(command: &CatalogCommand, state: &CatalogState) -> Option<String> {
+    let CatalogCommand::Member(MemberCommand::Drop { name } | MemberCommand::Decommission { name, .. }) = command
+    else {
+        return None;
+    };
+    (state.member_named(name)?.phase != MemberPhase::Declared).then(|| {
+        format!(
+            "the machine of {name} is still needed, until its replicas have moved. Keep it and its disk until INFO \
+             FOR NODE no longer lists {name}. If its process runs, it then exits with status 3"
+        )
+    })
 }
 
 /// Cuts a group's name if it would take a large part of an audit line. A name without escapes is never that long.

@@ -2,6 +2,7 @@
 
 mod backups;
 mod disks;
+mod factors;
 mod limits;
 mod links;
 mod placement;
@@ -96,6 +97,7 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
         permissions.state,
         engine.members.membership.as_ref(),
     ));
+    members.extend(factors::factor_problems(permissions.state, &broker.routes().members()));
     members.extend(links::link_problems(permissions.state, &broker.routes().members()));
     members.extend(stuck::stuck_problems(&broker.routes().members()));
     let backup = if no_majority.is_none() {

@@ -47,7 +47,8 @@ impl Parser<'_> {
 
     pub(super) fn alter_replica(&mut self) -> Result<Administration, Error> {
         let name = self.name(ObjectKind::Replica)?;
-        let change = match self.one_of(&["AT", "CLIENTS", "HTTP", "KAFKA", "RACK", "ROLES", "LEADS"])? {
+        let change = match self.one_of(&["AT", "CLIENTS", "HTTP", "KAFKA", "RACK", "ROLES", "LEADS", "CANCEL"])? {
+            "CANCEL" => return self.expect("DROP").map(|()| Administration::CancelDrop(name)),
             "AT" => MemberChange::At(self.string()?),
             "CLIENTS" => MemberChange::ClientsAt(self.address_or_none()?),
             "HTTP" => MemberChange::HttpAt(self.address_or_none()?),

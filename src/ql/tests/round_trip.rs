@@ -394,7 +394,8 @@ fn administration() -> impl Strategy<Value = Statement> {
     prop_oneof![
         (any::<bool>(), spec).prop_map(|(if_not_exists, spec)| Administration::DefineReplica { if_not_exists, spec }),
         (name(), change).prop_map(|(name, change)| Administration::AlterReplica { name, change }),
-        name().prop_map(Administration::DropReplica),
+        (name(), any::<bool>()).prop_map(|(name, is_forced)| Administration::DropReplica { name, is_forced }),
+        name().prop_map(Administration::CancelDrop),
         roles().prop_map(Administration::NodeRoles),
         (any::<bool>(), user(), scope, role.clone(), credential).prop_map(
             |(if_not_exists, name, scope, role, credential)| Administration::DefineUser {

@@ -164,7 +164,7 @@ fn a_node_with_declarations_of_its_own_is_left_alone() {
 #[ignore = "slow"]
 fn a_dropped_member_goes_and_cannot_come_back() {
     let cluster = Cluster::form(3);
-    cluster.drop_member(0, 2);
+    cluster.force_drop(0, 2);
     cluster.wait("its row goes", &[0, 1], |reported| !reported.contains("'m2'"));
     cluster.cannot_come_back(0, 2);
     cluster.anywhere(&[0], "DEFINE NAMESPACE IF NOT EXISTS goes_on");
@@ -176,7 +176,7 @@ fn a_dropped_member_goes_and_cannot_come_back() {
 #[ignore = "slow"]
 fn a_dropped_member_stops() {
     let mut cluster = Cluster::form(3);
-    cluster.drop_member(0, 2);
+    cluster.force_drop(0, 2);
     let dropped = &mut cluster.nodes[2];
     // Once while it runs, and once after a restart: its own catalog still lists it as a member.
     for times in 1..=2 {
@@ -204,7 +204,7 @@ fn a_dropped_member_that_returns_hands_over_its_replicas() {
     let has_all = |read: &str| (0..24).all(|id| read.contains(&format!("id: {id} ")));
     cluster.anywhere(&[0], "ALTER STORE PAUSE MOVES");
     cluster.nodes[2].kill();
-    cluster.drop_member(0, 2);
+    cluster.force_drop(0, 2);
 
     cluster.nodes[2].restart();
     cluster.wait_for("it serves meanwhile", &[0, 1], "READ FROM lone.d.t", has_all);

@@ -4,6 +4,7 @@ pub mod acknowledged;
 mod catalog;
 mod committed_offsets;
 pub mod compaction;
+pub mod factor;
 pub mod fetches;
 pub mod growth;
 pub mod hiccups;
@@ -36,6 +37,7 @@ pub struct Invariants {
     pub acknowledged: acknowledged::Acknowledged,
     pub catalog: catalog::Catalogs,
     pub coverage: Coverage,
+    pub factor: factor::Factor,
     pub identity: identity::Identity,
     pub leaders: leaders::Leaders,
     pub ledger: ledger::Ledger,

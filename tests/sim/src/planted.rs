@@ -2,7 +2,7 @@
 
 use crate::campaign::{self, Job, Ran};
 use crate::damage::How;
-use crate::invariants::{growth, hiccups};
+use crate::invariants::{factor, growth, hiccups};
 use crate::plan::backups::{BucketFault, Deletion, LastingFault};
 use crate::plan::{Fault, OperatorError, Plan, ageing, links, pairs};
 use parking_lot::Mutex;
@@ -49,6 +49,7 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::OldIdReturns | Bug::ForgetsQuietly | Bug::StartsOutdated => "promises",
         Bug::KeepsIncarnation | Bug::AdoptsAnyDataDir => "identity",
         Bug::IgnoresRemainingReplicas => "majority",
+        Bug::LeavesWithoutSuccessor => factor::NAME,
         Bug::NeverRelays => crate::run::links::NAME,
         Bug::IdleScrubber => "scrubbed",
         Bug::SkipsFence => "fence",
@@ -119,6 +120,7 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
             ),
             _ => false,
         },
+        Bug::LeavesWithoutSuccessor => plan.has(|fault| matches!(fault, Fault::Replace { .. })),
         Bug::KeepsTenure => is_absent(|fault| matches!(fault, Fault::Pause { .. } | Fault::Unplug { .. })),
         Bug::IgnoresTickets | Bug::UnconfirmedCatalog | Bug::ComparesLocally => {
             is_absent(|fault| matches!(fault, Fault::Cut { .. }))

@@ -1,3 +1,5 @@
+mod departures;
+
 use super::super::gossip::{RangeReport, ReplicaReport, StatusReport};
 use super::super::redundancy::Replica;
 use super::super::steps::{Step, next_step};
@@ -160,12 +162,14 @@ impl Cluster {
             }
             let replicas = members.iter().map(|(node, voter)| {
                 let heard = !away.contains(node);
+                let member = self.state.member(*node);
+                let may_return = member.is_some_and(|member| awaited_handover(member, &seen).is_some());
                 let replica = Replica {
                     voter: *voter,
                     is_caught_up: heard,
                     heard,
-                    is_drained: self.state.member(*node).is_some_and(|member| !member.coordinates()),
-                    gone: !heard && self.state.is_banned(*node),
+                    is_drained: member.is_some_and(|member| !member.coordinates()),
+                    gone: !heard && self.state.is_banned(*node) && !may_return,
                     ..Replica::default()
                 };
                 (*node, replica)

@@ -1,9 +1,11 @@
 //! Gives each range as many voters as it should have, in different racks, as far as the disks have space.
 
+use super::super::departures::awaited_handover;
 use super::capacity::MoveReason;
 use super::layout::{Layout, Placed, Site};
 use super::replicas::{ReplicaSpread, shared_ranges};
 use crate::catalog::{Candidate, Member, MemberPhase};
+use std::cell::LazyCell;
 use std::cmp::Reverse;
 use std::sync::Arc;
 use storage::ids::RangeId;
@@ -36,10 +38,18 @@ impl Layout<'_> {
     pub fn heal(&mut self) {
         self.cancel_copies_that_would_fill_a_disk();
         let wanted = self.state.replicas_wanted();
+        let factors = LazyCell::new(|| self.state.replication_factors());
         let mut now = self.replicas();
         for range in 0..self.ranges.len() {
             let placed = &self.ranges[range];
             let wanted = self.voters_wanted_now(placed, wanted[&placed.row.id]);
+            // Dropped members fill the places of successors that have not joined yet.
+            let waiting = self
+                .outgoing(placed)
+                .filter_map(|site| awaited_handover(site.row, self.seen));
+            let wanted = waiting.fold(wanted, |wanted, departure| {
+                wanted + usize::from(wanted < departure.replicas.min(factors[&placed.row.id]))
+            });
             let is_well_placed =
                 |site: &usize| stays(&self.sites[*site]) && self.rack_neighbours(*site, &placed.voters) == 0;
             if !placed.may_reassign || placed.voters.len() == wanted && placed.voters.iter().all(is_well_placed) {
@@ -104,6 +114,18 @@ impl Layout<'_> {
         wanted.saturating_sub(returning.count()).max(present).min(wanted)
     }
 
+    /// The members that have a replica of the range, but should hold no data.
+    fn outgoing(&self, placed: &Placed) -> impl Iterator<Item = &Site<'_>> {
+        self.sites.iter().filter(|site| {
+            let votes = || {
+                self.seen
+                    .replica(placed.row.id, site.node)
+                    .is_some_and(|replica| replica.voter)
+            };
+            !site.row.holds_data() && (placed.row.voters.contains(&site.node) || votes())
+        })
+    }
+
     fn reason(&self, placed: &Placed, site: &Site) -> MoveReason {
         // An older catalog does not record who had a range, so every member may be one whose disk was replaced.
         if site.row.former_ranges.contains(&placed.row.id) || !self.state.has_current_placement() {
@@ -139,10 +161,12 @@ impl Layout<'_> {
         let candidates = self.sites.iter().enumerate().filter_map(candidate).collect();
         let chosen = self.state.choose(candidates, wanted);
         // A running member that gives up its replicas keeps each of them until another member can take it.
-        let outgoing = self.sites.iter().filter(|site| {
-            let votes = self.seen.replica(id, site.node).is_some_and(|replica| replica.voter);
-            site.is_live && !site.row.holds_data() && (votes || placed.row.voters.contains(&site.node))
-        });
+        let (waiting, others): (Vec<&Site>, Vec<&Site>) = self
+            .outgoing(placed)
+            .partition(|site| awaited_handover(site.row, self.seen).is_some());
+        let outgoing = waiting
+            .into_iter()
+            .chain(others.into_iter().filter(|site| site.is_live));
         let voters = chosen.into_iter().chain(outgoing.map(|site| site.node));
         let voters = Vec::from_iter(voters.take(wanted).filter_map(|node| self.site_of(node)));
         if voters.is_empty() {

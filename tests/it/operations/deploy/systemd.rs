@@ -105,7 +105,7 @@ fn a_node_accepts_the_settings_of_the_unit() {
 #[ignore = "slow"]
 fn the_unit_does_not_restart_a_dropped_member() {
     let mut cluster = Cluster::form(3);
-    cluster.drop_member(0, 2);
+    cluster.force_drop(0, 2);
     let final_status = setting(UNIT, "RestartPreventExitStatus").parse().ok();
     assert_eq!(cluster.nodes[2].ended().code(), final_status);
     // A port that is in use may become free.

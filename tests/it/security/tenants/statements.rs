@@ -80,6 +80,7 @@ r-a ALTER TOPIC u COMPACT
 --a DEFINE REPLICA first AT 'db-1.internal:9180' NODE 'THIS'
 --a DEFINE REPLICA second AT 'db-2.internal:9180'
 --a ALTER REPLICA second LEADS 3
+--a ALTER REPLICA second CANCEL DROP
 --a DROP REPLICA second
 --a DEFINE NODE ROLES serving, writable, coordinating";
 

@@ -3,8 +3,10 @@
 use super::{Alive, World};
 use crate::history::Violation;
 use crate::invariants::LIVENESS;
+use crate::invariants::factor::CATALOG_FACTOR;
 use crate::node::{Launch, Node, ProcessPhase};
 use node::StopReason;
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use storage::ids::SYSTEM_RANGE;
 
@@ -132,10 +134,15 @@ impl World {
                 && let Some(progress) = node.host.progress(range.id())
             {
                 self.history.report(|i| i.promises.note(node.id, range.id(), &progress));
-                if self.plan.is_pair && view.range(range.id()).is_none_or(|row| !row.is_empty()) {
+                if view.range(range.id()).is_none_or(|row| !row.is_empty()) {
                     let voters = progress.members.iter().filter(|(_, member)| member.voter);
-                    let voters = voters.map(|(node, _)| *node).collect();
-                    self.history.report(|i| i.majority.voters(range.id(), voters));
+                    let voters: BTreeSet<_> = voters.map(|(node, _)| *node).collect();
+                    if self.plan.is_pair {
+                        self.history.report(|i| i.majority.voters(range.id(), voters.clone()));
+                    }
+                    let factor = || view.replication_factors().remove(&range.id()).unwrap_or(CATALOG_FACTOR);
+                    self.history
+                        .report(|i| i.factor.voters(range.id(), now.term, voters, factor));
                 }
             }
             if let Some(leader) = now.leader {
