@@ -109,6 +109,10 @@ metrics! {
     ClusterMetrics {
         /// Members that neither this member nor the leader of any range can reach.
         unreachable_members: Gauge,
+        /// Members that are declared and have not joined yet, whether they are reachable or not.
+        joining_members: Gauge,
+        /// Members that are dropped and have not handed over all replicas yet, whether they are reachable or not.
+        leaving_members: Gauge,
         /// 1 while this member can't reach a majority, so that nothing can be stored.
         no_majority: Gauge,
         /// Broken links between two members, whose calls a third member relays. Each direction counts as one link.

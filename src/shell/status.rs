@@ -160,9 +160,13 @@ fn member(member: &Value) -> Row {
         [Value::Int(percent), Value::Int(repaired)] => Value::from(format!("{percent} %, {repaired} repaired")),
         _ => Value::None,
     };
+    let state = match (text(member, "state"), member.field("alive")) {
+        (state, Value::Bool(false)) if state != "unreachable" => format!("{state}, unreachable"),
+        (state, _) => state,
+    };
     [
         ("member", Value::from(name)),
-        ("state", member.field("state").clone()),
+        ("state", Value::from(state)),
         ("leads", member.field("leading").clone()),
         ("lag", member.field("lag").clone()),
         ("stores", bytes(member, "bytes").map_or(Value::None, Value::from)),

@@ -1,5 +1,6 @@
 //! Stores of several members, which join, leave and fail.
 
+mod advice;
 pub mod balancer;
 mod busy_host;
 mod catch_up;

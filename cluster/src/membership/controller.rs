@@ -255,10 +255,14 @@ fn useless(state: &CatalogState, seen: &ClusterView) -> impl Iterator<Item = Ran
 
 /// Whether `node` holds no data range, and is assigned to none. The system range does not count.
 fn holds_no_range(state: &CatalogState, seen: &ClusterView, node: NodeId) -> bool {
-    let never_had = |row: &RangeRow| !row.moved && !row.founders.contains(&node);
-    state
-        .ranges()
-        .all(|row| !row.voters.contains(&node) && (never_had(row) || is_without(seen, row.id, node)))
+    !state.ranges().any(|row| may_hold(seen, row, node))
+}
+
+/// Whether `node` is assigned to a range, or may still have a replica of it. Only the range's leader can rule that out
+/// once the range has moved.
+pub fn may_hold(seen: &ClusterView, row: &RangeRow, node: NodeId) -> bool {
+    let never_had = !row.moved && !row.founders.contains(&node);
+    row.voters.contains(&node) || !never_had && !is_without(seen, row.id, node)
 }
 
 /// Whether the leader of a range reports that `node` holds no replica of the range.

@@ -1,6 +1,6 @@
 //! The overview of the members for operators.
 
-use super::controller::is_due_to_vote;
+use super::controller::{is_due_to_vote, may_hold};
 use super::gossip::{ClusterView, ReplicaReport};
 use crate::catalog::{CatalogState, Member, MemberPhase, RangeRow};
 use proto::MemberLoad;
@@ -33,6 +33,11 @@ pub enum MemberState {
 pub struct Overview {
     pub member: Arc<Member>,
     pub state: MemberState,
+    /// Whether the member sends status reports. `state` does not show this for a member that joins or leaves.
+    pub is_alive: bool,
+    /// The data ranges that are assigned to the member. For a dropped member, those that it may not have handed over.
+    /// Empty ranges are left out.
+    pub ranges: Vec<RangeId>,
     /// Why the member serves no clients, although it sends status reports.
     pub not_ready: Option<String>,
     /// The largest number of log entries that the member lacks in any range.
@@ -67,7 +72,18 @@ pub(super) fn overview(state: &CatalogState, me: NodeId, seen: &ClusterView) -> 
             .filter(|row| seen.leading(row.id).is_some_and(|node| member.node == Some(node)));
         led.map(|row| u64::from(row.partitions)).sum()
     };
+    let ranges = |member: &Member| {
+        let holds = |row: &RangeRow, node| match member.phase {
+            MemberPhase::Leaving => may_hold(seen, row, node),
+            _ => row.voters.contains(&node),
+        };
+        let rows = state.ranges().filter(|row| !row.is_empty());
+        let held = rows.filter(|row| member.node.is_some_and(|node| holds(row, node)));
+        held.map(|row| row.id).collect()
+    };
     let overview = |member: &Arc<Member>| Overview {
+        is_alive: member.node.is_some_and(|node| node == me || seen.live.contains(&node)),
+        ranges: ranges(member),
         led_partitions: led(member),
         replicas: voting_ranges(member).count(),
         bytes: Some(voting_ranges(member).map(|report| report.usage.bytes).sum()),

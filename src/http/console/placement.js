@@ -14,6 +14,9 @@ const SIZE = 8;
 
 /** The state of a member, in a colour and a few words. */
 export function memberState(one) {
+  if (one.alive === false && one.state !== "unreachable") {
+    return [one.state === "joining" ? "warning" : "critical", `${one.state}, unreachable`];
+  }
   const level = { voting: "ok", following: "ok", unreachable: "critical" }[one.state] ?? "warning";
   const words = { "catching up": `catching up, ${bytes(one.bytes_left)} left` };
   return [one.lag > 1000 && level === "ok" ? "warning" : level, words[one.state] ?? one.state];

@@ -1,7 +1,7 @@
 //! The metrics of the cluster, as this member sees it.
 
 use broker::Broker;
-use cluster::catalog::CatalogState;
+use cluster::catalog::{CatalogState, MemberPhase};
 use cluster::membership::ranges_at_risk;
 use cluster::raft::RangeHost;
 use cluster::routes::Table;
@@ -62,6 +62,9 @@ fn count(metrics: &ClusterMetrics, catalog: &CatalogState, routes: &Table) -> Ve
     let ranges = catalog.ranges().map(|row| row.id).chain([SYSTEM_RANGE]);
     let led: Vec<RangeId> = ranges.filter(|range| is_led(*range)).collect();
     metrics.unreachable_members.set(members.unreachable.len() as i64);
+    let in_phase = |phase| catalog.members().filter(|member| member.phase == phase).count() as i64;
+    metrics.joining_members.set(in_phase(MemberPhase::Declared));
+    metrics.leaving_members.set(in_phase(MemberPhase::Leaving));
     metrics.broken_links.set(members.broken_links.len() as i64);
     metrics.no_majority.set(members.no_majority.is_some().into());
     metrics

@@ -1,6 +1,7 @@
 //! INFO FOR HEALTH: what is wrong in the store, and what to do about it. docs/operate/operations.md explains more.
 
 mod backups;
+mod contents;
 mod disks;
 mod factors;
 mod limits;
@@ -18,15 +19,13 @@ use super::permissions::StatementPermissions;
 use super::topics::RangeReplicas;
 use auth::AccessTarget;
 use broker::Broker;
-use cluster::catalog::{CatalogState, Topic};
+use cluster::catalog::CatalogState;
 use cluster::membership::MemberState;
 use cluster::routes::MemberStatus;
+use contents::{contents, partitions, with_contents};
 use proto::MemberLoad;
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
-use storage::ids::RangeId;
 
 /// A member is reported as slow if its appends take longer than this on average.
 const SLOW_APPEND_TIME: Duration = Duration::from_millis(500);
@@ -85,16 +84,18 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
     problems.extend(limits::series_problems(&observed, permissions));
     let problems_of = |member: &ObservedMember| member_problems(member, no_majority.is_some());
     let mut members: Vec<Problem> = observed.iter().flat_map(problems_of).collect();
+    members.extend(
+        observed
+            .iter()
+            .filter_map(|member| silence_problem(member, permissions)),
+    );
     members.extend(readiness::readiness_problems(&observed, &broker.routes().members()));
     members.extend(flag_problems(&observed));
     members.extend(limits::eviction_problem(&observed));
     members.extend(observed_problems(permissions.state, &broker.routes().members()));
-    members.extend(placement::placement_problems(
-        permissions.state,
-        &broker.routes().members(),
-    ));
+    members.extend(placement::placement_problems(permissions, &broker.routes().members()));
     members.extend(placement::space_problem(
-        permissions.state,
+        permissions,
         engine.members.membership.as_ref(),
     ));
     members.extend(factors::factor_problems(permissions.state, &broker.routes().members()));
@@ -120,12 +121,16 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
         backup_scrub_age = scheduled
             .and_then(|status| backups::scrub_age(status, broker.now_ms()))
             .into();
-        problems.extend(members);
+        problems.extend(members.into_iter().map(|problem| Problem {
+            what: with_contents(permissions, &problem.what),
+            ..problem
+        }));
     }
     match no_majority {
         Some(missing) => {
             let what = format!("there is no majority, so nothing can be stored: {missing}");
-            let advice = "Start the missing members, or repair the network between them.";
+            let advice = "Start the missing members, or repair the network between them. If their data is lost, \
+                          continue without them with `tessaridb unsafe-recover`.";
             problems.push(Problem::new(CRITICAL, "store", what, advice));
         }
         // Problems of consumer groups are added only after the store's overall state (ok, degraded or down) is decided,
@@ -135,8 +140,8 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
             None => not_checked.push("groups".into()),
         },
     }
-    // Critical problems come first, because "critical" sorts before "warning".
-    problems.sort_by_key(|problem| problem.severity);
+    // Critical problems come first.
+    problems.sort_by_key(|problem| problem.severity != CRITICAL);
     let problems = problems.into_iter().map(|problem| {
         Value::object([
             ("advice", problem.advice.into()),
@@ -160,31 +165,25 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
 fn partition_problems(broker: &Broker, permissions: &StatementPermissions<'_>) -> Vec<Problem> {
     let state = permissions.state;
     let routes = broker.routes().table();
-    let mut leaderless = BTreeSet::new();
-    let mut incomplete = BTreeSet::new();
+    let mut leaderless = Vec::new();
+    let mut incomplete = Vec::new();
     for range in state.ranges().map(|row| row.id) {
         let replicas = RangeReplicas::new(range, state, &routes);
         if replicas.leader.is_none() {
-            leaderless.insert(range);
+            leaderless.push(range);
         } else if replicas.is_under_replicated() {
-            incomplete.insert(range);
+            incomplete.push(range);
         }
     }
-    let count = |ranges: &BTreeSet<RangeId>| {
-        if ranges.is_empty() {
-            return 0;
-        }
-        let may_see = |topic: &&Arc<Topic>| permissions.sees(AccessTarget::Topic(topic));
-        let partitions = state.topics().filter(may_see).flat_map(|topic| &topic.partitions);
-        partitions.filter(|range| ranges.contains(*range)).count()
-    };
     let mut problems = Vec::new();
-    if let Some(partitions) = counted(count(&leaderless), "partition") {
+    if let Some(partitions) = partitions(permissions, &leaderless) {
         let what = format!("{partitions} without a leader, which clients can't use");
-        let advice = "Start the unreachable members. If all replicas of a topic are lost, declare it again.";
+        let advice = "Start the members that do not respond. If their data is lost, continue with the remaining \
+                      replicas: `tessaridb unsafe-recover`. If no replica remains, run DROP REPLICA for these members, \
+                      then drop the topics and declare them again.";
         problems.push(Problem::new(CRITICAL, "partitions", what, advice));
     }
-    if let Some(partitions) = counted(count(&incomplete), "partition") {
+    if let Some(partitions) = partitions(permissions, &incomplete) {
         let what = format!("{partitions} with a replica that is unreachable or behind");
         let advice = "Do not stop another member until the replicas are complete again.";
         problems.push(Problem::new(WARNING, "partitions", what, advice));
@@ -270,16 +269,11 @@ fn member_problems(ObservedMember { member, observed, load }: &ObservedMember, n
     let subject = format!("{}{name}", if member.label().is_some() { "member " } else { "" });
     let mut problems = Vec::new();
     let mut report = |severity, what, advice| problems.push(Problem::new(severity, &subject, what, advice));
-    let why = |why: &Option<String>| why.as_ref().map_or_else(String::new, |why| format!(": {why}"));
     match observed.as_ref().map(|observed| &observed.state) {
-        Some(MemberState::Unreachable(reason)) => {
-            let advice = "Look at its log, then start it. If it is running, check that it gets CPU time, and check the \
-                          links to it: firewalls, MTU and certificates.";
-            report(CRITICAL, format!("{name} does not respond{}", why(reason)), advice);
-        }
         Some(MemberState::Joining(reason)) => {
-            let what = format!("{name} has not joined the store{}", why(reason));
-            let advice = "Start it. If it is running, check its address, and the certificates between members.";
+            let what = format!("{name} has not joined the store{}", because(reason.as_deref()));
+            let advice = "Start it. If it is running, check its address, and the certificates between members. If it \
+                          is not needed, run DROP REPLICA.";
             report(WARNING, what, advice);
         }
         // Without a majority there are no leaders, and only leaders know how far a member is behind. So do not report
@@ -292,13 +286,46 @@ fn member_problems(ObservedMember { member, observed, load }: &ObservedMember, n
             };
             report(WARNING, what, "Do not stop another member until it has finished.");
         }
-        // Draining is not a problem, because an operator has requested it.
-        Some(MemberState::Voting | MemberState::Following | MemberState::Draining) | None => {}
+        // An operator has requested a drain, and `silence_problem` reports the members that do not respond.
+        Some(MemberState::Voting | MemberState::Following | MemberState::Draining | MemberState::Unreachable(_))
+        | None => {}
     }
     if let Some(load) = load {
         check_load(name, load, report);
     }
     problems
+}
+
+/// Reports a member that does not respond, and what it holds. A member that has not joined yet is reported as such.
+fn silence_problem(member: &ObservedMember, permissions: &StatementPermissions<'_>) -> Option<Problem> {
+    let observed = member.observed.as_ref().filter(|observed| !observed.is_alive)?;
+    let name = member.member.label()?;
+    let (what, verb, advice) = match &observed.state {
+        MemberState::Joining(_) => return None,
+        MemberState::Unreachable(why) => (
+            format!("{name} does not respond{}", because(why.as_deref())),
+            "has",
+            "Look at its log, then start it. If it is running, check that it gets CPU time, and check the links to it: \
+             firewalls, MTU and certificates. If its data is lost, start it with an empty data directory and without \
+             --node-id, or run DROP REPLICA.",
+        ),
+        _ => (
+            format!("{name} does not respond, and its removal has not finished"),
+            "may still have",
+            "Start it again. It hands over its replicas, and then exits. If its data is lost, run DROP REPLICA again. \
+             For what still has no leader, run `tessaridb unsafe-recover` on each other member. If no replica remains, \
+             drop the topics and namespaces that it had.",
+        ),
+    };
+    let what = match &observed.ranges[..] {
+        [] => what,
+        ranges => format!("{what}. It {verb} replicas of {}", contents(permissions, ranges)),
+    };
+    Some(Problem::new(CRITICAL, &format!("member {name}"), what, advice))
+}
+
+fn because(reason: Option<&str>) -> String {
+    reason.map_or_else(String::new, |reason| format!(": {reason}"))
 }
 
 /// Reports the members that differ from most members in a flag such as `--kafka-plain-names` or
@@ -332,7 +359,7 @@ fn observed_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Proble
         let what = format!("{name} has a different state of range {range} than the other members");
         let advice =
             "Keep a copy of its data directory, and report this. If the other members agree, start it with an empty \
-             data directory.";
+             data directory and without --node-id.";
         Problem::new(CRITICAL, &format!("member {name}"), what, advice)
     });
     let moved = members.moved.iter().map(|(node, at)| {
@@ -402,6 +429,7 @@ mod tests {
     use super::*;
     use cluster::catalog::{CatalogCommand, CatalogState, Member, MemberCommand, MemberSpec};
     use cluster::membership::Overview;
+    use std::sync::Arc;
     use storage::ids::NodeId;
 
     /// A declared member.
@@ -423,10 +451,9 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_others_miss_is_a_problem() {
+    fn a_member_that_joins_or_catches_up_is_a_problem() {
         let member = two();
         for (state, found) in [
-            (MemberState::Unreachable(None), Some((CRITICAL, "two does not respond"))),
             (
                 MemberState::Joining(Some("no route".into())),
                 Some((WARNING, "two has not joined the store: no route")),
@@ -441,6 +468,8 @@ mod tests {
             let observed = Overview {
                 member: member.clone(),
                 state: state.clone(),
+                is_alive: true,
+                ranges: Vec::new(),
                 not_ready: None,
                 lag: 0,
                 leading: 0,

@@ -119,6 +119,7 @@ fn describe(ObservedMember { member, observed, load }: &ObservedMember, no_major
     let replicas = observed.map(|observed| observed.replicas as u64);
     let clients_at = member.clients_at.as_deref().or(member.reported.serve.as_deref());
     Value::object([
+        ("alive", observed.map(|observed| Value::Bool(observed.is_alive)).into()),
         ("at", member.at.as_deref().into()),
         ("broker", Value::Int(member.broker.0.into())),
         ("bytes", observed.and_then(|observed| observed.bytes).into()),
@@ -215,6 +216,8 @@ mod tests {
         state.apply(CatalogCommand::JoinNode { node }).unwrap();
         let member = state.member(node).unwrap().clone();
         let observed = Overview {
+            is_alive: true,
+            ranges: Vec::new(),
             not_ready: None,
             member: member.clone(),
             state: MemberState::CatchingUp(0),

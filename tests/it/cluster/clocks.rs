@@ -1,6 +1,7 @@
 //! One member's wrong clock harms no client.
 
 use super::late::client::{append_request, try_append};
+use crate::support::scripts::until_advises;
 use harness::cluster::Cluster;
 use harness::wait::until;
 
@@ -25,4 +26,9 @@ fn a_member_whose_clock_is_behind_refuses_no_current_record() {
         cluster.nodes[2].kill();
         cluster.nodes[2].restart();
     }
+    until_advises(&cluster.nodes[0], "the clock of m2 differs", "Correct the clock");
+    cluster.nodes[2].kill();
+    cluster.nodes[2].set_script(r#"exec "$0" "$@""#);
+    cluster.nodes[2].restart();
+    cluster.until_whole();
 }

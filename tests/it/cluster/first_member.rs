@@ -1,9 +1,12 @@
 //! A single node gets more members, although no statement has declared the node itself.
 
-use crate::support::scripts::{assert_says, until_says};
-use harness::cluster::{Cluster, ClusterFlags};
+use crate::support::scripts::{assert_says, until_advises, until_says};
+use harness::cluster::{Cluster, ClusterFlags, node_id};
 use harness::daemon::free_port;
 use harness::process::Process;
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::{io, thread};
 
 #[test]
 #[ignore = "slow"]
@@ -38,6 +41,7 @@ fn no_node_joins_while_the_first_members_address_is_unknown() {
     let mut cluster = Cluster::stopped(vec![free_port(), free_port()], ClusterFlags::Nothing, &[]);
     // The certificate is not valid for this address.
     cluster.nodes[0].set_argument("--cluster-address", &format!("127.0.0.2:{}", cluster.peers[0]));
+    cluster.nodes[0].add_argument(&format!("--node-id={}", node_id(0)));
     cluster.start_all();
     cluster.anywhere(&[0], &cluster.row(1));
     until_says(
@@ -46,6 +50,29 @@ fn no_node_joins_while_the_first_members_address_is_unknown() {
         "declare it with DEFINE REPLICA first AT",
     );
     assert_says(&cluster.nodes[0], "INFO FOR NODE", "state: 'joining'");
+
+    forward(cluster.peers[0]);
+    cluster.anywhere(&[0], &format!("{} NODE '{}'", cluster.row(0), node_id(0)));
+    cluster.until_healthy(&[0, 1]);
+}
+
+/// Forwards a port from 127.0.0.1 to 127.0.0.2, as the published port of a container does.
+fn forward(port: u16) {
+    let listener = TcpListener::bind(("127.0.0.1", port)).expect("a free port");
+    thread::spawn(move || {
+        for outer in listener.incoming().flatten() {
+            let Ok(inner) = TcpStream::connect(("127.0.0.2", port)) else {
+                continue;
+            };
+            let ends = [outer, inner].map(Arc::new);
+            for (from, to) in [(0, 1), (1, 0)].map(|(from, to)| (ends[from].clone(), ends[to].clone())) {
+                thread::spawn(move || {
+                    let _ = io::copy(&mut &*from, &mut &*to);
+                    to.shutdown(Shutdown::Both)
+                });
+            }
+        }
+    });
 }
 
 #[test]
@@ -53,4 +80,23 @@ fn health_reports_a_member_that_a_node_without_a_cluster_port_cannot_add() {
     let node = Process::start(&[]);
     node.script("DEFINE REPLICA second AT 'db-2.internal:9180'");
     assert_says(&node, "INFO FOR HEALTH", "--cluster-address");
+    node.script("DROP REPLICA second");
+    assert!(!node.script("INFO FOR HEALTH").contains("member second"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_declared_member_joins_once_the_first_node_has_the_cluster_flags() {
+    let mut cluster = Cluster::stopped(vec![free_port(), free_port()], ClusterFlags::Nothing, &[]);
+    let command = cluster.nodes[0].command();
+    let flags = command.get_args().map(|flag| flag.to_str().expect("text"));
+    let flags = flags.skip_while(|flag| *flag != "--cluster-address");
+    cluster.nodes[0].remove_flags("--cluster-");
+    cluster.start_all();
+    cluster.anywhere(&[0], &cluster.row(1));
+    until_advises(&cluster.nodes[0], "m1 can", "Restart this node with --cluster-address");
+    cluster.nodes[0].terminate();
+    flags.for_each(|flag| cluster.nodes[0].add_argument(flag));
+    cluster.nodes[0].restart();
+    cluster.until_healthy(&[0, 1]);
 }

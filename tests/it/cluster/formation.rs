@@ -425,4 +425,8 @@ fn a_member_with_a_first_owner_never_serves_a_store_without_users() {
     cluster.verdict(0, "DEFINE USER root ROLE owner PASSWORD 'a long password'");
     cluster.nodes[1].until_ready();
     assert_eq!(cluster.nodes[1].try_script("INFO FOR STORE").0, 401);
+    until("the store is healthy", || {
+        let health = cluster.nodes[0].script_as("root", "a long password", "INFO FOR HEALTH");
+        health.contains("state: 'ok'")
+    });
 }

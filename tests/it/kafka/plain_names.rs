@@ -284,6 +284,10 @@ fn three_members_serve_a_pattern_and_health_names_one_with_other_flags() {
     cluster.wait_for("the member is named", &[0, 2], "INFO FOR HEALTH", |health| {
         health.contains("m0 runs with --kafka-plain-names for main.main, but m1 with")
     });
+    cluster.nodes[0].terminate();
+    cluster.nodes[0].add_argument(AUTO_CREATE);
+    cluster.nodes[0].restart();
+    cluster.until_whole();
 }
 
 #[test]

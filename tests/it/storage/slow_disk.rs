@@ -192,6 +192,22 @@ fn slow_syncs_on_all_members_depose_no_leader() {
 
 #[test]
 #[ignore = "slow"]
+fn status_names_the_cause_of_slow_writes() {
+    let store = SlowDisks::form(&[]);
+    store.until_balanced();
+    store.delay_syncs(&ALL, Duration::from_millis(700));
+    let at = format!("127.0.0.1:{}", store.cluster.nodes[0].http);
+    until("status names the writes and the disks", || {
+        store.write();
+        let (_, status, _) = harness::process::run(&["status", "--at", &at], store.dir.path());
+        status.contains("warning: writes through m0") && status.contains("slow: the disk of m0")
+    });
+    store.delay_syncs(&ALL, Duration::ZERO);
+    store.cluster.until_healthy(&ALL);
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_slow_leader_stays_if_the_majority_needs_it() {
     let mut store = SlowDisks::form(&[]);
     store.until_balanced();

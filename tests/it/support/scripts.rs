@@ -1,7 +1,9 @@
 //! Assertions about the responses to scripts.
 
 use harness::process::Process;
-use harness::wait::eventually;
+use harness::wait::{TIMEOUT, eventually, poll};
+use std::thread::sleep;
+use std::time::Duration;
 
 #[track_caller]
 pub fn assert_says(node: &Process, script: &str, expected: &str) {
@@ -21,4 +23,30 @@ pub fn until_says(node: &Process, script: &str, expected: &str) {
         Some((200, response)) if response.contains(expected) => Ok(()),
         other => Err(other),
     });
+}
+
+/// Waits until health reports a problem whose description contains `what`, and whose advice contains `advice`.
+#[track_caller]
+pub fn until_advises(node: &Process, what: &str, advice: &str) {
+    let matches = |problem: &str| {
+        let parts = problem.split_once(", severity: ");
+        parts.is_some_and(|(advised, described)| advised.contains(advice) && described.contains(what))
+    };
+    eventually(&format!("{what}: {advice}"), || match node.ask("INFO FOR HEALTH") {
+        Some((200, health)) if health.split("{ advice: ").any(matches) => Ok(()),
+        other => Err(other),
+    });
+}
+
+/// Waits until health reports an operation without progress, which takes five minutes.
+#[track_caller]
+pub fn until_stuck(node: &Process) {
+    let health = poll(8 * TIMEOUT, || match node.ask("INFO FOR HEALTH") {
+        Some((200, health)) if health.contains("has made no progress") => Ok(()),
+        other => {
+            sleep(Duration::from_secs(1));
+            Err(other)
+        }
+    });
+    health.expect("a stuck operation");
 }

@@ -1,19 +1,20 @@
 //! Problems with the placement of replicas: members and racks that the store depends on, and paused reassignments.
 
-use super::{Problem, WARNING, counted, megabytes};
-use cluster::catalog::CatalogState;
+use super::{Problem, WARNING, contents, megabytes};
+use crate::exec::permissions::StatementPermissions;
 use cluster::membership::{Membership, ranges_at_risk};
 use cluster::routes::MemberStatus;
 use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::{RangeId, SYSTEM_RANGE};
 
-pub(super) fn placement_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
-    let mut problems = rack_problems(state, members);
+pub(super) fn placement_problems(permissions: &StatementPermissions<'_>, members: &MemberStatus) -> Vec<Problem> {
+    let state = permissions.state;
+    let mut problems = rack_problems(permissions, members);
     let at_risk = ranges_at_risk(state, members);
     if !at_risk.is_empty() && members.no_majority.is_none() {
         let what = format!(
             "one more failure would leave no majority for {}",
-            contents(state, &at_risk)
+            contents(permissions, &at_risk)
         );
         let advice = "Do not stop another member. Start those that are down, and wait for those that are catching up. \
                       At least three members need the role serving.";
@@ -27,12 +28,15 @@ pub(super) fn placement_problems(state: &CatalogState, members: &MemberStatus) -
 }
 
 /// Reports the replicas of missing or leaving members that no other member has the disk space for.
-pub(super) fn space_problem(state: &CatalogState, membership: Option<&Membership>) -> Option<Problem> {
-    let shortfall = membership?.space_shortfall(state);
+pub(super) fn space_problem(
+    permissions: &StatementPermissions<'_>,
+    membership: Option<&Membership>,
+) -> Option<Problem> {
+    let shortfall = membership?.space_shortfall(permissions.state);
     (!shortfall.ranges.is_empty()).then(|| {
         let what = format!(
             "replicas of {} cannot be rebuilt: they need {}, which would make the other members' disks too full",
-            contents(state, &shortfall.ranges),
+            contents(permissions, &shortfall.ranges),
             megabytes(shortfall.bytes)
         );
         let advice = "Start the missing member, add a member, enlarge the disks, or delete records. Rebuilding stops \
@@ -43,7 +47,8 @@ pub(super) fn space_problem(state: &CatalogState, membership: Option<&Membership
 
 /// Reports each rack whose failure would leave a range without a quorum, and members without a rack. Reports nothing if
 /// all members are in one rack, because such a store is not meant to survive that rack's failure.
-fn rack_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
+fn rack_problems(permissions: &StatementPermissions<'_>, members: &MemberStatus) -> Vec<Problem> {
+    let state = permissions.state;
     let holders = || state.members().filter(|member| member.holds_data());
     let racks: BTreeSet<Option<&str>> = holders().map(|member| member.rack()).collect();
     if racks.len() < 2 {
@@ -61,7 +66,7 @@ fn rack_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
         crowded.entry(rack).or_default().push(SYSTEM_RANGE);
     }
     let problem = |(rack, ranges): (&str, Vec<RangeId>)| {
-        let parts = contents(state, &ranges);
+        let parts = contents(permissions, &ranges);
         let what = format!("a failure of rack {rack} would leave no majority for {parts}");
         let advice = "Run members in three racks or more. With three, wait for reassignments, or free disk space.";
         Problem::new(WARNING, &format!("rack {rack}"), what, advice)
@@ -74,17 +79,4 @@ fn rack_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
         Problem::new(WARNING, &format!("member {name}"), what, advice)
     }));
     problems
-}
-
-/// Describes what `ranges` hold, such as `the catalog, 6 partitions`.
-fn contents(state: &CatalogState, ranges: &[RangeId]) -> String {
-    let rows = || ranges.iter().filter_map(|range| state.range(*range));
-    let partitions = rows().map(|row| row.partitions as usize).sum();
-    let namespaces = rows().map(|row| row.coordinated_namespaces as usize).sum();
-    let parts = [
-        ranges.contains(&SYSTEM_RANGE).then(|| "the catalog".to_owned()),
-        counted(partitions, "partition"),
-        counted(namespaces, "namespace").map(|namespaces| format!("the groups of {namespaces}")),
-    ];
-    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }

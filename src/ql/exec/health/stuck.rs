@@ -12,8 +12,8 @@ const REPLICATION_ADVICE: &str = "Check PAUSE MOVES, MOVE RATE, and the disk and
                            replica. If no member can read some records, delete them or drop their topic.";
 const REPAIR_ADVICE: &str = "Start all members. The member's log says what it waits for.";
 const JOIN_ADVICE: &str = "INFO FOR NODE shows the reason. If the member is not needed, run DROP REPLICA.";
-const DRAIN_ADVICE: &str = "Check that reassignments are not paused, all partitions have leaders, and the other \
-                            members are running and have free disk space.";
+const DRAIN_ADVICE: &str = "Check PAUSE MOVES and MOVE RATE, that all partitions have leaders, and that the other \
+                            members have joined, are running and have free disk space.";
 const SPLIT_ADVICE: &str = "Some of its partitions may not be served. Start its members, and check their disks.";
 
 pub(super) fn stuck_problems(members: &MemberStatus) -> Vec<Problem> {

@@ -121,8 +121,33 @@ async fn health_names_a_stuck_operation() {
         ..Default::default()
     });
     let health = store.text("INFO FOR HEALTH").await;
-    let problem = "the split of range 2 has made no progress for 5 minutes";
-    assert!(health.contains(problem) && health.contains("degraded"), "{health}");
+    for part in [
+        "the split of range 2 [",
+        "] has made no progress for 5 minutes",
+        "degraded",
+    ] {
+        assert!(health.contains(part), "{health}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn health_names_a_bounded_number_of_the_topics_that_the_caller_sees() {
+    let store = Store::with_root().await;
+    store.as_user("root", "USE NAMESPACE shop; DEFINE DATABASE hr").await;
+    store.define("ada", "ON shop.hr", "viewer").await;
+    for number in 0..7 {
+        store.as_user("root", &format!("DEFINE TOPIC shop.hr.t{number}")).await;
+    }
+    for row in store.broker.catalog().view().ranges() {
+        store
+            .broker
+            .routes()
+            .hear(row.id, 999_999, Some(storage::ids::NodeId(99)));
+        store.broker.routes().hear(row.id, 1_000_000, None);
+    }
+    let health = store.as_user("ada", "INFO FOR HEALTH").await;
+    let named = "7 partitions (shop.hr.t0, shop.hr.t1, shop.hr.t2, shop.hr.t3, shop.hr.t4, and 2 more) without";
+    assert!(health.contains(named), "{health}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,6 +5,7 @@
 use super::{member_figures, until_no_moves};
 use crate::storage::full_disk::on_a_disk;
 use crate::support::requests::{large, produce};
+use crate::support::scripts::until_advises;
 use harness::cluster::{Cluster, ClusterFlags, alone};
 use harness::daemon::free_port;
 use harness::process::Process;
@@ -23,7 +24,8 @@ const KAFKA_STORAGE_ERROR: i16 = 56;
 fn form(mebibytes: &[u32], members: usize) -> Cluster {
     let peers = mebibytes.iter().map(|_| free_port()).collect();
     // Only a checkpoint frees the space of a deleted replica.
-    let mut cluster = Cluster::stopped(peers, ClusterFlags::IdAndMembers, &["--checkpoint-seconds", "2"]);
+    let flags = ["--checkpoint-seconds", "2", "--retention-check-seconds", "1"];
+    let mut cluster = Cluster::stopped(peers, ClusterFlags::IdAndMembers, &flags);
     for (node, size) in cluster.nodes.iter_mut().zip(mebibytes) {
         node.set_script(&on_a_disk(*size));
     }
@@ -146,4 +148,12 @@ fn healing_leaves_capacity_for_writes_and_health_reports_the_rest() {
     );
     // Healing leaves 5 % of a disk, which is 40 MiB.
     (0..2).for_each(|_| assert_writable(&cluster));
+
+    until_advises(&cluster.nodes[0], "(shop.orders.bulk)", "delete records");
+    cluster.anywhere(&[0], "ALTER TOPIC shop.orders.bulk RETAIN 1s");
+    cluster.drop_member(0, 3);
+    // Health warns of disks of this size for good.
+    cluster.wait_for("the replicas are rebuilt", &[0], "INFO FOR HEALTH", |health| {
+        health.matches("what: ").count() == health.matches("advice: 'Enlarge the disk").count()
+    });
 }

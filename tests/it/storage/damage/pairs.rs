@@ -2,6 +2,7 @@
 
 use super::store::{Store, check, files, flip};
 use super::{REJOINS, flip_in_log};
+use crate::support::scripts::{until_advises, until_stuck};
 use harness::process::Process;
 use harness::wait::until;
 use std::fs;
@@ -49,6 +50,17 @@ fn two_running_members_purge_their_damaged_entries() {
     store.nodes()[..2].iter().for_each(until_log_is_repaired);
     (0..2).for_each(|member| store.assert_whole(member));
     assert!(!store.nodes().iter().any(|node| node.log().contains(REJOINS)));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_stuck_repair_finishes_once_all_members_run() {
+    let mut store = Store::with_records(3).stopped(2);
+    damage_batch_twice(&store);
+    until_stuck(&store.nodes()[0]);
+    until_advises(&store.nodes()[0], "the repair of member m1", "Start all members");
+    store.restart(2);
+    store.assert_whole(1);
 }
 
 #[test]
