@@ -37,6 +37,10 @@ use std::fmt::Debug;
 use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// The pause before a call that found no free file descriptor is repeated.
+const DESCRIPTOR_WAIT: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirEntry {
@@ -245,6 +249,24 @@ pub fn is_full(error: &io::Error) -> bool {
 /// Whether a file could not be opened for lack of a descriptor. Unlike other shortages, this never comes from a sync.
 pub fn is_out_of_descriptors(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
+}
+
+/// Repeats `call` until it finds a free file descriptor, or until `is_stopping` holds. Blocks. `what` names the caller
+/// in the log. A failed sync is never repeated, because a sync needs no new descriptor.
+pub fn wait_for_descriptor<T>(
+    what: &str,
+    is_stopping: impl Fn() -> bool,
+    call: impl Fn() -> io::Result<T>,
+) -> io::Result<T> {
+    let mut done = call();
+    if done.as_ref().is_err_and(is_out_of_descriptors) {
+        tracing::warn!("{what} waits for a free file descriptor");
+    }
+    while done.as_ref().is_err_and(is_out_of_descriptors) && !is_stopping() {
+        crate::threads::sleep(DESCRIPTOR_WAIT);
+        done = call();
+    }
+    done
 }
 
 /// Whether an error means that the process or the system is short of file descriptors or memory. Such an error says

@@ -170,9 +170,8 @@ impl MetaStore {
     /// Closes the file now, although references to the store may live on. redb writes when it is closed, and those
     /// writes must not happen after another `MetaStore` has opened the file. Blocks.
     pub fn close(&self) {
-        let mut db = self.db.lock();
         self.closed.store(true, Relaxed);
-        db.take();
+        self.db.lock().take();
     }
 
     fn lock(&self) -> io::Result<MutexGuard<'_, Option<Database>>> {
@@ -233,7 +232,8 @@ impl MetaStore {
         let _ = catch_unwind(AssertUnwindSafe(|| drop(damaged)));
         // Make the rename of the new database file durable. If that fails, close the `MetaStore`: a crash could bring
         // back the old file, and so lose all later writes.
-        let synced = files.sync_dir(self.path.parent().unwrap_or_else(|| Path::new(".")));
+        let sync = || files.sync_dir(self.path.parent().unwrap_or_else(|| Path::new(".")));
+        let synced = fs::wait_for_descriptor("a rewritten checkpoint", || self.closed.load(Relaxed), sync);
         Ok(synced.inspect_err(|_| self.closed.store(true, Relaxed))?)
     }
 
@@ -272,8 +272,8 @@ impl MetaStore {
         })
     }
 
-    /// Like [`MetaStore::write`], but waits while the disk is full, until `stop` is cancelled. `what` says whose data
-    /// is being written, for the warning that is logged about the wait.
+    /// Like [`MetaStore::write`], but waits while the disk is full or no file descriptor is free, until `stop` is
+    /// cancelled. `what` says whose data is being written, for the warning that is logged about the wait.
     pub fn write_when_space(
         &self,
         changes: Vec<Change>,
@@ -302,7 +302,7 @@ impl MetaStore {
         act: impl Fn() -> Result<T, MetaError>,
     ) -> io::Result<T> {
         loop {
-            match act().map_err(io::Error::from) {
+            match fs::wait_for_descriptor("a checkpoint", || stop.is_cancelled(), || Ok(act()?)) {
                 Err(e) if fs::is_full(&e) && !stop.is_cancelled() => {
                     tracing::warn!("the disk is full: a checkpoint of {what} waits for space");
                     threads::sleep(FULL_WAIT);
@@ -313,7 +313,8 @@ impl MetaStore {
     }
 
     /// Applies all changes in order, or none. They are durable when this returns. Blocks on syncs. An error is fatal
-    /// for the node's writes, except for `StorageFull`: nothing was applied, and a later write may succeed.
+    /// for the node's writes, except for `StorageFull` and a lack of file descriptors: nothing was applied, and a later
+    /// write may succeed.
     pub fn write(&self, changes: Vec<Change>) -> Result<(), MetaError> {
         if changes.is_empty() {
             return Ok(());

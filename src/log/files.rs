@@ -119,13 +119,13 @@ impl FileCache {
     }
 
     pub fn sync_dir(&self) -> io::Result<()> {
-        self.fs.sync_dir(&self.dir)
+        self.with_descriptor(|| self.fs.sync_dir(&self.dir))
     }
 
     /// Syncs the directory if files were created.
     pub fn sync_dir_if_changed(&self) -> io::Result<()> {
         if self.named.swap(false, Ordering::AcqRel) {
-            self.with_descriptor(|| self.sync_dir())
+            self.sync_dir()
                 .inspect_err(|_| self.named.store(true, Ordering::Release))?;
         }
         Ok(())

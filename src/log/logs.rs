@@ -310,7 +310,7 @@ fn sync(shared: &LogContext, logs: &[Arc<PartitionLog>]) -> io::Result<()> {
     let next = AtomicUsize::new(0);
     let sync_some = || {
         while let Some((log, id)) = work.get(next.fetch_add(1, Ordering::Relaxed)) {
-            retry_without_descriptors(shared, || log.sync(*id))?;
+            shared.wait_for_descriptor("a checkpoint", || log.sync(*id))?;
         }
         Ok(())
     };
@@ -327,19 +327,7 @@ fn sync(shared: &LogContext, logs: &[Arc<PartitionLog>]) -> io::Result<()> {
         }
         done
     })?;
-    retry_without_descriptors(shared, || shared.files.sync_dir_if_changed())
-}
-
-/// Repeats a sync that could not open its file, until a descriptor is free or the logs are closed.
-fn retry_without_descriptors(shared: &LogContext, sync: impl Fn() -> io::Result<()>) -> io::Result<()> {
-    let mut done = sync();
-    if done.as_ref().is_err_and(is_out_of_descriptors) {
-        tracing::warn!("a checkpoint waits for a free file descriptor");
-    }
-    while done.as_ref().is_err_and(is_out_of_descriptors) && shared.wait_for_space() {
-        done = sync();
-    }
-    done
+    shared.wait_for_descriptor("a checkpoint", || shared.files.sync_dir_if_changed())
 }
 
 pub(super) fn sync_extents(shared: &LogContext, extents: &Extents) -> io::Result<()> {

@@ -160,7 +160,8 @@ impl SegmentDraft {
             }
             shared.files.rename(draft, name)?;
             self.committed = true;
-            shared.files.sync_dir().inspect_err(|error| shared.fail(error))?;
+            let synced = shared.wait_for_descriptor("a rewritten segment", || shared.files.sync_dir());
+            synced.inspect_err(|error| shared.fail(error))?;
             if let Some(saved) = self.replace() {
                 return Ok(saved);
             }

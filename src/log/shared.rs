@@ -228,6 +228,11 @@ impl LogContext {
         !self.is_closing()
     }
 
+    /// Repeats a call that can't open its file, until a descriptor is free or the logs are closing.
+    pub fn wait_for_descriptor(&self, what: &str, call: impl Fn() -> io::Result<()>) -> io::Result<()> {
+        storage::fs::wait_for_descriptor(what, || self.is_closing(), call)
+    }
+
     /// Marks the logs as failed because of `error`. The node then writes to no partition log again.
     pub fn fail(&self, error: &io::Error) {
         if self.check().is_ok() {

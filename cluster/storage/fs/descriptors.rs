@@ -1,4 +1,4 @@
-//! Divides the process's limit on open files among its uses. The write-ahead log stops the node if it can't open a
+//! Divides the process's limit on open files among its uses. All writes wait while the write-ahead log can't open a
 //! file, so no use that clients control may take the last descriptors.
 
 use rustix::process::{Resource, getrlimit};

@@ -67,6 +67,8 @@ struct Faults {
     write_error: Option<u64>,
     /// Whether writes may be short.
     short_writes: bool,
+    /// How many more calls that need a file descriptor succeed, and how many fail with EMFILE after them.
+    descriptors: (u64, u64),
     off: bool,
 }
 
@@ -111,6 +113,20 @@ impl MemoryFs {
         Ok(state)
     }
 
+    /// Like [`Self::enter`], for a call that needs a file descriptor.
+    fn enter_with_descriptor(&self) -> io::Result<MutexGuard<'_, State>> {
+        let mut state = self.enter()?;
+        match &mut state.faults.descriptors {
+            (_, 0) => {}
+            (0, failures) => {
+                *failures -= 1;
+                return Err(io::Error::from_raw_os_error(libc::EMFILE));
+            }
+            (successes, _) => *successes -= 1,
+        }
+        Ok(state)
+    }
+
     /// From now on, each sync of a file that was opened in `dir` takes a random time within `time`. Such syncs must
     /// run on threads of [`threads`](crate::threads).
     pub fn slow_syncs(&self, dir: &Path, time: RangeInclusive<Duration>) {
@@ -136,6 +152,16 @@ impl MemoryFs {
     /// Makes the `n`th write from now (0 is the next) fail with EIO, once.
     pub fn fail_write(&self, n: u64) {
         self.state.lock().faults.write_error = Some(n);
+    }
+
+    /// From the `n`th call that needs a file descriptor (0 is the next), makes `count` such calls fail with EMFILE.
+    pub fn lack_descriptors(&self, n: u64, count: u64) {
+        self.state.lock().faults.descriptors = (n, count);
+    }
+
+    /// Whether some of the failures of [`Self::lack_descriptors`] are still to come.
+    pub fn will_lack_descriptors(&self) -> bool {
+        self.state.lock().faults.descriptors.1 > 0
     }
 
     /// Sets whether a write may store only a prefix of its bytes.
@@ -317,7 +343,7 @@ impl NameChange {
 
 impl FileSystem for MemoryFs {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        let state = &mut *self.enter()?;
+        let state = &mut *self.enter_with_descriptor()?;
         if state.names.contains_key(path) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
@@ -331,7 +357,7 @@ impl FileSystem for MemoryFs {
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        let state = self.enter()?;
+        let state = self.enter_with_descriptor()?;
         Ok(self.handle(&state, path, state.file(path)?))
     }
 
@@ -375,7 +401,7 @@ impl FileSystem for MemoryFs {
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
-        let state = self.enter()?;
+        let state = self.enter_with_descriptor()?;
         if !matches!(state.names.get(dir), Some(Node::Dir)) {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -395,7 +421,7 @@ impl FileSystem for MemoryFs {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        let state = &mut *self.enter()?;
+        let state = &mut *self.enter_with_descriptor()?;
         state.sync()?;
         // A file system's journal commits in order, so earlier changes in other directories become durable, too.
         let last = state.unsynced.iter().rposition(|change| change.concerns(dir));

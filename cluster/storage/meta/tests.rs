@@ -241,3 +241,19 @@ fn a_damaged_file_is_written_again_from_the_open_store() {
     let store = MetaStore::open(disk.for_process(), path).unwrap();
     assert_eq!(store.scan("table", b"").unwrap().len(), 2);
 }
+
+#[test]
+fn a_checkpoint_waits_for_a_file_descriptor_to_write_a_new_store_version() {
+    let files = MemoryFs::new(1);
+    let store = open(&files).unwrap();
+    let version = store.version();
+    let node = files.clone();
+    version.attach(version.get(), move |_| fs::replace(&node, Path::new("/node"), b"new"));
+    version.require(version.get() + 1);
+    files.lack_descriptors(0, 2);
+    let changes = vec![Change::put("a", [1], [2])];
+    store
+        .write_when_space(changes, &CancellationToken::new(), &"a test")
+        .unwrap();
+    assert_eq!(store.get("a", &[1]).unwrap(), Some(vec![2]));
+}

@@ -409,3 +409,18 @@ fn a_tombstone_from_another_replica_gets_a_new_horizon_when_its_value_is_removed
     assert!(!behind.log(0).has_expired_tombstones(2 * HORIZON - 1));
     assert!(behind.log(0).has_expired_tombstones(2 * HORIZON));
 }
+
+#[test]
+fn a_lack_of_file_descriptors_at_any_step_of_a_pass_ends_no_writes() {
+    for call in 0..8 {
+        let (memory, mut store) = Store::in_memory(1, 1 << 20);
+        let written = append(&store, &[(1, Some(200)); 2]);
+        close(&mut store);
+        // The cache of open files repeats each call once.
+        memory.lack_descriptors(call, 3);
+        let _ = store.log(0).compact(&rules(), &|_| Ok(()));
+        memory.lack_descriptors(0, 0);
+        assert_eq!(*store.logs.health().borrow(), LogHealth::Good, "call {call}");
+        assert_eq!(newest(&rows(&store.log(0))), newest(&written));
+    }
+}

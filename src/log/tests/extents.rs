@@ -336,3 +336,16 @@ fn damaged_lists_are_rebuilt_from_the_references() {
         eventually("the space returns", || store.files(EXTENTS, ".data").is_empty());
     }
 }
+
+#[test]
+fn the_sweeper_waits_for_a_file_descriptor() {
+    let (memory, mut store) = Store::in_memory(1, 16 << 20);
+    fill(&mut store);
+    memory.lack_descriptors(0, 5);
+    store.release();
+    eventually("the shortage is over", || {
+        assert_eq!(*store.logs.health().borrow(), LogHealth::Good);
+        !memory.will_lack_descriptors()
+    });
+    store.checkpoint();
+}

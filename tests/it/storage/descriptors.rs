@@ -1,7 +1,7 @@
 //! A node with few file descriptors.
 
 use crate::support::requests::{
-    batch, create, fetch_one, fetch_partition, fetch_request, fetch_topic, produce, records,
+    batch, create, fetch_one, fetch_partition, fetch_request, fetch_topic, large, produce, produce_one, records,
 };
 use harness::process::Process;
 use harness::wait::until;
@@ -100,4 +100,26 @@ fn a_shortage_of_descriptors_is_not_damage() {
     assert_eq!(redis.ask(&range), entries);
     assert_eq!(fetch_one(&mut wire, "t", 0).error_code, 0);
     until("the second segment is written", || files(&node) > 1);
+}
+
+#[test]
+fn a_node_without_descriptors_waits_with_its_first_checkpoint_and_its_log() {
+    let (mut node, mut wire) = limited_node(1, &["--checkpoint-seconds", "5"]);
+    set_limit(&node, 0);
+    // The first checkpoint records the store version in the file `node`.
+    node.until_logged("a checkpoint waits for a free file descriptor");
+    std::thread::scope(|scope| {
+        let is_waiting = || {
+            node.log()
+                .contains("the write-ahead log waits for a free file descriptor")
+        };
+        scope.spawn(move || {
+            while !is_waiting() {
+                assert_eq!(produce_one(&mut wire, "t", large(900_000)).0, 0);
+            }
+        });
+        until("the log needs a new file", is_waiting);
+        set_limit(&node, 512);
+    });
+    assert!(node.terminate().success());
 }

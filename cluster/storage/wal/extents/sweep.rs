@@ -14,6 +14,7 @@ use crate::wal::format::PAGE;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::ops::{Range, RangeInclusive};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// The minimum pause between two rounds of freeing unneeded extents.
@@ -133,6 +134,9 @@ impl Sweeper<'_> {
     fn move_released(&mut self) -> io::Result<()> {
         let extents = self.extents;
         let movable = extents.state.lock().movable();
+        let is_stopped = || extents.state.lock().stopped;
+        let exists =
+            |path: &Path| fs::wait_for_descriptor("the sweeper", is_stopped, || fs::exists(&*extents.fs, path));
         let mut moved = false;
         for (seq, name) in movable {
             let path = extents.wal_dir.join(name);
@@ -140,7 +144,7 @@ impl Sweeper<'_> {
                 Err(error) if fs::is_full(&error) => break,
                 // The segment's file is missing, so there is nothing to move. Reads will notice the loss, and the
                 // segment's extents are then repaired like any damaged records.
-                Err(error) if error.kind() == ErrorKind::NotFound && !fs::exists(&*extents.fs, &path)? => {}
+                Err(error) if error.kind() == ErrorKind::NotFound && !exists(&path)? => {}
                 renamed => renamed?,
             }
             let mut state = extents.state.lock();
@@ -150,8 +154,9 @@ impl Sweeper<'_> {
             moved = true;
         }
         if moved {
-            extents.fs.sync_dir(&extents.dir)?;
-            extents.fs.sync_dir(&extents.wal_dir)?;
+            for dir in [&extents.dir, &extents.wal_dir] {
+                fs::wait_for_descriptor("the sweeper", is_stopped, || extents.fs.sync_dir(dir))?;
+            }
         }
         Ok(())
     }

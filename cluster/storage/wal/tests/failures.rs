@@ -84,3 +84,18 @@ fn a_panic_of_the_writer_ends_the_log() {
         Err(WalError::Failed(_))
     ));
 }
+
+#[test]
+fn a_new_segment_waits_for_a_file_descriptor() {
+    // The first call creates the file, and the second one syncs its directory.
+    for call in 0..2 {
+        let files = MemoryFs::new(1);
+        let wal = Wal::open(files.for_process(), Path::new("/wal"), without_spares()).unwrap();
+        let group = wal.group(RangeId(1));
+        files.lack_descriptors(call, 2);
+        let entries = Vec::from_iter((0..10).map(|n| entry(1, n, 20_000)));
+        append(&group, entries.clone()).unwrap();
+        assert!(!files.will_lack_descriptors());
+        assert_eq!(all(&group), entries);
+    }
+}

@@ -51,12 +51,16 @@ impl Writer {
         // if it has a successor.
         self.flush()?;
         self.shared.timer.begin();
-        let next = self.retry_while_full(|writer| writer.next_segment())?;
+        // Unlike the wait for space, this wait counts as a hung disk, so that other members take over the leaderships.
+        let next = self.retry_while_full(|writer| {
+            let is_closed = || writer.shared.queue.lock().closed;
+            fs::wait_for_descriptor("the write-ahead log", is_closed, || writer.next_segment())
+        })?;
         self.continue_in(next)
     }
 
     /// If the current segment of the write-ahead log is damaged, continues in a new segment. Stays in the damaged one
-    /// if the disk has no space for another.
+    /// if the disk has no space for another, or no file descriptor is free.
     pub(super) fn leave_damaged_segment(&mut self) -> io::Result<()> {
         if !self.shared.segments.damaged.borrow().contains(&self.tail.seq) {
             return Ok(());
@@ -65,6 +69,7 @@ impl Writer {
         match self.next_segment() {
             Ok(next) => self.continue_in(next),
             Err(error) if fs::is_full(&error) || error.kind() == io::ErrorKind::NotFound => Ok(()),
+            Err(error) if fs::is_out_of_descriptors(&error) => Ok(()),
             Err(error) => Err(error),
         }
     }
