@@ -51,7 +51,7 @@ pub(crate) struct ConsumerGroup {
     epoch: i32,
     /// The group epoch for which the target assignment was computed.
     assignment_epoch: i32,
-    members: BTreeMap<Arc<str>, ConsumerMember>,
+    pub(crate) members: BTreeMap<Arc<str>, ConsumerMember>,
     /// The member id of each static member, by its instance id (`group.instance.id`).
     instances: BTreeMap<Arc<str>, Arc<str>>,
     /// Number of members with the classic protocol.

@@ -23,6 +23,7 @@ use super::inherited_sessions::{InheritedSessions, SessionHistory};
 use super::member::{Millis, NEVER, RemovedMember, WaiterId};
 use super::placement::{CoordinatorTerm, GroupAddress, GroupPlacement};
 use super::results::{GroupEffect, GroupError, GroupState, GroupType};
+use super::storage_waits::StorageWaits;
 use super::takeover::{self, Confirmation};
 use super::timers::{MonotonicClock, Timers};
 use super::topics::TopicView;
@@ -102,6 +103,7 @@ pub(super) struct LiveGroups {
 pub(super) struct LiveGroup {
     pub(super) group: Group,
     pub(super) inherited: InheritedSessions,
+    pub(super) storage_waits: StorageWaits,
     /// The account that the group's memory is charged to.
     account: Account,
     /// The senders for the responses to waiting requests. Dropping a sender makes its request fail with
@@ -346,11 +348,13 @@ impl Coordinator {
         live.group.set_free_bytes(capacity.saturating_sub(bytes) as usize);
         let result = step(live, now);
         // A paused member of the store holds up the heartbeats of healthy consumers, so deadlines wait for its return.
-        let is_postponed = self.postpones(live.group.wake(), now);
+        let deadline = live.group.wake();
+        let is_postponed = self.postpones(deadline, now) || live.storage_waits.postpones(deadline, now);
         if !is_postponed {
             live.group.tick(|| self.topics(), now);
             self.watch_inherited_sessions(key, live);
         }
+        live.storage_waits.set_deadline(live.group.wake());
         if (bytes + 1..=capacity).contains(&live.charge(key).1) {
             live.account = payer;
         }
@@ -363,7 +367,11 @@ impl Coordinator {
                 ..write
             });
         }
-        let durable = live.writer.as_ref().map(GroupWriter::durable).unwrap_or_default();
+        let durable = live
+            .writer
+            .as_ref()
+            .map(|writer| writer.durable(&live.storage_waits))
+            .unwrap_or_default();
         let (responses, removed) = live.group.take_effects();
         for response in responses {
             let (GroupEffect::Joined(waiter, _) | GroupEffect::Synced(waiter, _)) = &response;
@@ -483,6 +491,12 @@ impl Coordinator {
         let _removed: Vec<LiveGroup> = keys.iter().filter_map(|key| groups.remove(key)).collect();
         // Release the lock first. Dropping the removed groups then fails their waiting requests.
         drop(groups);
+    }
+
+    /// Applies `select` to the group, if it is in memory.
+    pub(super) fn live<T>(&self, address: &GroupAddress, select: impl FnOnce(&LiveGroup) -> T) -> Option<T> {
+        let key = (address.group_scope, address.group.clone());
+        self.groups.lock().by_key.get(&key).map(select)
     }
 
     pub(super) fn is_in_memory(&self, group_scope: Scope, group: &Arc<str>) -> bool {

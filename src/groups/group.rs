@@ -217,6 +217,11 @@ impl Group {
         either!(self, group => group.size())
     }
 
+    /// The session timeout of a member, in milliseconds. `None` if it is no member.
+    pub(crate) fn session_timeout(&self, member_id: &str) -> Option<u32> {
+        either!(self, group => group.members.get(member_id).map(|member| member.session_timeout))
+    }
+
     /// Approximate memory, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         either!(self, group => group.bytes())

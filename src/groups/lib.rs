@@ -27,6 +27,7 @@ mod remote;
 mod requests;
 mod results;
 mod share;
+mod storage_waits;
 mod takeover;
 mod timers;
 mod topics;

@@ -5,11 +5,12 @@
 
 use super::consumer::ConsumerDescription;
 use super::consumer_protocol;
-use super::coordinator::{Coordinator, GroupLookup};
+use super::coordinator::{Coordinator, GroupLookup, LiveGroup};
 use super::group::GroupSnapshot;
-use super::member::MemberClaim;
+use super::member::{MemberClaim, NEVER};
 use super::placement::{GroupAddress, reader_name};
 use super::results::{GroupDescription, GroupError, GroupState, GroupType};
+use super::storage_waits::{StorageWait, commit_timeout};
 use broker::ConsumerOffsets;
 use broker::{CommittedOffset, MemberRows, OffsetStoreError, ReaderChange, VERBATIM_COMMITS_VERSION};
 use cluster::catalog::Topic;
@@ -17,7 +18,9 @@ use cluster::lease::Origin;
 use partition_log::Offset;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 use storage::ids::{PartitionId, TopicId};
+use tokio::time::timeout;
 
 /// A partition in an OffsetCommit request.
 #[derive(Clone, Debug)]
@@ -45,11 +48,37 @@ impl Coordinator {
     ///
     /// A group's offsets are charged to the user that last made them grow. Commits that need more memory than this user
     /// may have are refused.
+    ///
+    /// A member's commit that is not stored within half of its session fails, and may still be stored later.
     pub async fn commit(
         &self,
         address: &GroupAddress,
         claim: &MemberClaim,
+        commits: Vec<PartitionCommit>,
+    ) -> Result<BTreeSet<TopicId>, GroupError> {
+        let begin = |live: &LiveGroup| {
+            let limit = live
+                .group
+                .session_timeout(&claim.member_id)
+                .map_or(NEVER, commit_timeout);
+            // Each queued commit would delay the heartbeats behind it by another timeout.
+            if live.storage_waits.longest() >= limit {
+                return Err(GroupError::CoordinatorLoading);
+            }
+            Ok((live.storage_waits.begin(), limit))
+        };
+        let (wait, limit) = self.live(address, begin).transpose()?.unzip();
+        let stored = self.store_commit(address, claim, commits, wait);
+        let stored = timeout(Duration::from_millis(limit.unwrap_or(NEVER)), stored).await;
+        stored.unwrap_or(Err(GroupError::CoordinatorNotAvailable))
+    }
+
+    async fn store_commit(
+        &self,
+        address: &GroupAddress,
+        claim: &MemberClaim,
         mut commits: Vec<PartitionCommit>,
+        wait: Option<StorageWait>,
     ) -> Result<BTreeSet<TopicId>, GroupError> {
         if address.is_too_long() {
             return Err(GroupError::InvalidGroupId);
@@ -84,7 +113,7 @@ impl Coordinator {
         let broker = self.broker.clone();
         let work = tokio::spawn(Origin::current().scope(async move {
             let changed = broker.committed_offsets.change_in(term, scope, &reader, changes).await;
-            drop(pending_commit);
+            drop((pending_commit, wait));
             changed
         }));
         match work.await.map_err(|_| GroupError::CoordinatorNotAvailable)? {
@@ -165,8 +194,7 @@ impl Coordinator {
 
     /// About how many bytes a description of the group takes.
     pub fn description_bytes(&self, address: &GroupAddress) -> usize {
-        let key = (address.group_scope, address.group.clone());
-        self.groups.lock().by_key.get(&key).map_or(0, |live| live.group.bytes())
+        self.live(address, |live| live.group.bytes()).unwrap_or(0)
     }
 
     /// Describes the group; `None` if it does not exist.

@@ -87,7 +87,10 @@ impl Coordinator {
             .filter_map(|topic| view.state.topic_by_id(topic))
             .filter(may_read)
             .collect();
-        Box::pin(self.define_queues(address, &missing)).await?;
+        if !missing.is_empty() {
+            let _wait = self.live(address, |live| live.storage_waits.begin());
+            Box::pin(self.define_queues(address, &missing)).await?;
+        }
         response.interval = self
             .slow_responses
             .lock()

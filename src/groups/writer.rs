@@ -7,6 +7,7 @@
 
 use super::placement::reader_name;
 use super::results::GroupError;
+use super::storage_waits::StorageWaits;
 use broker::{Broker, GroupMetadata, ReaderChange};
 use bytes::Bytes;
 use cluster::catalog::{Account, ScopeKey};
@@ -93,7 +94,7 @@ impl GroupWrite {
 /// A handle for waiting until the group's state, as it was when the handle was made, is durable.
 #[derive(Clone, Default)]
 pub(super) struct Durable {
-    written: Option<watch::Receiver<bool>>,
+    written: Option<(watch::Receiver<bool>, StorageWaits)>,
     /// Ends the wait, because a write neither succeeds nor fails while there is no quorum.
     limit: Duration,
 }
@@ -104,7 +105,10 @@ impl Durable {
     /// # Errors
     /// The write has failed or takes too long, or this node no longer coordinates the group.
     pub(super) async fn wait(self) -> Result<(), GroupError> {
-        let Some(mut written) = self.written else { return Ok(()) };
+        let Some((mut written, waits)) = self.written else {
+            return Ok(());
+        };
+        let _wait = waits.begin();
         match tokio::time::timeout(self.limit, written.wait_for(|is_durable| *is_durable)).await {
             Ok(Ok(_)) => Ok(()),
             _ => Err(GroupError::CoordinatorNotAvailable),
@@ -187,9 +191,9 @@ impl GroupWriter {
     }
 
     /// Returns a handle that waits for all writes that were pushed so far.
-    pub(super) fn durable(&self) -> Durable {
+    pub(super) fn durable(&self, waits: &StorageWaits) -> Durable {
         Durable {
-            written: self.queue.lock().last().map(watch::Sender::subscribe),
+            written: self.queue.lock().last().map(|done| (done.subscribe(), waits.clone())),
             // The last write may be queued behind the one in flight.
             limit: 2 * self.target.broker.timing().synced_response(),
         }

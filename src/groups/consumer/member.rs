@@ -12,7 +12,7 @@ use storage::ids::PartitionId;
 pub(super) type OwnedPartitions = BTreeMap<PartitionId, i32>;
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct ConsumerMember {
+pub(crate) struct ConsumerMember {
     pub(super) id: Arc<str>,
     pub(super) instance: Option<Arc<str>>,
     pub(super) rack: Option<Arc<str>>,
@@ -23,7 +23,7 @@ pub(super) struct ConsumerMember {
     /// The assignment protocols of a classic member. Empty for a KIP-848 member.
     pub(super) protocols: Vec<AssignmentProtocol>,
     /// The session timeout, in milliseconds.
-    pub(super) session_timeout: u32,
+    pub(crate) session_timeout: u32,
     /// In milliseconds.
     pub(super) rebalance_timeout: u32,
     /// The member epoch: the epoch of the target assignment that the member has reached.

@@ -8,6 +8,7 @@ use crate::inherited_sessions::InheritedSessions;
 use crate::member::NEVER;
 use crate::placement::{CoordinatorTerm, GroupAddress, reader_name};
 use crate::results::GroupError;
+use crate::storage_waits::StorageWaits;
 use crate::writer::GroupWriter;
 use broker::ConsumerOffsets;
 use broker::{GroupMetadata, MemberRows};
@@ -91,6 +92,7 @@ impl Coordinator {
     fn add(&self, groups: &mut LiveGroups, key: &GroupKey, term: CoordinatorTerm, account: Account, mut group: Group) {
         let live = LiveGroup {
             inherited: InheritedSessions::mark(&mut group),
+            storage_waits: StorageWaits::new(self.clock),
             group,
             account,
             waiting: HashMap::new(),

@@ -1,5 +1,7 @@
 //! Members whose disks are slow, or hang.
 
+mod frozen;
+
 use crate::support::acknowledged::Acknowledged;
 use crate::support::load::{Load, Stream};
 use crate::support::requests::{batch, elect_preferred_leaders, leader_epochs, produce};
