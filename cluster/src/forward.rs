@@ -35,7 +35,9 @@ pub use requests::{ForwardEndpoint, ForwardError, HandlerError, ResponseSender, 
 pub use salvage::{SalvageSource, serve_salvage};
 
 use crate::counters::{Counters, Counts};
+use crate::failures::Failures;
 use crate::lease::{Leases, Origin, Tenures, TicketRefusal};
+use crate::liveness::Liveness;
 use crate::peer::{PeerServer, Peers};
 use crate::raft::{Applied, MAX_COMMAND, ProposeError, Range, RangeHost};
 use crate::routes::Routes;
@@ -167,6 +169,16 @@ impl Forward {
     /// The time limits on other members.
     pub fn timing(&self) -> Timing {
         self.inner.parts.host.timing()
+    }
+
+    /// The background work of this node that keeps failing.
+    pub fn failures(&self) -> &Failures {
+        self.inner.parts.host.failures()
+    }
+
+    /// Which other members are alive, and their names.
+    pub fn liveness(&self) -> &Liveness {
+        self.inner.parts.host.liveness()
     }
 
     /// The name by which log lines call a member.

@@ -13,6 +13,7 @@
 
 pub mod catalog;
 pub mod counters;
+pub mod failures;
 pub mod forward;
 pub mod lease;
 pub mod liveness;

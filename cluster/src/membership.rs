@@ -18,6 +18,7 @@
 //! * `in_sync`: whether this member has caught up, so that a rolling restart may stop the next member.
 
 mod adoption;
+mod awaited;
 mod cadence;
 mod changes;
 mod commits;

@@ -489,7 +489,7 @@ impl Broker {
             forward: self.parts.forward.clone(),
             metrics: self.metrics.clone(),
             throttle: throttle.clone(),
-            failed: Default::default(),
+            failures: self.parts.forward.failures().clone(),
         };
         let compactor = Compactor {
             catalog: catalog.clone(),

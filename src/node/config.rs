@@ -372,7 +372,7 @@ pub struct Storage {
     pub scrub_pause_seconds: u64,
 
     /// Replication throttle: maximum bytes per second that a member fetches to catch up. 0: no limit. If clients write
-    /// faster than this, the member never catches up. Writes wait for it if another replica fails meanwhile.
+    /// faster than this, the member never catches up. The limit is lifted while a quorum needs the member.
     #[arg(
         long,
         value_name = "BYTES",

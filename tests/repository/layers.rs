@@ -12,17 +12,18 @@ type Table = &'static [(&'static str, &'static str)];
 
 /// The modules of `cluster`, from top to bottom.
 const CLUSTER: Table = &[
-    ("membership", "catalog lease liveness peer raft routes timing"),
+    ("membership", "catalog failures lease liveness peer raft routes timing"),
     // Any member can propose declarations: they are forwarded.
     ("catalog", "forward raft timing"),
-    ("forward", "counters lease peer raft routes timing"),
+    ("forward", "counters failures lease liveness peer raft routes timing"),
     ("routes", "raft"),
-    ("raft", "counters lease liveness peer timing"),
+    ("raft", "counters failures lease liveness peer timing"),
     ("lease", "liveness peer timing"),
     ("peer", "liveness timing"),
     ("liveness", ""),
     ("timing", ""),
     ("counters", ""),
+    ("failures", ""),
 ];
 
 /// The same for `storage`.

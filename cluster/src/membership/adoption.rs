@@ -18,6 +18,7 @@ use super::own_address;
 use super::redundancy::{self, Loss};
 use super::run::StoreHandles;
 use crate::catalog::{CatalogCommand, CatalogState, Member, MemberCommand, MemberPhase};
+use crate::failures::{Failures, Work};
 use crate::peer::{DataDirState, FormerIds, Greeting};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,14 +42,16 @@ pub(super) struct Adoptions {
     /// The addresses that may be this node's own, best first.
     own_addresses: Arc<[String]>,
     known: Arc<Mutex<AdoptionState>>,
+    /// Separate from the node's other failures, because health already reports the `join_errors`.
+    failures: Failures,
 }
 
 #[derive(Default)]
 struct AdoptionState {
     met: BTreeSet<NodeId>,
     join_errors: BTreeMap<BrokerId, String>,
-    /// The members whose address is being contacted, or was contacted less than `RETRY_DELAY` ago. They are not
-    /// contacted again meanwhile.
+    /// The members whose address is being contacted, or was contacted a moment ago. They are not contacted again
+    /// meanwhile.
     busy: BTreeSet<BrokerId>,
 }
 
@@ -194,6 +197,7 @@ impl Adoptions {
             gossip,
             own_addresses,
             known,
+            failures: Failures::default(),
         }
     }
 
@@ -227,10 +231,29 @@ impl Adoptions {
             let member = member.clone();
             let store = store.clone();
             tasks::spawn("adoption", async move {
-                let join_error = this.meet(&member, former.is_some(), &at, id, &store).await.err();
-                let is_joining = former.is_none() && join_error.is_none();
+                let greeting = store.peers.hello(&at, None).await;
+                // A node that does not respond yet, or is starting, must be found as soon as it is ready.
+                let is_ready = greeting
+                    .as_ref()
+                    .is_ok_and(|greeting| greeting.data_dir != DataDirState::Unchecked);
+                let join_error = match greeting {
+                    Ok(greeting) => this
+                        .meet(&member, former.is_some(), greeting, &at, id, &store)
+                        .await
+                        .err(),
+                    Err(error) => former.is_none().then(|| error.to_string()),
+                };
+                let work = Work::Adoption(member.broker);
+                let pause = match &join_error {
+                    Some(why) if is_ready => this.failures.note(work, why, RETRY_DELAY),
+                    None if former.is_none() => JOIN_DELAY,
+                    _ => RETRY_DELAY,
+                };
+                if join_error.is_none() {
+                    this.failures.clear(work);
+                }
                 this.note(&member, &at, join_error);
-                tokio::time::sleep(if is_joining { JOIN_DELAY } else { RETRY_DELAY }).await;
+                tokio::time::sleep(pause).await;
                 this.known.lock().busy.remove(&member.broker);
             });
         }
@@ -252,15 +275,11 @@ impl Adoptions {
         &self,
         member: &Member,
         was_member: bool,
+        greeting: Greeting,
         at: &str,
         id: Uuid,
         store: &StoreHandles,
     ) -> Result<(), String> {
-        let greeting = match store.peers.hello(at, None).await {
-            Ok(greeting) => greeting,
-            Err(_) if was_member => return Ok(()),
-            Err(error) => return Err(error.to_string()),
-        };
         // A member that restarts checks its data directory first. It does not need to join.
         if was_member && member.node == Some(greeting.node) && matches!(greeting.data_dir, DataDirState::Unchecked) {
             return Ok(());

@@ -1,6 +1,7 @@
 //! Runs membership changes and leader transfers for the ranges that this node leads, at most one per range at a time.
 
 use super::steps::Step;
+use crate::failures::Work;
 use crate::raft::{ChangeError, RangeHost};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -40,6 +41,9 @@ impl Changes {
     /// Starts the membership change or leader transfer `step` in the background, unless one is already running for the
     /// range. Returns whether it was started.
     pub fn consider(&mut self, host: &RangeHost, range: RangeId, step: &Step) -> bool {
+        if !matches!(step, Step::Transfer(_)) && host.failures().is_paused(Work::ReplicaChange(range)) {
+            return false;
+        }
         self.running.retain(|_, change| !change.is_finished());
         let Entry::Vacant(idle) = self.running.entry(range) else {
             return false;
@@ -79,7 +83,17 @@ async fn execute(host: RangeHost, range: RangeId, step: Step, failed_transfers: 
     let shown = members.with_names(format!("{step:?}"));
     // After a timeout, the control loop decides again, although Raft may still complete the change.
     // The limit outlasts the waits of a transfer, because a leader must resign if its transfer fails.
-    match timeout(host.timing().synced_response() + host.timing().failover(), change).await {
+    let outcome = timeout(host.timing().synced_response() + host.timing().failover(), change).await;
+    if !matches!(step, Step::Transfer(_)) {
+        note_outcome(
+            &host,
+            range,
+            outcome
+                .as_ref()
+                .unwrap_or(&Err(ChangeError::Unknown("it took too long"))),
+        );
+    }
+    match outcome {
         Ok(Ok(())) => tracing::info!(%range, step = shown, "changed the {subject} of a range"),
         // This node has lost the leadership, or another change is in progress. Neither needs a warning: the range's
         // leader tries again in a later round of its control loop.
@@ -100,6 +114,18 @@ async fn execute(host: RangeHost, range: RangeId, step: Step, failed_transfers: 
     }
 }
 
+/// Makes a change of a range's replicas back off if it keeps failing.
+fn note_outcome(host: &RangeHost, range: RangeId, outcome: &Result<(), ChangeError>) {
+    let work = Work::ReplicaChange(range);
+    match outcome {
+        Ok(()) | Err(ChangeError::NotLeader { .. } | ChangeError::Fatal(_)) => host.failures().clear(work),
+        Err(ChangeError::Busy) => {}
+        Err(error) => {
+            host.failures().note(work, &error.to_string(), REFUSAL_BACKOFF);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -114,5 +140,20 @@ mod tests {
         assert!(changes.consider(cluster.host(1), RANGE, &Step::Transfer(NodeId(2))));
         until("the transfer has failed", || changes.delays_transfer(RANGE)).await;
         assert!(!changes.delays_transfer(RangeId(2)));
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_change_of_voters_that_keeps_failing_backs_off_and_is_reported() {
+        let cluster = RaftCluster::formed(1, config(), None).await;
+        let host = cluster.host(1);
+        let mut changes = Changes::default();
+        let step = Step::Voters([1, 2].map(NodeId).into());
+        until("the change is reported", || {
+            changes.consider(host, RANGE, &step);
+            !host.failures().repeated().is_empty()
+        })
+        .await;
+        let failure = &host.failures().repeated()[0];
+        assert_eq!(failure.reason, ChangeError::NoLearner(NodeId(2)).to_string());
     }
 }

@@ -1,6 +1,7 @@
 //! The control loop of membership on this node.
 
 use super::adoption::Adoptions;
+use super::awaited::is_awaited;
 use super::cadence::Cadence;
 use super::changes::Changes;
 use super::commits::{CommitHistory, EarlierCommits};
@@ -21,6 +22,7 @@ use super::redundancy::{self, Loss, Replica};
 use super::status::{note_down, status};
 use super::steps::{Step, next_step};
 use crate::catalog::{Catalog, CatalogState, ReportedAddresses};
+use crate::failures::Work;
 use crate::lease::Leases;
 use crate::liveness::LivenessState;
 use crate::peer::Peers;
@@ -452,6 +454,14 @@ impl Membership {
             .compare(&inner.gossip.clocks(me, |node| state.member(node).is_some()));
         store.host.set_reassignment_rate(state.reassignments().rate());
         store.host.wal().write_commit_indexes();
+        store.host.failures().retain(|work| match work {
+            Work::Snapshot(range, to) => store
+                .host
+                .progress(range)
+                .is_some_and(|led| led.members.contains_key(&to)),
+            Work::ReplicaChange(range) => led.contains_key(&range),
+            Work::Repair(..) | Work::Adoption(_) => true,
+        });
         let mut seen = inner.gossip.seen();
         if Instant::now() >= work.next_disk_sample {
             work.next_disk_sample = Instant::now() + PLACEMENT_INTERVAL;
@@ -466,10 +476,12 @@ impl Membership {
         let preferred = state.ranges().map(|row| (row.id, row.leader));
         work.hold_downs
             .observe(&seen, me, preferred.chain([(SYSTEM_RANGE, None)]));
+        let down = store.host.liveness().down();
         for range in store.host.running_ranges() {
             let id = range.id();
             let voters = range.voters();
             range.set_isolated(is_isolated(&seen, me, &voters));
+            range.set_awaited(is_awaited(&seen, &down, me, id, &voters));
             range.set_shortage(
                 disks::shortage(&seen, id).or_else(|| disks::shortage_without_leader(&seen, id, &voters)),
             );

@@ -46,6 +46,8 @@ pub(super) struct ReplicaState {
     pub split_index: AtomicU64,
     /// Set while a snapshot's records are fetched, and while it is installed.
     pub is_installing: AtomicBool,
+    /// Set while the range has no quorum without this replica. No rate then limits its catching up.
+    pub is_awaited: AtomicBool,
     /// Set while the installation of a snapshot waits for records from another member. Stopping the range ends that
     /// wait at once.
     pub awaits_chunk: watch::Sender<bool>,
@@ -98,6 +100,7 @@ impl ReplicaState {
             floor: watch::Sender::default(),
             split_index: AtomicU64::default(),
             is_installing: AtomicBool::default(),
+            is_awaited: AtomicBool::default(),
             awaits_chunk: watch::Sender::default(),
             vacated_term: watch::Sender::default(),
             vote_requests: VoteRequests::default(),

@@ -8,6 +8,7 @@ use super::state_machine::{StateMachine, decode_marker};
 use super::store::{LogStore, durable};
 use super::{HostConfig, Raft, heartbeats, leadership, range::Range, succession};
 use crate::counters::{Counters, Counts};
+use crate::failures::Failures;
 use crate::liveness::Liveness;
 use crate::peer::{LeadershipFeed, Peers};
 use crate::timing::Timing;
@@ -92,6 +93,7 @@ pub(super) struct Inner {
     feed: LeadershipFeed,
     elections: Arc<Counters<ElectionReason>>,
     pub fetch_throttle: Arc<FetchThrottle>,
+    failures: Failures,
     /// The instant from which all ranges count their heartbeat intervals, so that they wake together.
     first_tick: Instant,
     pub stop: CancellationToken,
@@ -169,6 +171,7 @@ impl RangeHost {
                 feed: LeadershipFeed::default(),
                 elections: Arc::default(),
                 fetch_throttle: Arc::new(FetchThrottle::new(config.fetch_rate)),
+                failures: Failures::default(),
                 first_tick: next_tick(config.timing().heartbeat_interval()),
                 heartbeat_streams: HeartbeatStreams::new(stop.clone()),
                 stop,
@@ -229,6 +232,11 @@ impl RangeHost {
     /// Which other members are alive.
     pub fn liveness(&self) -> &Liveness {
         &self.inner.liveness
+    }
+
+    /// The background work of this node that keeps failing.
+    pub fn failures(&self) -> &Failures {
+        &self.inner.failures
     }
 
     /// The elections that this node has won, by their reason.
@@ -335,6 +343,7 @@ impl RangeHost {
             range: id,
             peers: inner.peers.clone(),
             heartbeats: inner.heartbeat_streams.clone(),
+            failures: inner.failures.clone(),
             state: state.clone(),
         };
         let store = LogStore::new(group.clone());

@@ -27,6 +27,7 @@ pub(super) use throttle::{FetchPurpose, FetchThrottle};
 
 use super::checkpoint::ReplicaState;
 use super::{MAX_COMMAND, Types};
+use crate::failures::{Failures, Work};
 use crate::peer::{Class, PeerChannel, PeerError, Peers};
 use crate::timing::Timing;
 use bytes::Bytes;
@@ -46,7 +47,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
+use tonic::Status;
 
 /// The size limit of a snapshot, in bytes. A snapshot has no records, but it must fit as many groups, committed offsets
 /// and declarations as their limits allow.
@@ -54,6 +56,8 @@ pub const MAX_SNAPSHOT: usize = 1 << 30;
 /// The maximum size of a Raft message, in bytes: a snapshot or a log entry, plus room for the message's other fields.
 const MAX_MESSAGE: usize = MAX_SNAPSHOT + (2 << 20);
 const _: () = assert!(MAX_COMMAND <= MAX_SNAPSHOT);
+/// The pause after a member has refused a snapshot, or has given it up.
+const SNAPSHOT_PAUSE: Duration = Duration::from_millis(500);
 
 /// The connections of a range to its other members. If `peers` is `None`, no node is reachable.
 #[derive(Clone)]
@@ -61,6 +65,7 @@ pub(super) struct Network {
     pub range: RangeId,
     pub peers: Option<Peers>,
     pub heartbeats: HeartbeatStreams,
+    pub failures: Failures,
     pub state: Arc<ReplicaState>,
 }
 
@@ -117,6 +122,22 @@ impl RangeClient {
             return Err(unreachable(PeerError::Refused(response.refused)));
         }
         Ok(())
+    }
+
+    /// Awaits the call that sends a snapshot, and pauses if the target returns an error. Each attempt costs the leader
+    /// a new snapshot.
+    async fn back_off_on_refusal<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+        let Network { range, failures, .. } = &self.network;
+        let work = Work::Snapshot(*range, self.target);
+        let response = call.await;
+        match &response {
+            // A status with a source comes from the connection, and reconnects keep their timing.
+            Err(status) if status.source().is_none() => {
+                sleep(failures.note(work, status.message(), SNAPSHOT_PAUSE)).await
+            }
+            _ => failures.clear(work),
+        }
+        response
     }
 
     fn grpc_as_candidate(&self) -> Result<RaftClient<PeerChannel>, RPCError<Types>> {
@@ -219,8 +240,9 @@ impl RaftNetworkV2<Types> for RangeClient {
         let last = snapshot.meta.last_log_id.map_or(0, |last| last.index);
         let _kept = self.network.state.keep_entries_after(last);
         let request = convert::snapshot_to(self.network.range, &vote, snapshot).map_err(invalid_message)?;
+        let call = self.back_off_on_refusal(client.snapshot(request));
         let response = tokio::select! {
-            response = client.snapshot(request) => response.map_err(unreachable)?.into_inner(),
+            response = call => response.map_err(unreachable)?.into_inner(),
             closed = cancel => return Err(closed.into()),
         };
         let vote = convert::vote_from(response.vote).map_err(invalid_message)?;

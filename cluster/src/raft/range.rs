@@ -251,6 +251,11 @@ impl Range {
         *self.inner.shortage.lock() = free;
     }
 
+    /// Records whether the range has no quorum without this replica. If so, no rate limits its catching up.
+    pub(crate) fn set_awaited(&self, is_awaited: bool) {
+        self.inner.state.is_awaited.store(is_awaited, Relaxed);
+    }
+
     pub(super) fn shortage(&self) -> Option<u64> {
         *self.inner.shortage.lock()
     }

@@ -61,7 +61,7 @@ pub(crate) struct Compactor {
 impl Compactor {
     /// Repairs damaged segments, compacts logs, and copies extents out of the write-ahead log. Repeats this until the
     /// future is dropped.
-    pub async fn run(self, interval: Duration, mut repairer: Repairer) {
+    pub async fn run(self, interval: Duration, repairer: Repairer) {
         let mut failed: HashMap<PartitionId, Instant> = HashMap::new();
         loop {
             sleep(interval.min(INTERVAL)).await;

@@ -12,18 +12,18 @@ use crate::maintenance::throttle::Throttle;
 use crate::ranges::{LocalRange, Ranges};
 use bytes::Bytes;
 use cluster::catalog::Catalog;
+use cluster::failures::{Failures, Work};
 use cluster::forward::Forward;
 use metrics::BrokerMetrics;
 use partition_log::{Logs, Offset, PartitionLog, Repair, RepairStart, RewriteError, RewriteResult};
 use proto::{ChunkQuery, peer_request::Request, peer_response::Part};
-use std::collections::HashMap;
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::{NodeId, PartitionId};
 use storage::planted::{self, Bug};
 use storage::threads;
-use tokio::time::Instant;
 
 /// Approximately how many bytes of batches a repair gets at once.
 const CHUNK_BYTES: usize = 2 << 20;
@@ -39,8 +39,7 @@ pub(crate) struct Repairer {
     pub forward: Forward,
     pub metrics: Arc<BrokerMetrics>,
     pub throttle: Throttle,
-    /// When a repair last failed, by partition and damaged offset.
-    pub failed: HashMap<(PartitionId, Offset), Instant>,
+    pub failures: Failures,
 }
 
 /// How an attempt to replace a segment has ended.
@@ -58,18 +57,23 @@ enum Attempt {
 
 impl Repairer {
     /// Tries to repair each segment that is known to be damaged. Must not overlap with a compaction.
-    pub async fn run(&mut self) {
-        self.failed.retain(|_, at| at.elapsed() < BACKOFF);
-        for (log, offset) in self.logs.damaged() {
+    pub async fn run(&self) {
+        let damaged = self.logs.damaged();
+        let wanted = BTreeSet::from_iter(damaged.iter().map(|(log, offset)| Work::Repair(log.id(), offset.0)));
+        self.failures
+            .retain(|work| !matches!(work, Work::Repair(..)) || wanted.contains(&work));
+        for (log, offset) in damaged {
             let partition = log.id();
-            if self.failed.contains_key(&(partition, offset)) {
+            let work = Work::Repair(partition, offset.0);
+            if self.failures.is_paused(work) {
                 continue;
             }
             match self.repair(log, offset).await {
-                Ok(()) | Err(RewriteError::Interrupted) => {}
+                Ok(()) => self.failures.clear(work),
+                Err(RewriteError::Interrupted) => {}
                 Err(error) => {
                     tracing::warn!(%partition, %offset, %error, "can't repair a damaged segment yet");
-                    self.failed.insert((partition, offset), Instant::now());
+                    self.failures.note(work, &error.to_string(), BACKOFF);
                 }
             }
         }

@@ -226,6 +226,7 @@ impl LoadMeter {
             near_limits: self.near_limits.lock().clone(),
             delayed_retention: self.delayed_retention.lock().clone(),
             omitted_series: self.omitted_series.lock().clone(),
+            repeated_failures: self.host.failures().repeated(),
             disk_slow: self.host.is_disk_slow(),
             kafka_flags: self.kafka_flags.clone(),
             catalog_lags: self.catalog.lags(),

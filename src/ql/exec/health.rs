@@ -4,6 +4,7 @@ mod backups;
 mod contents;
 mod disks;
 mod factors;
+mod failures;
 mod limits;
 mod links;
 mod placement;
@@ -100,6 +101,7 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
     ));
     members.extend(factors::factor_problems(permissions.state, &broker.routes().members()));
     members.extend(links::link_problems(permissions.state, &broker.routes().members()));
+    members.extend(failures::failure_problems(&observed, broker.forward().liveness()));
     members.extend(stuck::stuck_problems(&broker.routes().members()));
     let backup = if no_majority.is_none() {
         backups::status(engine, permissions.state).await

@@ -112,3 +112,37 @@ fn a_member_that_returns_requests_many_partitions_at_once() {
     let requests = ["m0", "m1"].map(|source| fetched(returned, source, "requests="));
     assert!(requests.iter().all(|count| (1..40).contains(count)), "{requests:?}");
 }
+
+/// Kills the leader or the other follower, while the third member sleeps in a transfer that would take a day.
+fn writes_go_on_despite_the_throttle(kills_leader: bool) {
+    let arguments = ["--checkpoint-bytes=4000000", "--catch-up-bytes-per-second=1000"];
+    let mut cluster = Cluster::form_with_arguments(3, &arguments);
+    cluster.define_topic("events", 1);
+    let mut wire = Wire::connect(cluster.nodes[0].kafka);
+    until_in_sync(&mut wire, 3);
+    cluster.nodes[2].kill();
+    until_in_sync(&mut wire, 2);
+    write_megabytes(&mut wire, 80);
+    cluster.nodes[2].restart();
+    until("the first records arrive", || {
+        !harness::cluster::stored_partitions(&cluster.nodes[2]).is_empty()
+    });
+    until_in_sync(&mut wire, 2);
+    let leader = cluster.leading_members("events")[0];
+    assert_ne!(leader, 2, "the throttle holds while no quorum waits");
+    let killed = if kills_leader { leader } else { 1 - leader };
+    cluster.nodes[killed].kill();
+    write(&mut Wire::connect(cluster.nodes[1 - killed].kafka), &[(0, batch(1))]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn no_throttle_applies_once_the_other_follower_dies() {
+    writes_go_on_despite_the_throttle(false);
+}
+
+#[test]
+#[ignore = "slow"]
+fn no_throttle_applies_once_the_leader_dies() {
+    writes_go_on_despite_the_throttle(true);
+}

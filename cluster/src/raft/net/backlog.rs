@@ -2,11 +2,12 @@
 //!
 //! Only the entries by which the replica gains on the leader are charged. New writes are thus never throttled.
 
-use super::super::{NEAR_BYTES, NEAR_ENTRIES, RangeHost};
+use super::super::{NEAR_BYTES, NEAR_ENTRIES, Range, RangeHost};
 use super::session::size;
 use super::source_stats::MIN_FETCH_BYTES;
 use super::throttle::FetchPurpose;
 use proto::AppendRequest;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use storage::ids::{RangeId, SYSTEM_RANGE};
 use tokio::time::timeout;
@@ -40,7 +41,9 @@ impl Backlog {
         let lag = request.committed.map_or(0, |id| id.index).saturating_sub(last);
         let gained = self.gain(lag).min(entries);
         let id = RangeId(request.range);
-        if gained == 0 || id == SYSTEM_RANGE || host.range(id).is_none_or(|range| range.votes()) {
+        // A replica that lags may be a voter without knowing it yet.
+        let is_exempt = |range: Range| range.votes() || range.state().is_awaited.load(Relaxed);
+        if gained == 0 || id == SYSTEM_RANGE || host.range(id).is_none_or(is_exempt) {
             return false;
         }
         let bytes = size(request) as u64;

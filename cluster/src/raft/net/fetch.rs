@@ -12,6 +12,7 @@ use proto::{FetchRequest, FetchResponse};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
 use storage::machine::BulkFetcher;
@@ -87,6 +88,7 @@ impl Fetcher {
             snapshot: snapshot.clone(),
             options,
             sources: others.map(|node| (node, SourceStats::default())).collect(),
+            errors: BTreeMap::new(),
             asks_all_members: false,
             written_bytes: 0,
             is_first_snapshot: applied.is_none(),
@@ -110,13 +112,17 @@ impl Fetcher {
         while self.wal.space().full {
             sleep(BACKOFF_STEP).await;
         }
-        let memory = self.throttle.admit(source, request.max_bytes, purpose).await;
+        let current_purpose = || {
+            let is_awaited = self.state.is_awaited.load(Relaxed);
+            if is_awaited { FetchPurpose::Quorum } else { purpose }
+        };
+        let memory = self.throttle.admit(source, request.max_bytes, current_purpose).await;
         let admitted = memory.bytes();
         request.max_bytes = admitted as u32;
         let sent = Instant::now();
         let response = self.call(source, request).await;
         self.throttle
-            .settle(admitted, response.as_ref().map_or(0, data_bytes), purpose);
+            .settle(admitted, response.as_ref().map_or(0, data_bytes), memory.purpose);
         Completion {
             id,
             source,
@@ -164,6 +170,8 @@ struct SnapshotFetcher {
     snapshot: SnapshotMeta,
     options: FetchOptions,
     sources: BTreeMap<NodeId, SourceStats>,
+    /// The last error of each member whose last request has failed.
+    errors: BTreeMap<NodeId, String>,
     /// Set once the live replicas have all failed to deliver a chunk.
     asks_all_members: bool,
     /// The bytes that were written to the range since the first response.
@@ -178,6 +186,7 @@ impl SnapshotFetcher {
         let stats = self.sources.entry(done.source).or_default();
         match done.response {
             Ok(response) => {
+                self.errors.remove(&done.source);
                 stats.note_response(data_bytes(&response), done.elapsed);
                 let written = stats.new_writes(response.applied_bytes, self.written_bytes);
                 self.written_bytes += written;
@@ -192,6 +201,7 @@ impl SnapshotFetcher {
                 let range = self.fetcher.range;
                 let member = self.fetcher.name_of(done.source);
                 tracing::warn!(%range, member, %error, "cannot fetch snapshot data; trying another member");
+                self.errors.insert(done.source, error.to_string());
                 Vec::new()
             }
         }
@@ -243,10 +253,13 @@ impl BulkFetcher for SnapshotFetcher {
 
     fn back_off(&mut self, failures: u32) -> io::Result<()> {
         if failures > MAX_BACKOFFS && self.options.give_up.is_some() {
-            return Err(io::Error::new(
-                io::ErrorKind::Interrupted,
-                "no member delivers the records",
-            ));
+            let errors: String = self
+                .errors
+                .iter()
+                .map(|(node, error)| format!("; {node}: {error}"))
+                .collect();
+            let why = format!("no member delivers the records{errors}");
+            return Err(io::Error::new(io::ErrorKind::Interrupted, why));
         }
         // The range may have been reassigned since the snapshot was taken, so all known nodes are tried. A node that
         // never had the range just responds with an error.

@@ -24,7 +24,7 @@ const CREDIT_LIFETIME: Duration = Duration::from_secs(3);
 /// In the recent fetch rate, the weight of fetched bytes decays exponentially with their age. This is the time constant
 /// of that decay, in seconds.
 const RECENT_SECONDS: f64 = 3.0;
-/// A throttled fetch checks the limits again after at most this time, because the settings may have changed.
+/// A throttled fetch checks the limits again after at most this time, because the settings or its purpose may change.
 const LONGEST_WAIT: Duration = Duration::from_millis(250);
 
 /// Why a replica fetches records.
@@ -34,6 +34,8 @@ pub(in crate::raft) enum FetchPurpose {
     CatchUp,
     /// The replica is new, so the reassignment rate applies.
     Reassignment,
+    /// The range can't commit until this replica has caught up, so no rate applies.
+    Quorum,
 }
 
 /// Limits and measures the rate at which this node fetches the records of snapshots from other members.
@@ -48,6 +50,8 @@ pub(in crate::raft) struct FetchThrottle {
 pub(in crate::raft) struct FetchPermit {
     _share: OwnedSemaphorePermit,
     memory: OwnedSemaphorePermit,
+    /// The purpose for which the bytes were charged.
+    pub purpose: FetchPurpose,
 }
 
 impl FetchPermit {
@@ -91,7 +95,9 @@ impl Fetches {
     }
 
     fn charge(&mut self, bytes: f64, purpose: FetchPurpose) {
-        self.debt += bytes;
+        if purpose != FetchPurpose::Quorum {
+            self.debt += bytes;
+        }
         if purpose == FetchPurpose::Reassignment && self.reassignment_rate != Some(0) {
             self.reassignment_debt = MAX_DEBT.min(self.reassignment_debt + bytes);
         }
@@ -100,7 +106,8 @@ impl Fetches {
     /// The limits that apply, each as its rate and its debt.
     fn limits(&self, purpose: FetchPurpose) -> impl Iterator<Item = (f64, f64)> + use<> {
         let reassignment_rate = self.reassignment_rate.filter(|_| purpose == FetchPurpose::Reassignment);
-        let limits = [(self.rate, self.debt), (reassignment_rate, self.reassignment_debt)];
+        let rate = self.rate.filter(|_| purpose != FetchPurpose::Quorum);
+        let limits = [(rate, self.debt), (reassignment_rate, self.reassignment_debt)];
         limits.into_iter().filter_map(|(rate, debt)| Some((rate? as f64, debt)))
     }
 
@@ -149,14 +156,16 @@ impl FetchThrottle {
 
     /// Waits until a request may be sent. The result has a permit for each byte that the request may ask for. These
     /// bytes are charged at once, so that concurrent requests can't exceed the rate together.
-    pub async fn admit(&self, source: NodeId, wanted: u32, purpose: FetchPurpose) -> FetchPermit {
+    pub async fn admit(&self, source: NodeId, wanted: u32, purpose: impl Fn() -> FetchPurpose) -> FetchPermit {
         loop {
+            let purpose = purpose();
             let admitted = self.fetches.lock().update().try_admit(wanted, purpose);
             match admitted {
                 Ok(bytes) => {
                     return FetchPermit {
                         _share: acquire(self.share_of(source), bytes).await,
                         memory: acquire(self.memory.clone(), bytes).await,
+                        purpose,
                     };
                 }
                 Err(delay) => sleep(delay).await,
@@ -203,7 +212,7 @@ impl FetchThrottle {
 
 #[cfg(test)]
 mod tests {
-    use super::FetchPurpose::{CatchUp, Reassignment};
+    use super::FetchPurpose::{CatchUp, Quorum, Reassignment};
     use super::*;
     use futures::FutureExt;
 
@@ -213,7 +222,7 @@ mod tests {
         let mut total = 0;
         while start.elapsed().as_secs() < 100 {
             let before = Instant::now();
-            let bytes = throttle.admit(NodeId(1), MAX_FETCH_BYTES, purpose).await.bytes();
+            let bytes = throttle.admit(NodeId(1), MAX_FETCH_BYTES, || purpose).await.bytes();
             sleep(Duration::from_millis(5)).await;
             throttle.settle(bytes, bytes, purpose);
             throttle.credit((before.elapsed().as_secs_f64() * write_rate) as u64);
@@ -241,7 +250,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_pause_stops_only_new_replicas() {
         let throttle = FetchThrottle::new(None);
-        let admits = |purpose| throttle.admit(NodeId(1), 1, purpose).now_or_never().is_some();
+        let admits = |purpose| throttle.admit(NodeId(1), 1, move || purpose).now_or_never().is_some();
         throttle.set_reassignment_rate(Some(0));
         throttle.credit(1_000_000);
         assert!(admits(CatchUp) && !admits(Reassignment));
@@ -250,9 +259,21 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_sleeping_fetch_goes_on_once_a_quorum_waits_for_it_and_leaves_no_debt() {
+        let throttle = FetchThrottle::new(Some(1));
+        throttle.set_reassignment_rate(Some(0));
+        let purpose = std::cell::Cell::new(Reassignment);
+        let mut admitted = std::pin::pin!(throttle.admit(NodeId(1), u32::MAX, || purpose.get()));
+        assert!((&mut admitted).now_or_never().is_none());
+        purpose.set(Quorum);
+        assert_eq!(admitted.await.bytes(), MAX_FETCH_BYTES as usize);
+        assert!(throttle.admit(NodeId(1), 1, || CatchUp).now_or_never().is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn the_bytes_in_flight_are_bounded() {
         let throttle = FetchThrottle::new(None);
-        let requests = (0..9).filter_map(|node| throttle.admit(NodeId(node), u32::MAX, CatchUp).now_or_never());
+        let requests = (0..9).filter_map(|node| throttle.admit(NodeId(node), u32::MAX, || CatchUp).now_or_never());
         let permits: Vec<_> = requests.collect();
         assert_eq!(
             permits.iter().map(FetchPermit::bytes).sum::<usize>(),
@@ -263,7 +284,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_hung_source_leaves_memory_for_the_others() {
         let throttle = FetchThrottle::new(None);
-        let admit = |node| throttle.admit(NodeId(node), u32::MAX, CatchUp).now_or_never();
+        let admit = |node| throttle.admit(NodeId(node), u32::MAX, || CatchUp).now_or_never();
         let _hung = [1; 9].map(admit);
         assert!(admit(2).is_some());
     }

@@ -75,3 +75,25 @@ async fn a_prefetch_begins_with_a_checkpoint() {
     let saved = range.raft().data_metrics().borrow_watched().snapshot;
     assert_eq!(saved, snapshot.meta.last_log_id);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_snapshot_that_keeps_failing_is_reported_until_it_succeeds() {
+    let mut cluster = with_third_behind_the_log().await;
+    cluster.history(3).saved.lock().prefetches = true;
+    cluster.start(3, Start::Restart).await;
+    let reported = || Vec::from_iter([1, 2].into_iter().flat_map(|id| cluster.host(id).failures().repeated()));
+    until("the leader reports the snapshot", || !reported().is_empty()).await;
+    let failure = &reported()[0];
+    assert_eq!(
+        failure.work,
+        format!("send a snapshot of range {RANGE} to {}", NodeId(3))
+    );
+    assert!(
+        failure.reason.contains("no member delivers the records; "),
+        "{failure:?}"
+    );
+    cluster.history(1).saved.lock().serves = true;
+    cluster.agree().await;
+    until("the report ends", || reported().is_empty()).await;
+}

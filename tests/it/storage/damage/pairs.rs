@@ -161,6 +161,19 @@ fn an_empty_node_replaces_its_member_although_the_others_have_damage() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn health_explains_a_repair_that_keeps_failing() {
+    let mut store = Store::with_records(3);
+    store.kill(2);
+    damage_batch_twice(&store);
+    store.until_says("INFO FOR HEALTH", "m1 has failed 3 times to repair offset 0");
+    store.until_says("INFO FOR HEALTH", "no other replica has offset 0: node m0");
+    store.restart(2);
+    store.script("DROP TOPIC shop.orders.events");
+    store.until_says("INFO FOR HEALTH", "state: 'ok'");
+}
+
+#[test]
 #[ignore = "needs user namespaces"]
 fn a_damaged_member_without_a_free_byte_empties_its_data_dir() {
     let mut store = Store::with_records(3).stopped(2);
