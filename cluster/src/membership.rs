@@ -33,6 +33,7 @@ mod gossip;
 mod hold_down;
 mod identity;
 mod in_sync;
+mod leader;
 mod listen;
 mod overview;
 mod own_address;
@@ -42,6 +43,7 @@ mod proposals;
 mod redundancy;
 mod run;
 mod service;
+mod slow_link;
 mod status;
 mod steps;
 

@@ -28,6 +28,7 @@ mod probe;
 mod relay;
 mod resolver;
 mod round_trips;
+mod send_rate;
 mod server;
 #[cfg(feature = "testing")]
 mod simulated_network;

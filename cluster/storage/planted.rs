@@ -134,6 +134,8 @@ pub enum Bug {
     IgnoresSyncTime,
     /// A candidate starts and grants pre-votes while its voters are still syncing their votes.
     InterruptsElections,
+    /// A leader that sends slowly, but receives at full speed, is never replaced.
+    IgnoresSlowLink,
 }
 
 /// Whether this planted bug is switched on. Always false without the feature `testing`.

@@ -98,11 +98,22 @@ impl Firewall {
     /// Limits the traffic between a member and all others to `kilobits` per second in each direction. Excess packets
     /// wait for up to 400 ms, and are then dropped. A test can call this once.
     pub fn throttle(&self, cluster: &Cluster, member: usize, kilobits: u32) {
+        self.throttle_ways(cluster, member, kilobits, 2);
+    }
+
+    /// Like [`Self::throttle`], but the member receives at full speed.
+    pub fn throttle_sending(&self, cluster: &Cluster, member: usize, kilobits: u32) {
+        self.throttle_ways(cluster, member, kilobits, 1);
+    }
+
+    /// Throttles the first `count` directions: from the member, and to it.
+    fn throttle_ways(&self, cluster: &Cluster, member: usize, kilobits: u32, count: usize) {
         let tc = |arguments: &str| run(Command::new("tc").args(arguments.split(' ')));
         // The queues must see packets of the size that a wire has.
         run(Command::new("ip").args(["link", "set", "lo", "gso_max_segs", "1"]));
         tc("qdisc add dev lo root handle 1: htb");
-        for (class, own_calls, other_calls) in [("1:1", "original", "sport"), ("1:2", "reply", "dport")] {
+        let ways = [("1:1", "original", "sport"), ("1:2", "reply", "dport")];
+        for (class, own_calls, other_calls) in ways.into_iter().take(count) {
             tc(&format!(
                 "class add dev lo parent 1: classid {class} htb rate {kilobits}kbit"
             ));

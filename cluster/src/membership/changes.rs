@@ -54,16 +54,6 @@ impl Changes {
         ));
         true
     }
-
-    /// Gives up the leadership of `term` in the background, unless a change is already running for the range.
-    pub fn abdicate(&mut self, host: &RangeHost, range: RangeId, term: u64) {
-        self.running.retain(|_, change| !change.is_finished());
-        if let Entry::Vacant(idle) = self.running.entry(range)
-            && let Some(local) = host.range(range)
-        {
-            idle.insert(tasks::spawn("abdication", local.abdicate(term)));
-        }
-    }
 }
 
 async fn execute(host: RangeHost, range: RangeId, step: Step, failed_transfers: FailedTransfers) {
@@ -73,10 +63,11 @@ async fn execute(host: RangeHost, range: RangeId, step: Step, failed_transfers: 
             Step::RemoveLearner(node) => host.remove_learner(range, node).await,
             Step::Voters(voters) => host.change_voters(range, voters).await,
             Step::Transfer(to) => host.transfer_leader(range, to).await,
+            Step::Resign(term) => host.abdicate(range, term).await,
         }
     };
     let subject = match step {
-        Step::Transfer(_) => "leader",
+        Step::Transfer(_) | Step::Resign(_) => "leader",
         _ => "replicas",
     };
     let members = host.liveness();

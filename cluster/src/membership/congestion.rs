@@ -2,23 +2,25 @@
 //! its leases, so it never counts as down.
 //!
 //! A leader can't tell from its own ranges whether its link is slow or those of all members are. The evidence comes
-//! from the other ranges: there, a majority commits entries that the member still lacks many seconds later.
+//! from the other ranges: there, a majority commits entries that the member still lacks many seconds later. A link that
+//! is slow only for sending gives no such evidence: see [`super::slow_link`].
 
 use super::commits::CommitHistory;
 use super::disks::is_majority;
 use super::gossip::ClusterView;
 use super::redundancy::{Replica, voters};
+use super::slow_link::link;
 use crate::raft::{DiskState, RangeProgress};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
 
-/// A member that falls behind keeps the leadership of a range whose commits take less time than this.
+/// A commit is overdue after this time.
 const SLOW_COMMIT: Duration = Duration::from_secs(1);
 
-/// Whether one of the member's voting replicas lacks entries that were committed many seconds ago.
-pub(super) fn falls_behind(seen: &ClusterView, node: NodeId) -> bool {
-    leaders_ahead_of(seen, node).next().is_some()
+/// Whether the member has a slow link, or a voting replica that lacks entries that were committed many seconds ago.
+pub(super) fn is_congested(seen: &ClusterView, node: NodeId) -> bool {
+    link(seen, node).is_slow || leaders_ahead_of(seen, node).next().is_some()
 }
 
 /// The leader of each range in which `node` falls behind.
@@ -32,7 +34,8 @@ fn leaders_ahead_of(seen: &ClusterView, node: NodeId) -> impl Iterator<Item = No
         .filter_map(|range| seen.leading(range))
 }
 
-/// Whether `me` falls behind although its disk is healthy, while a majority of a range's voters keeps up.
+/// Whether `me` falls behind or has a slow link although its disk is healthy, while a majority of a range's voters keeps
+/// up.
 pub(super) fn is_bottleneck(seen: &ClusterView, me: NodeId, replicas: &BTreeMap<NodeId, Replica>) -> bool {
     let is_healthy = |node: NodeId| {
         seen.recent(node)
@@ -42,9 +45,9 @@ pub(super) fn is_bottleneck(seen: &ClusterView, me: NodeId, replicas: &BTreeMap<
         let replica = replicas[&node];
         // The slow link of `me` delays its followers, too.
         let lags_elsewhere = leaders_ahead_of(seen, node).any(|leader| leader != me);
-        replica.heard && !replica.is_ineligible && is_healthy(node) && !lags_elsewhere
+        replica.heard && !replica.is_ineligible && is_healthy(node) && !lags_elsewhere && !link(seen, node).is_slow
     };
-    is_healthy(me) && falls_behind(seen, me) && is_majority(voters(replicas), keeps_up)
+    is_healthy(me) && is_congested(seen, me) && is_majority(voters(replicas), keeps_up)
 }
 
 /// The recent ends of the logs of the ranges that this node leads.

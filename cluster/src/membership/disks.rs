@@ -1,11 +1,10 @@
-//! Draws conclusions from the members' reports about their disks and replicas, such as who should take over from a
-//! leader with an unhealthy disk.
+//! Draws conclusions from the members' reports about their disks and replicas, such as whether a range would work
+//! better without its leader's disk.
 //!
 //! Disks often become slow together, and avoiding one of them then gains nothing. But they cross the threshold of
 //! [`DiskState::Slow`] at different moments. So slow disks are compared by their write latencies.
 
 use super::gossip::{ClusterView, StatusReport};
-use super::redundancy::{Replica, voters};
 use crate::catalog::CatalogState;
 use crate::raft::DiskState;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +30,7 @@ pub(super) fn is_writable(report: &StatusReport) -> bool {
 }
 
 /// Whether `node` has an unhealthy disk, and `other` is a running member with a clearly healthier one.
-fn is_healthier(seen: &ClusterView, other: NodeId, node: NodeId) -> bool {
+pub(super) fn is_healthier(seen: &ClusterView, other: NodeId, node: NodeId) -> bool {
     let other = seen.recent(other).filter(|other| !other.stopping && is_writable(other));
     other.zip(seen.recent(node)).is_some_and(|(other, own)| match own.disk {
         DiskState::Healthy => false,
@@ -59,30 +58,6 @@ pub(super) fn is_unfit(seen: &ClusterView, node: NodeId, group: impl Iterator<It
 pub(super) fn slows_election(seen: &ClusterView, node: NodeId, voters: impl Iterator<Item = NodeId>) -> bool {
     let is_fast = |voter: NodeId| seen.recent(voter).is_some_and(|report| report.disk != DiskState::Slow);
     !is_fast(node) || !is_majority(voters, is_fast)
-}
-
-/// The voter that should take over the leadership of a range from `me`. `None` unless a majority of the voters has
-/// healthier disks than `me`, and one of those voters is ready.
-pub(super) fn successor(
-    state: &CatalogState,
-    seen: &ClusterView,
-    me: NodeId,
-    range: RangeId,
-    replicas: &BTreeMap<NodeId, Replica>,
-) -> Option<NodeId> {
-    if !has_healthier_majority(seen, me, voters(replicas)) {
-        return None;
-    }
-    let preferred = state.range(range).and_then(|row| row.leader);
-    let ready = voters(replicas).filter(|node| replicas[node].ready() && is_healthier(seen, *node, me));
-    let drawbacks = |node: &NodeId| (replicas[node].is_drained, replicas[node].is_held_down);
-    let mut candidates: Vec<NodeId> = ready.collect();
-    let fewest = candidates.iter().map(drawbacks).min()?;
-    candidates.retain(|node| drawbacks(node) == fewest);
-    // A member with an unhealthy disk gives up all its leaderships at once. Pick the successor by range id, so that the
-    // leaderships don't all go to the same member.
-    let spread = || candidates.get(range.0 as usize % candidates.len()).copied();
-    preferred.filter(|node| candidates.contains(node)).or_else(spread)
 }
 
 /// Whether full disks leave a range without a majority that can store records.

@@ -1,6 +1,7 @@
 //! Status reports that members exchange, and the view of the cluster derived from them.
 
 use super::commits::EarlierCommits;
+use super::slow_link::LinkReport;
 use crate::catalog::{CatalogProgress, ReportedAddresses};
 use crate::liveness::Liveness;
 use crate::peer::BrokenLinks;
@@ -142,6 +143,8 @@ pub struct StatusReport {
     pub has_damaged_data_dir: bool,
     /// The peers that the member can't call directly.
     pub broken_links: BrokenLinks,
+    /// How fast the member can send. Release 0.2.0 does not report it.
+    pub link: LinkReport,
 }
 
 impl StatusReport {

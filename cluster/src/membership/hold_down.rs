@@ -5,7 +5,7 @@
 //! failed. The member must stay connected and keep up for some time, the *hold-down*, before it gets leaderships back.
 //! Each further loss doubles that time. A restart ends the hold-down, so that a rolling restart is not delayed.
 
-use super::congestion::falls_behind;
+use super::congestion::is_congested;
 use super::connectivity::are_connected;
 use super::gossip::ClusterView;
 use std::collections::BTreeMap;
@@ -56,7 +56,7 @@ impl HoldDowns {
         ranges: impl IntoIterator<Item = (RangeId, Option<NodeId>)>,
     ) {
         self.members.retain(|node, hold_down| {
-            if !seen.live.contains(node) || !are_connected(seen, me, *node) || falls_behind(seen, *node) {
+            if !seen.live.contains(node) || !are_connected(seen, me, *node) || is_congested(seen, *node) {
                 hold_down.last_fault = Instant::now();
             }
             process_of(seen, *node) == Some(hold_down.process) && hold_down.last_fault.elapsed() < FORGOTTEN_AFTER

@@ -25,10 +25,11 @@ pub struct Replica {
     pub is_ineligible: bool,
     /// Whether the member is running with a full disk. Such a member is also ineligible.
     pub is_full: bool,
-    /// Whether leaderships are kept away from the member, because it has recently lost one unexpectedly, is
-    /// restarting or lags, or because its election would be slow. It is then chosen only as a last resort, when the
-    /// current leader must step down and no other voter is ready.
+    /// Whether leaderships are kept away from the member, because it has recently lost one unexpectedly, or because its
+    /// election would wait for a slow disk.
     pub is_held_down: bool,
+    /// Whether the member is restarting, lags in any range, or has a slow link. It leads only as the last resort.
+    pub is_behind: bool,
     /// Whether the member lacks the role `coordinating`. It may win an election, because it may have the longest log,
     /// but it leads only until another voter is ready.
     pub is_drained: bool,
@@ -172,6 +173,7 @@ pub fn replicas(
             is_ineligible: seen.stopping(node) || has_unfit_disk(node),
             is_full: seen.disk(node) == DiskState::Full && !seen.stopping(node),
             is_held_down: false,
+            is_behind: false,
             is_drained: state.member(node).is_some_and(|member| !member.coordinates()),
             gone: !report.heard && state.is_banned(node) && !may_return,
             has_damaged_records: own.is_some_and(|own| own.damaged_ranges.contains(&range)),

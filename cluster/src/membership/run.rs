@@ -13,12 +13,14 @@ use super::gossip::{ClusterView, Gossip, REPORT_INTERVAL, RangeReport, StatusRep
 use super::hold_down::HoldDowns;
 use super::identity::Identity;
 use super::in_sync::{NotInSync, SyncWatch};
+use super::leader::{Choice, Condition, choose_leader};
 use super::listen::listen;
 use super::overview::{Overview, overview};
 use super::placement::{DiskHistory, SpaceShortfall, space_shortfall};
 use super::progress::ProgressWatch;
 use super::proposals::propose;
-use super::redundancy::{self, Loss, Replica};
+use super::redundancy::{self, Loss, Replica, voters};
+use super::slow_link::{LinkWatch, link};
 use super::status::{note_down, status};
 use super::steps::{Step, next_step};
 use crate::catalog::{Catalog, CatalogState, ReportedAddresses};
@@ -250,14 +252,8 @@ impl Membership {
         let mut lagging = Vec::new();
         while let Some(progress) = store.host.progress(range) {
             let seen = self.inner.gossip.seen();
-            let mut voters = replicas(
-                self.me(),
-                range,
-                &progress,
-                &store.catalog.view(),
-                &seen,
-                store.host.timing(),
-            );
+            let state = store.catalog.view();
+            let mut voters = replicas(store, range, &progress, &state, &seen, &congested(&seen));
             voters.retain(|node, replica| {
                 let is_there = replica.heard && !replica.is_ineligible && seen.live.contains(node);
                 *node != self.me() && replica.voter && is_there && !lagging.contains(node)
@@ -265,18 +261,9 @@ impl Membership {
             if voters.is_empty() {
                 return;
             }
-            let ready = voters.iter().filter(|(_, replica)| replica.ready());
-            // Prefer a voter that serves clients and keeps up, then one that is not drained, then the one that leads
-            // fewest ranges.
-            let is_up = |node: NodeId| store.host.liveness().state(node) == LivenessState::Up;
-            let rank = |node: &NodeId| {
-                (
-                    !is_up(*node) || congestion::falls_behind(&seen, *node),
-                    voters[node].is_drained,
-                    seen.led(*node),
-                )
-            };
-            if let Some(to) = ready.map(|(node, _)| *node).min_by_key(rank) {
+            let preferred = state.range(range).and_then(|row| row.leader);
+            let choice = choose_leader(self.me(), Condition::MustLeave, preferred, range.0 as usize, &voters);
+            if let Choice::Transfer(to) = choice {
                 let member = store.peers.name_of(to);
                 match store.host.transfer_leader(range, to).await {
                     Ok(()) => tracing::info!(%range, member, "leadership transferred"),
@@ -394,6 +381,7 @@ impl Membership {
             changes: Changes::default(),
             hold_downs: HoldDowns::default(),
             slow_commits: SlowCommits::default(),
+            link: LinkWatch::default(),
             disks: DiskHistory::default(),
             next_disk_sample: started,
             controller: None,
@@ -448,7 +436,10 @@ impl Membership {
         if !led.keys().eq(inner.status_report.borrow().led.keys()) {
             work.cadence.note_change();
         }
-        self.publish_status(report_of(store, &led, &mut self.inner.committed.lock()));
+        self.publish_status(StatusReport {
+            link: work.link.report(),
+            ..report_of(store, &led, &mut self.inner.committed.lock())
+        });
         inner
             .clock
             .compare(&inner.gossip.clocks(me, |node| state.member(node).is_some()));
@@ -499,25 +490,19 @@ impl Membership {
         }
         let is_writable = seen.recent(me).is_some_and(disks::is_writable);
         let compares_disks = !is_writable || Instant::now() >= work.compares_disks_from;
-        let slow_commits = work.slow_commits.observe(&led);
-        let behind = BTreeSet::from_iter(
-            seen.live
-                .iter()
-                .copied()
-                .filter(|node| congestion::falls_behind(&seen, *node)),
-        );
+        let overdue = work.slow_commits.observe(&led);
+        let voters_of = |range: &RangeId| Some(store.host.range(*range)?.voters());
+        let overdue_voters = Vec::from_iter(overdue.iter().filter_map(voters_of));
+        work.link.judge(&seen, me, &overdue_voters);
+        work.link.measure(&store.peers, &seen);
+        if link(&seen, me) != work.link.report() || !overdue.is_empty() {
+            work.cadence.note_change();
+        }
+        let congested = congested(&seen);
         for (range, progress) in &led {
-            let mut replicas = replicas(me, *range, progress, &state, &seen, store.host.timing());
-            if slow_commits.contains(range) && congestion::is_bottleneck(&seen, me, &replicas) {
-                work.changes.abdicate(&store.host, *range, progress.term);
-                continue;
-            }
-            let voters = Vec::from_iter(redundancy::voters(&replicas));
+            let mut replicas = replicas(store, *range, progress, &state, &seen, &congested);
             for (node, replica) in &mut replicas {
-                let is_up = *node == me || store.host.liveness().state(*node) == LivenessState::Up;
-                let is_slow = disks::slows_election(&seen, *node, voters.iter().copied());
-                let lags = behind.contains(node) || seen.replica(*range, *node).is_some_and(|own| own.lacks_committed);
-                replica.is_held_down = !is_up || is_slow || lags || work.hold_downs.applies_to(*node);
+                replica.is_held_down |= work.hold_downs.applies_to(*node);
             }
             let delays_transfer = work.changes.delays_transfer(*range);
             let mut start = |step: Step| {
@@ -527,8 +512,27 @@ impl Membership {
                     work.hold_downs.expect(&seen, *range, to, progress.term + 1);
                 }
             };
-            if compares_disks && let Some(successor) = disks::successor(&state, &seen, me, *range, &replicas) {
-                start(Step::Transfer(successor));
+            let is_overdue = overdue.contains(range);
+            let has_worse_disk = compares_disks && disks::has_healthier_majority(&seen, me, voters(&replicas));
+            let trouble = if is_overdue && congestion::is_bottleneck(&seen, me, &replicas) {
+                Some(Condition::Bottleneck)
+            } else if has_worse_disk {
+                Some(Condition::MustLeave)
+            } else {
+                (link(&seen, me).is_slow && !is_overdue && !delays_transfer).then_some(Condition::SlowLink)
+            };
+            let preferred = state.range(*range).and_then(|row| row.leader);
+            let candidates = replicas
+                .iter()
+                .filter(|(node, _)| !has_worse_disk || disks::is_healthier(&seen, **node, me));
+            let step = match trouble.map(|trouble| choose_leader(me, trouble, preferred, range.0 as usize, candidates))
+            {
+                Some(Choice::Resign) => Some(Step::Resign(progress.term)),
+                Some(Choice::Transfer(successor)) => Some(Step::Transfer(successor)),
+                Some(Choice::Stay) | None => None,
+            };
+            if let Some(step) = step {
+                start(step);
                 continue;
             }
             let goal = match *range {
@@ -548,7 +552,7 @@ impl Membership {
             let is_paused = |step: &Step| match step {
                 Step::AddLearner(_) => *range != SYSTEM_RANGE && state.reassignments().is_paused,
                 Step::Transfer(_) => delays_transfer,
-                Step::RemoveLearner(_) | Step::Voters(_) => false,
+                Step::RemoveLearner(_) | Step::Voters(_) | Step::Resign(_) => false,
             };
             if let Some(step) = step.filter(|step| !is_paused(step)) {
                 work.cadence.note_change();
@@ -581,6 +585,7 @@ struct LoopState {
     changes: Changes,
     hold_downs: HoldDowns,
     slow_commits: SlowCommits,
+    link: LinkWatch,
     /// Every member keeps this history, because the catalog's leader often changes just when disks fill or are freed.
     disks: DiskHistory,
     next_disk_sample: Instant,
@@ -649,19 +654,29 @@ fn led(store: &StoreHandles, me: NodeId) -> BTreeMap<RangeId, RangeProgress> {
 /// The replicas of a range that this node leads. A replica that lacks a few committed entries still counts as caught
 /// up, because Raft sends it these entries before any membership change.
 fn replicas(
-    me: NodeId,
+    store: &StoreHandles,
     range: RangeId,
     progress: &RangeProgress,
     state: &CatalogState,
     seen: &ClusterView,
-    timing: Timing,
+    congested: &BTreeSet<NodeId>,
 ) -> BTreeMap<NodeId, Replica> {
-    let report = RangeReport::of(progress, EarlierCommits::default(), timing);
+    let me = store.peers.node();
+    let report = RangeReport::of(progress, EarlierCommits::default(), store.host.timing());
     let mut replicas = redundancy::replicas(state, seen, range, &report);
-    for (node, replica) in &mut replicas {
-        replica.is_ineligible |= !are_connected(seen, me, *node);
+    for (&node, replica) in &mut replicas {
+        let is_up = node == me || store.host.liveness().state(node) == LivenessState::Up;
+        let lags = seen.replica(range, node).is_some_and(|own| own.lacks_committed);
+        replica.is_ineligible |= !are_connected(seen, me, node);
+        replica.is_behind = !is_up || lags || congested.contains(&node);
+        replica.is_held_down = disks::slows_election(seen, node, report.voters());
     }
     replicas
+}
+
+fn congested(seen: &ClusterView) -> BTreeSet<NodeId> {
+    let live = seen.live.iter().copied();
+    live.filter(|node| congestion::is_congested(seen, *node)).collect()
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use super::gossip::{RangeReport, ReplicaReport, StatusReport};
 use super::run::Membership;
+use super::slow_link::LinkReport;
 use crate::catalog::{CatalogProgress, ReportedAddresses, check_rack};
 use crate::peer::BrokenLinks;
 use crate::peer::{CallingNode, Class, DataDirState, Greeting, PeerError, PeerServer, Peers};
@@ -176,6 +177,9 @@ fn encode(status: &StatusReport) -> proto::StatusReport {
         has_damaged_data_dir: status.has_damaged_data_dir,
         damaged_ranges: status.damaged_ranges.iter().map(|range| range.0).collect(),
         broken_links: encode_links(&status.broken_links),
+        has_overdue_commits: status.link.is_overdue,
+        has_slow_link: status.link.is_slow,
+        send_rate: status.link.send_rate,
     }
 }
 
@@ -245,6 +249,11 @@ fn decode(status: proto::StatusReport) -> Result<StatusReport, Status> {
             .collect(),
         fetch_rate: status.fetch_rate,
         process: status.process,
+        link: LinkReport {
+            is_overdue: status.has_overdue_commits,
+            is_slow: status.has_slow_link,
+            send_rate: status.send_rate,
+        },
         log_end: status.log_end,
         has_damaged_data_dir: status.has_damaged_data_dir,
         damaged_ranges: status.damaged_ranges.into_iter().map(RangeId).collect(),
@@ -301,6 +310,11 @@ mod tests {
         let full = StatusReport {
             copied: [(RangeId(4), 5)].into(),
             fetch_rate: 6,
+            link: LinkReport {
+                is_overdue: true,
+                is_slow: true,
+                send_rate: Some(9),
+            },
             process: 7,
             log_end: 8,
             has_damaged_data_dir: true,

@@ -3,6 +3,7 @@
 use super::connectivity::{are_connected, broken_links, is_isolated};
 use super::disks;
 use super::gossip::ClusterView;
+use super::slow_link::link;
 use crate::catalog::{CatalogState, RangeRow};
 use crate::raft::DiskState;
 use crate::routes::{MemberStatus, NoMajority, Reassignment};
@@ -54,6 +55,7 @@ pub(super) fn status(
         .map(|(node, report)| (*node, (report.catalog.version, report.clock_ms)));
     let is_starting = |node: &NodeId| *node != me && seen.load(*node).is_some_and(|load| load.starting.is_some());
     let is_full = |node: &NodeId| seen.disk(*node) == DiskState::Full;
+    let slow_link = |node: &NodeId| link(seen, *node).is_slow.then(|| (*node, link(seen, *node).send_rate));
     MemberStatus {
         unreachable: state.members().filter_map(|m| m.node).filter(is_unreachable).collect(),
         starting: seen.live.iter().copied().filter(is_starting).collect(),
@@ -62,6 +64,7 @@ pub(super) fn status(
         no_majority: no_majority(state, &catalog_voters, is_connected),
         down: Default::default(),
         broken_links: broken_links(seen),
+        slow_links: seen.live.iter().filter_map(slow_link).collect(),
         catalog_voters,
         catalog_versions: versions.collect(),
         full: seen.live.iter().copied().filter(is_full).collect(),

@@ -9,6 +9,7 @@
 //!
 //! A step changes one voter. A voter is removed only if [`may_give_up`] allows it.
 
+use super::leader::{Choice, Condition, choose_leader};
 use super::redundancy::{Loss, Replica, may_give_up};
 use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::NodeId;
@@ -32,6 +33,8 @@ pub enum Step {
     Voters(BTreeSet<NodeId>),
     RemoveLearner(NodeId),
     Transfer(NodeId),
+    /// Gives up the leadership of this term.
+    Resign(u64),
 }
 
 /// The next step for `me`, the leader. `None` if the goal is reached, or if the next step must wait for a member.
@@ -39,7 +42,13 @@ pub fn next_step(me: NodeId, goal: &Goal, members: &BTreeMap<NodeId, Replica>) -
     let voters: BTreeSet<NodeId> = members.iter().filter(|(_, m)| m.voter).map(|(node, _)| *node).collect();
     let heard = |node: &NodeId| members.get(node).is_some_and(|m| m.heard);
     let ready = |node: &NodeId| members.get(node).is_some_and(Replica::ready);
-    let is_held_down = |node: &&NodeId| members[node].is_held_down;
+    let transfer = |condition, to: &BTreeSet<NodeId>| {
+        let candidates = members.iter().filter(|(node, _)| to.contains(node));
+        match choose_leader(me, condition, goal.leader, 0, candidates) {
+            Choice::Transfer(successor) => Some(Step::Transfer(successor)),
+            Choice::Stay | Choice::Resign => None,
+        }
+    };
     // Returns the set of voters minus `node`, or `None` if the range can't spare that node's vote.
     let without = |node: &NodeId| {
         let mut fewer = voters.clone();
@@ -72,32 +81,25 @@ pub fn next_step(me: NodeId, goal: &Goal, members: &BTreeMap<NodeId, Replica>) -
         if fewer.contains(&me) {
             return Some(Step::Voters(fewer));
         }
-        let successors = goal.leader.iter().chain(&goal.voters);
-        let successors = successors.filter(|node| fewer.contains(node) && ready(node));
-        if let Some(to) = successors.min_by_key(is_held_down) {
-            return Some(Step::Transfer(*to));
+        if let Some(step) = transfer(Condition::MustLeave, &(&goal.voters & &fewer)) {
+            return Some(step);
         }
     }
     // This node may be the leader without being a voter, if it has completed a membership change that its predecessor
     // began. It then transfers the leadership to a voter, because a leader must not remove itself from the range.
     if !voters.contains(&me) {
-        let successors = voters.iter().filter(|node| ready(node));
-        return successors.min_by_key(is_held_down).map(|to| Step::Transfer(*to));
+        return transfer(Condition::MustLeave, &voters);
     }
     let idle =
         |(node, m): &(&NodeId, &Replica)| !m.voter && !goal.voters.contains(node) && !goal.learners.contains(node);
     if let Some((node, _)) = members.iter().find(idle) {
         return Some(Step::RemoveLearner(*node));
     }
-    if goal.leader == Some(me) {
-        return None;
-    }
     // A drained leader does not wait for the preferred leader, which may be down. The system range has none.
-    let substitutes = voters.iter().filter(|_| members[&me].is_drained);
-    let mut successors = goal.leader.iter().chain(substitutes);
-    let may_lead = |replica: &Replica| replica.voter && replica.ready() && !replica.is_held_down && !replica.is_drained;
-    let successor = successors.find(|node| members.get(*node).is_some_and(may_lead))?;
-    Some(Step::Transfer(*successor))
+    if members[&me].is_drained && goal.leader != Some(me) {
+        return transfer(Condition::Drained, &voters);
+    }
+    transfer(Condition::Healthy, &voters)
 }
 
 #[cfg(test)]
@@ -156,6 +158,7 @@ mod tests {
                     self.members.remove(node);
                 }
                 Step::Transfer(to) => self.me = *to,
+                Step::Resign(_) => unreachable!("only the control loop resigns"),
             }
         }
 

@@ -14,6 +14,7 @@ use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, HashMap};
 use std::io::ErrorKind;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use storage::ids::NodeId;
 use storage::tasks;
@@ -156,6 +157,7 @@ struct Inner {
     liveness: Liveness,
     links: Mutex<LinkTable>,
     broken_links: watch::Sender<BrokenLinks>,
+    sent_bytes: Arc<AtomicU64>,
 }
 
 struct KeptConnection {
@@ -185,6 +187,7 @@ impl Peers {
                 links: Mutex::new(LinkTable::new(node)),
                 broken_links: watch::Sender::default(),
                 liveness: Liveness::default(),
+                sent_bytes: Arc::default(),
             }),
             timing: Timing::default(),
         }
@@ -273,6 +276,11 @@ impl Peers {
         self.inner.broken_links.subscribe()
     }
 
+    /// Counts the bytes of the large messages in this node's calls, as their connections take them.
+    pub(super) fn sent_bytes(&self) -> &Arc<AtomicU64> {
+        &self.inner.sent_bytes
+    }
+
     pub(super) fn links(&self) -> MutexGuard<'_, LinkTable> {
         self.inner.links.lock()
     }
@@ -338,7 +346,8 @@ impl Peers {
     fn along(&self, route: CallRoute, class: Class) -> Result<RoutedConnection, PeerError> {
         let connection = self.kept_connection(route.path[0], route.class)?;
         let padding = self.links().padding(route.path[0]);
-        Ok(RoutedConnection::along(connection, route, class, padding))
+        let sent_bytes = self.sent_bytes().clone();
+        Ok(RoutedConnection::along(connection, route, class, padding, sent_bytes))
     }
 
     fn with_identity(&self, connection: RoutedConnection, to: Option<NodeId>) -> PeerChannel {

@@ -8,6 +8,7 @@ use http_body::{Frame, SizeHint};
 use parking_lot::Mutex;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -77,16 +78,18 @@ impl Padding {
     }
 
     /// Wraps the body of a call to watch for large messages. After each large message, the probes that test the network
-    /// link are padded for a while. That shows whether the link drops large packets.
-    pub fn observe(&self, body: Body) -> Body {
+    /// link are padded for a while. That shows whether the link drops large packets. Adds the size of those
+    /// messages to `bytes`.
+    pub fn observe(&self, body: Body, bytes: Option<Arc<AtomicU64>>) -> Body {
         let padding = self.clone();
-        Body::new(ObservedBody { body, padding })
+        Body::new(ObservedBody { body, padding, bytes })
     }
 }
 
 struct ObservedBody {
     body: Body,
     padding: Padding,
+    bytes: Option<Arc<AtomicU64>>,
 }
 
 impl http_body::Body for ObservedBody {
@@ -96,9 +99,12 @@ impl http_body::Body for ObservedBody {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let polled = Pin::new(&mut self.body).poll_frame(cx);
         if let Poll::Ready(Some(Ok(frame))) = &polled
-            && frame.data_ref().is_some_and(|data| data.len() >= LARGE_BYTES)
+            && let Some(data) = frame.data_ref().filter(|data| data.len() >= LARGE_BYTES)
         {
             self.padding.enlarge();
+            if let Some(bytes) = &self.bytes {
+                bytes.fetch_add(data.len() as u64, Relaxed);
+            }
         }
         polled
     }
@@ -118,7 +124,7 @@ mod tests {
     use http_body::Body as _;
 
     async fn send(padding: &Padding, bytes: usize) {
-        let mut body = padding.observe(Body::new("x".repeat(bytes)));
+        let mut body = padding.observe(Body::new("x".repeat(bytes)), None);
         let frame = std::future::poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await;
         assert_eq!(frame.unwrap().unwrap().into_data().unwrap().len(), bytes);
     }

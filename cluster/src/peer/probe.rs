@@ -236,7 +236,7 @@ impl Peers {
     }
 }
 
-async fn send_probe(channel: PeerChannel, padding: &'static [u8]) -> Result<LinkState, PeerError> {
+pub(super) async fn send_probe(channel: PeerChannel, padding: &'static [u8]) -> Result<LinkState, PeerError> {
     let mut client = LinksClient::new(channel);
     let padding = Bytes::from_static(padding);
     let reply = match client.probe(ProbeRequest { padding }).await.map_err(PeerError::from) {

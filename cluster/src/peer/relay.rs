@@ -13,6 +13,8 @@ use futures::future::{BoxFuture, FutureExt, poll_fn};
 use http_body::Frame;
 use std::convert::Infallible;
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::task::{Context, Poll};
 use storage::ids::NodeId;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
@@ -33,6 +35,8 @@ pub(crate) struct RoutedConnection {
     /// large packets. `None` for `Class::Urgent`: the probes use that connection themselves, so they notice its lost
     /// packets anyway.
     padding: Option<Padding>,
+    /// Counts the bytes of the calls that `padding` watches.
+    sent_bytes: Option<Arc<AtomicU64>>,
 }
 
 impl RoutedConnection {
@@ -43,17 +47,25 @@ impl RoutedConnection {
             prefix: String::new(),
             ended: CancellationToken::new(),
             padding: None,
+            sent_bytes: None,
         }
     }
 
     /// A connection for calls along `route`. `class` selects the connections that the relays use.
-    pub(super) fn along(connection: Connection, route: CallRoute, class: Class, padding: Padding) -> Self {
+    pub(super) fn along(
+        connection: Connection,
+        route: CallRoute,
+        class: Class,
+        padding: Padding,
+        sent_bytes: Arc<AtomicU64>,
+    ) -> Self {
         let hop = |node| format!("/{}/{class}/{node}", Relay::NAME);
         Self {
             connection,
             prefix: route.path[1..].iter().map(hop).collect(),
             ended: route.ended,
             padding: (class != Class::Urgent).then_some(padding),
+            sent_bytes: Some(sent_bytes),
         }
     }
 
@@ -62,7 +74,7 @@ impl RoutedConnection {
             *request.uri_mut() = format!("{}{}", self.prefix, request.uri().path()).parse()?;
         }
         if let Some(padding) = &self.padding {
-            request = request.map(|body| padding.observe(body));
+            request = request.map(|body| padding.observe(body, self.sent_bytes.take()));
         }
         let call = async {
             poll_fn(|cx| self.connection.poll_ready(cx)).await?;
@@ -70,7 +82,7 @@ impl RoutedConnection {
         };
         let mut response = self.ended.run_until_cancelled(call).await.ok_or_else(path_ended)??;
         if let Some(padding) = &self.padding {
-            response = response.map(|body| padding.observe(body));
+            response = response.map(|body| padding.observe(body, None));
         }
         let ended = Box::pin(self.ended.cancelled_owned());
         Ok(response.map(|body| Body::new(RoutedBody { body, ended })))

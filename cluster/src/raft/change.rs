@@ -248,23 +248,25 @@ impl RangeHost {
             joint,
         })
     }
-}
 
-impl Range {
     /// Resigns as the leader of `term`, and leaves the election to the other voters. Unlike a transfer, this does not
     /// wait until a successor has the whole log, so the pending commands have an unknown outcome. If the others elect
     /// no leader in time, this node may win again.
-    pub(crate) async fn abdicate(self, term: u64) {
-        tracing::warn!(range = %self.id(), term, "this node can't keep up with the other members, and resigns");
-        self.state().abdicates.store(true, Relaxed);
+    pub(crate) async fn abdicate(&self, range: RangeId, term: u64) -> Result<(), ChangeError> {
+        let local = self
+            .range(range)
+            .ok_or(ChangeError::NotLeader { range, leader: None })?;
+        tracing::warn!(%range, term, "this node can't keep up with the other members, and resigns");
+        local.state().abdicates.store(true, Relaxed);
         // The call fails only if the range has stopped.
-        if skip_to_term(self.raft(), term + 1).await.is_ok() {
-            self.abandon_commands();
-            let mut leadership = self.leadership();
+        if skip_to_term(local.raft(), term + 1).await.is_ok() {
+            local.abandon_commands();
+            let mut leadership = local.leadership();
             let elected = leadership.wait_for(|now| now.term > term && now.leader.is_some());
             let _ = tokio::time::timeout(self.timing().synced_response(), elected).await;
         }
-        self.state().abdicates.store(false, Relaxed);
+        local.state().abdicates.store(false, Relaxed);
+        Ok(())
     }
 }
 

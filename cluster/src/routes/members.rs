@@ -20,6 +20,8 @@ pub struct MemberStatus {
     pub down: BTreeSet<NodeId>,
     /// The links between live members on which direct calls fail. A third member relays the calls instead.
     pub broken_links: BTreeSet<BrokenLink>,
+    /// The members that send too slowly to lead, each with an upper bound of its bytes per second, if that is known.
+    pub slow_links: BTreeMap<NodeId, Option<u64>>,
     /// For each range, the voters that are close to the end of its log, as its leader reports them. `None` if this node
     /// has no peers.
     pub in_sync: Option<BTreeMap<RangeId, BTreeSet<NodeId>>>,

@@ -20,6 +20,7 @@
 mod body;
 mod calls;
 mod sockets;
+mod uplinks;
 mod ways;
 
 pub use sockets::{Socket, Sockets};
@@ -43,6 +44,7 @@ use tokio::runtime::Handle;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http;
+use uplinks::Uplink;
 use ways::Way;
 
 /// Clones are the same network.
@@ -68,6 +70,7 @@ struct Inner {
     /// Which life of a node is the last one.
     lives: BTreeMap<NodeId, u64>,
     ways: BTreeMap<(NodeId, NodeId), Way>,
+    uplinks: BTreeMap<NodeId, Uplink>,
     calls: BTreeMap<u64, Call>,
     next: u64,
 }
@@ -105,6 +108,7 @@ impl Net {
                 unplugged: BTreeMap::new(),
                 lives: BTreeMap::new(),
                 ways: BTreeMap::new(),
+                uplinks: BTreeMap::new(),
                 calls: BTreeMap::new(),
                 next: 0,
             })),
@@ -171,6 +175,11 @@ impl Net {
     /// The way carries so many bytes per millisecond, until it is freed.
     pub fn narrow(&self, from: NodeId, to: NodeId, rate: u64) {
         self.inner.lock().ways.entry((from, to)).or_default().rate = Some(rate);
+    }
+
+    /// The node can send so many bytes per millisecond to all others together, until all ways are freed.
+    pub fn limit_sending(&self, node: NodeId, rate: u64) {
+        self.inner.lock().uplinks.insert(node, Uplink::new(rate));
     }
 
     /// Nothing goes to or from a node, until it is plugged in as often.

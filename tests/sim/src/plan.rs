@@ -11,6 +11,7 @@ pub mod hiccups;
 pub mod links;
 pub mod pairs;
 pub mod timing;
+pub mod uplinks;
 
 use crate::damage::Damage;
 use backups::BackupPlan;
@@ -273,6 +274,8 @@ pub struct Plan {
     pub clock_phases: Vec<clocks::ClockPhase>,
     /// Stalls and single failures, in place of all other faults and of the usual clients.
     pub hiccups: Option<hiccups::Hiccups>,
+    /// Members that send slowly, in place of all other faults and of the usual clients.
+    pub slow_uplinks: Option<uplinks::SlowUplinks>,
     /// Whether a light load runs for weeks, in place of all faults and of the usual clients.
     pub ages: bool,
     /// What the backup meets.
@@ -317,6 +320,7 @@ impl Plan {
             leases: Vec::new(),
             disks: Vec::new(),
             hiccups: None,
+            slow_uplinks: None,
             ages: false,
             episodes: Vec::new(),
         };
@@ -335,6 +339,9 @@ impl Plan {
                 is_pair: false,
                 ..plan
             };
+        }
+        if seed % 40 == 17 {
+            return uplinks::draw(r, plan);
         }
         if matches!(seed % 20, 13 | 16 | 17) {
             return hiccups::draw(r, plan);

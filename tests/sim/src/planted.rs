@@ -63,7 +63,7 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::KeepsTenure | Bug::IgnoresTickets => "attempts",
         Bug::WaitsForSilentLeader => "pauses",
         Bug::RenewsLate => hiccups::CALM,
-        Bug::IgnoresSyncTime | Bug::InterruptsElections => hiccups::PROGRESS,
+        Bug::IgnoresSyncTime | Bug::InterruptsElections | Bug::IgnoresSlowLink => hiccups::PROGRESS,
         Bug::SkipsExpired | Bug::SplitForgetsWindows => "queues",
     }
 }
@@ -83,14 +83,15 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
     let stops_for_damage = plan.has(|fault| matches!(fault, Fault::Damage { damage, .. } if damage.stops));
     match bug {
         Bug::NeverJoinsSpans => plan.ages,
-        // Seeds with a long lease take longer, and no bug needs one.
+        Bug::IgnoresSlowLink => plan.slow_uplinks.is_some_and(|slow| !slow.is_everywhere) && plan.extra_lease() > 0,
+        // Seeds with a long lease take longer, and no other bug needs one.
         _ if plan.extra_lease() > 0 => false,
         Bug::RenewsLate => plan.hiccups.is_some(),
         Bug::IgnoresSyncTime => plan
             .hiccups
             .as_ref()
             .is_some_and(|hiccups| *hiccups.sync.start() > plan.longest_lease()),
-        _ if plan.hiccups.is_some() => false,
+        _ if plan.hiccups.is_some() || plan.slow_uplinks.is_some() => false,
         Bug::AgesByLastBatch => !plan.clock_phases.is_empty(),
         _ if !plan.clock_phases.is_empty() => false,
         Bug::NeverRelays => plan.links.as_ref().is_some_and(|links| !links.broken.is_empty()),

@@ -7,6 +7,7 @@ mod hiccups;
 pub mod lasting;
 pub mod links;
 mod restored;
+mod uplinks;
 
 use crate::balancer::Balancer;
 use crate::client::coverage::Coverage;
@@ -125,6 +126,9 @@ fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
     }
     if plan.ages {
         return ageing::simulate(world, &clients);
+    }
+    if let Some(slow) = plan.slow_uplinks {
+        return uplinks::simulate(world, slow, &clients);
     }
     if let Some(hiccups) = &plan.hiccups {
         return hiccups::simulate(world, hiccups, &clients);

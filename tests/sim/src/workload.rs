@@ -10,7 +10,7 @@ mod groups;
 mod members;
 pub mod migration;
 pub mod pipeline;
-mod producer;
+pub mod producer;
 mod queues;
 mod ranges;
 mod reader;

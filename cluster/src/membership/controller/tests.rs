@@ -185,6 +185,7 @@ impl Cluster {
                     .iter_mut()
                     .for_each(|(node, voter)| *voter = voters.contains(node)),
                 Step::Transfer(to) => *leader = to,
+                Step::Resign(_) => unreachable!("only the control loop resigns"),
             }
         }
         changed

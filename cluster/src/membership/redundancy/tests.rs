@@ -29,6 +29,7 @@ fn for_all_states(check: impl Fn([Replica; 3], Loss, bool) -> bool) {
                 has_damaged_data_dir: bit(5),
                 is_full: false,
                 is_held_down: false,
+                is_behind: false,
                 is_drained: false,
                 gone: false,
             }

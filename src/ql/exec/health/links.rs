@@ -1,13 +1,15 @@
-//! Reports broken network connections between members.
+//! Reports broken and slow network connections between members.
 
 use super::{Problem, WARNING};
 use cluster::catalog::CatalogState;
 use cluster::routes::{BrokenLink, MemberStatus};
 
 const ADVICE: &str = "Check the firewall, the routes and the MTU between the two. Until then, keep the relay running.";
+const SLOW_ADVICE: &str = "Check the member's network interface, its bandwidth limit, and other traffic from its \
+                           machine. It gets its leaderships back by itself once it can send faster.";
 
 /// Reports each broken network connection between two members. A connection that is broken in both directions is
-/// reported once.
+/// reported once. Also reports each member that sends too slowly.
 pub(super) fn link_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
     let links = &members.broken_links;
     let problem = |link: &BrokenLink| {
@@ -20,5 +22,14 @@ pub(super) fn link_problems(state: &CatalogState, members: &MemberStatus) -> Vec
         };
         Some(Problem::new(WARNING, &format!("member {from}"), what, ADVICE))
     };
-    links.iter().filter_map(problem).collect()
+    let slow = members.slow_links.iter().map(|(node, rate)| {
+        let name = state.member_name(*node);
+        let speed = rate.map_or_else(
+            || "too slowly".to_owned(),
+            |rate| format!("at most {} kB/s", rate / 1000),
+        );
+        let what = format!("the link from {name} to the other members is slow: it sends {speed}, so others lead");
+        Problem::new(WARNING, &format!("member {name}"), what, SLOW_ADVICE)
+    });
+    links.iter().filter_map(problem).chain(slow).collect()
 }

@@ -41,9 +41,8 @@ fn start_producer(port: u16, partition: usize, bytes: usize) -> Sender<()> {
     running
 }
 
-#[test]
-#[ignore = "needs nftables"]
-fn leaderships_stay_away_from_a_member_while_its_link_is_too_slow() {
+/// Three members, each of which leads one partition of the topic.
+fn form() -> (Firewall, Cluster) {
     let firewall = Firewall::enter();
     let scripts = ALL.map(Firewall::script);
     let cluster = Cluster::form_by(&scripts.each_ref().map(|script| Some(script.as_str())), &[]);
@@ -53,6 +52,41 @@ fn leaderships_stay_away_from_a_member_while_its_link_is_too_slow() {
         let leaders = cluster.leading_members("busy");
         ALL.iter().all(|member| leaders.contains(member))
     });
+    (firewall, cluster)
+}
+
+#[test]
+#[ignore = "needs nftables"]
+fn a_leader_that_sends_slowly_is_replaced_and_named_until_its_link_recovers() {
+    let (firewall, cluster) = form();
+    let leads = || cluster.leading_members("busy").iter().position(|leader| *leader == 2);
+    // No other range has load, so only the member's own commits show the fault.
+    let partition = leads().expect("a partition");
+    let producers = [(); 8].map(|()| start_producer(cluster.nodes[0].kafka, partition, 100_000));
+    firewall.throttle_sending(&cluster, 2, 1000);
+    let throttled_at = Instant::now();
+    until("the member loses its leadership", || leads().is_none());
+    println!("replaced after {:.1?}", throttled_at.elapsed());
+    cluster.wait_for("health names the link", &ALL, "INFO FOR HEALTH", |health| {
+        health.contains("to the other members is slow")
+    });
+
+    let epochs = leader_epochs(&cluster.nodes[0], TOPIC);
+    // This is more than twice the first hold-down.
+    for _ in 0..40 {
+        thread::sleep(Duration::from_secs(1));
+        assert_eq!(leader_epochs(&cluster.nodes[0], TOPIC), epochs, "{}", cluster.logs());
+    }
+    firewall.heal();
+    until("the leadership returns", || leads().is_some());
+    cluster.until_healthy(&ALL);
+    drop(producers);
+}
+
+#[test]
+#[ignore = "needs nftables"]
+fn leaderships_stay_away_from_a_member_while_its_link_is_too_slow() {
+    let (firewall, cluster) = form();
     let leaders = cluster.leading_members("busy");
     let mut producers = ALL.map(|partition| {
         Some(start_producer(

@@ -21,6 +21,7 @@ const PACKET_BYTES: usize = 1400;
 pub struct Call {
     pub from: NodeId,
     pub to: NodeId,
+    class: Class,
     path: String,
     request: Option<Request>,
     /// What has been sent of a request that may come twice.
@@ -200,6 +201,7 @@ impl Inner {
         let begun = Call {
             from,
             to,
+            class,
             path,
             again: twice.then(|| (request.clone(), Vec::new())),
             request: Some(request),
@@ -278,6 +280,9 @@ impl Inner {
             .ways
             .get_mut(&way)
             .map_or(self.now, |way| way.transmit(self.now, event.bytes()));
+        let left = self.uplinks.get_mut(&way.0).map_or(left, |uplink| {
+            uplink.transmit(self.now, (call.from, call.to, call.class), event.bytes())
+        });
         let at = (left + delay).max(call.last[direction]);
         call.last[direction] = at;
         self.sent += 1;

@@ -73,7 +73,7 @@ fn fail_and_return(
 }
 
 /// Runs `events` while each member except `absent` has clients.
-fn with_clients(
+pub(super) fn with_clients(
     world: &mut World,
     clients: &Clients,
     absent: Option<usize>,
@@ -96,7 +96,7 @@ fn with_clients(
 }
 
 /// Waits until the new store has spread its leaders. Returns their terms.
-fn settle(world: &mut World, clients: &Clients) -> Result<BTreeMap<RangeId, u64>, Violation> {
+pub(super) fn settle(world: &mut World, clients: &Clients) -> Result<BTreeMap<RangeId, u64>, Violation> {
     let has_preferred_leaders = |node: &Node| {
         let routes = node.broker.routes().table();
         let view = node.broker.catalog().view();
@@ -112,7 +112,7 @@ fn settle(world: &mut World, clients: &Clients) -> Result<BTreeMap<RangeId, u64>
 }
 
 /// The highest term of each range at any member.
-fn terms(world: &World) -> BTreeMap<RangeId, u64> {
+pub(super) fn terms(world: &World) -> BTreeMap<RangeId, u64> {
     let mut terms = BTreeMap::new();
     for node in open_nodes(world) {
         let view = node.broker.catalog().view();
@@ -125,7 +125,7 @@ fn terms(world: &World) -> BTreeMap<RangeId, u64> {
     terms
 }
 
-fn wait(
+pub(super) fn wait(
     world: &mut World,
     clients: &Clients,
     failure: &str,
