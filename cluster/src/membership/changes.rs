@@ -24,6 +24,8 @@ const TRANSFER_BACKOFF: Duration = Duration::from_secs(15);
 #[derive(Default)]
 pub(super) struct Changes {
     running: BTreeMap<RangeId, JoinHandle<()>>,
+    /// A resignation does not wait for the running change, whose commit may be just as overdue as the others.
+    resigning: BTreeMap<RangeId, JoinHandle<()>>,
     failed_transfers: FailedTransfers,
 }
 
@@ -41,11 +43,15 @@ impl Changes {
     /// Starts the membership change or leader transfer `step` in the background, unless one is already running for the
     /// range. Returns whether it was started.
     pub fn consider(&mut self, host: &RangeHost, range: RangeId, step: &Step) -> bool {
-        if !matches!(step, Step::Transfer(_)) && host.failures().is_paused(Work::ReplicaChange(range)) {
+        if !step.moves_leadership() && host.failures().is_paused(Work::ReplicaChange(range)) {
             return false;
         }
-        self.running.retain(|_, change| !change.is_finished());
-        let Entry::Vacant(idle) = self.running.entry(range) else {
+        let running = match step {
+            Step::Resign(_) => &mut self.resigning,
+            _ => &mut self.running,
+        };
+        running.retain(|_, change| !change.is_finished());
+        let Entry::Vacant(idle) = running.entry(range) else {
             return false;
         };
         idle.insert(tasks::spawn(
@@ -66,16 +72,13 @@ async fn execute(host: RangeHost, range: RangeId, step: Step, failed_transfers: 
             Step::Resign(term) => host.abdicate(range, term).await,
         }
     };
-    let subject = match step {
-        Step::Transfer(_) | Step::Resign(_) => "leader",
-        _ => "replicas",
-    };
+    let subject = if step.moves_leadership() { "leader" } else { "replicas" };
     let members = host.liveness();
     let shown = members.with_names(format!("{step:?}"));
     // After a timeout, the control loop decides again, although Raft may still complete the change.
     // The limit outlasts the waits of a transfer, because a leader must resign if its transfer fails.
     let outcome = timeout(host.timing().synced_response() + host.timing().failover(), change).await;
-    if !matches!(step, Step::Transfer(_)) {
+    if !step.moves_leadership() {
         note_outcome(
             &host,
             range,
@@ -131,6 +134,17 @@ mod tests {
         assert!(changes.consider(cluster.host(1), RANGE, &Step::Transfer(NodeId(2))));
         until("the transfer has failed", || changes.delays_transfer(RANGE)).await;
         assert!(!changes.delays_transfer(RangeId(2)));
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_resignation_waits_neither_for_another_change_nor_for_its_backoff() {
+        let cluster = RaftCluster::formed(1, config(), None).await;
+        let host = cluster.host(1);
+        let mut changes = Changes::default();
+        assert!(changes.consider(host, RANGE, &Step::Transfer(NodeId(2))));
+        let hour = Duration::from_secs(3600);
+        host.failures().note(Work::ReplicaChange(RANGE), "refused", hour);
+        assert!(changes.consider(host, RANGE, &Step::Resign(1)));
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -37,6 +37,13 @@ pub enum Step {
     Resign(u64),
 }
 
+impl Step {
+    /// Whether the step changes the range's leader, and not its replicas.
+    pub(super) fn moves_leadership(&self) -> bool {
+        matches!(self, Self::Transfer(_) | Self::Resign(_))
+    }
+}
+
 /// The next step for `me`, the leader. `None` if the goal is reached, or if the next step must wait for a member.
 pub fn next_step(me: NodeId, goal: &Goal, members: &BTreeMap<NodeId, Replica>) -> Option<Step> {
     let voters: BTreeSet<NodeId> = members.iter().filter(|(_, m)| m.voter).map(|(node, _)| *node).collect();
