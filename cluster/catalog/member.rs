@@ -96,7 +96,7 @@ pub enum DropMode {
     Forced,
 }
 
-/// A drop that has not ended.
+/// What a member must preserve while it gives up its replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Departure {
     pub mode: DropMode,
@@ -164,7 +164,7 @@ pub struct Member {
     /// removed, or goes to another member instead. Empty before store version 2.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub former_ranges: BTreeSet<RangeId>,
-    /// Set while the member is leaving, if it was dropped from store version 3 on.
+    /// Set if the member was dropped, or has given up the role `serving`, from store version 3 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub departure: Option<Departure>,
 }

@@ -10,6 +10,7 @@ use super::CatalogState;
 use super::members::existing;
 use super::pool::DEFAULT_REPLICAS;
 use std::sync::Arc;
+use storage::ids::NodeId;
 
 /// The store version from which a drop waits for a successor, and can be cancelled.
 const DEPARTURES_VERSION: u32 = 3;
@@ -76,7 +77,8 @@ impl CatalogState {
     /// Whether a dropped member waits for more successors than are declared.
     pub fn lacks_successor(&self, member: &Member) -> bool {
         let (serving, all) = self.successors(member, |_| true);
-        member.departure.is_some_and(|departure| {
+        let dropped = member.departure.filter(|_| member.phase == MemberPhase::Leaving);
+        dropped.is_some_and(|departure| {
             departure.mode != DropMode::Forced && (serving < departure.replicas || all < departure.catalog_voters)
         })
     }
@@ -112,6 +114,35 @@ impl CatalogState {
         }
     }
 
+    /// Gives the `voters` of a new range the dropped members that stand in for successors which have not joined yet.
+    pub(super) fn add_waiting_members(&self, voters: &mut Vec<NodeId>, replication: Option<u8>) {
+        let factor = usize::from(replication.unwrap_or(DEFAULT_REPLICAS));
+        let leaving = self
+            .members()
+            .filter(|member| member.phase == MemberPhase::Leaving && !member.is_lost);
+        for (node, departure) in leaving.filter_map(|member| member.node.zip(member.departure)) {
+            // A successor that has joined counts even if it can't take the range now.
+            let count = voters.len().max(self.data_members().count());
+            if departure.mode == DropMode::Running && count < factor.min(departure.replicas) {
+                voters.push(node);
+            }
+        }
+    }
+
+    /// Gives a member `roles`, which lack `serving`. It keeps each replica until another member has it.
+    pub(super) fn stop_serving(&mut self, node: NodeId, roles: Roles) -> Result<(), CatalogError> {
+        let mut member = existing(self.member(node), node)?;
+        self.check_stop_serving(&member, |_| true)?;
+        if member.holds_data() {
+            member.departure = Some(Departure {
+                // It stays a member, and so may keep its vote in the catalog anyway.
+                catalog_voters: 0,
+                ..self.departure(&member, DropMode::Running)
+            });
+        }
+        self.change_roles(member, roles)
+    }
+
     /// Drops a member. Without a `mode`, nothing is checked and the member waits for no successor.
     pub(super) fn drop_member(&mut self, name: &str, mode: Option<DropMode>) -> Result<(), CatalogError> {
         let member = existing(self.member_named(name), name)?;
@@ -120,7 +151,12 @@ impl CatalogState {
                 if mode == DropMode::Running {
                     self.check_drop(&member, |_| true)?;
                 }
-                Some(self.departure(&member, mode))
+                // A member that has stopped serving is assigned no range, but may still have its replicas.
+                let departure = self.departure(&member, mode);
+                let replicas = departure
+                    .replicas
+                    .max(member.departure.map_or(0, |earlier| earlier.replicas));
+                Some(Departure { replicas, ..departure })
             }
             _ => member.departure.map(|earlier| Departure {
                 mode: earlier.mode.max(mode.unwrap_or(DropMode::Forced)),

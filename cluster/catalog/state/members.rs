@@ -86,11 +86,7 @@ impl CatalogState {
             MemberCommand::Drop { name } => self.drop_member(&name, None)?,
             MemberCommand::Decommission { name, mode } => self.drop_member(&name, Some(mode))?,
             MemberCommand::CancelDrop { name } => self.cancel_drop(&name)?,
-            MemberCommand::StopServing { node, roles } => {
-                let member = existing(self.member(node), node)?;
-                self.check_stop_serving(&member, |_| true)?;
-                self.change_roles(member, roles)?;
-            }
+            MemberCommand::StopServing { node, roles } => self.stop_serving(node, roles)?,
             MemberCommand::NodeRoles { node, roles } => self.change_roles(existing(self.member(node), node)?, roles)?,
             MemberCommand::ReportAddresses { node, addresses } => self.member_mut(node)?.reported = addresses,
             MemberCommand::RecordPeerAddress { node, at } => {
@@ -305,13 +301,18 @@ impl CatalogState {
         Ok(())
     }
 
-    fn change_roles(&mut self, member: Member, roles: Roles) -> Result<(), CatalogError> {
+    pub(super) fn change_roles(&mut self, member: Member, roles: Roles) -> Result<(), CatalogError> {
         if member.phase == MemberPhase::Leaving && roles != Roles::NONE {
             return Err(CatalogError::InvalidValue(
                 "the member is leaving; to keep it, run ALTER REPLICA .. CANCEL DROP".into(),
             ));
         }
-        self.put_member(Member { roles, ..member });
+        let departure = member.departure.filter(|_| !roles.serving);
+        self.put_member(Member {
+            roles,
+            departure,
+            ..member
+        });
         Ok(())
     }
 

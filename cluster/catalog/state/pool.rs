@@ -212,6 +212,7 @@ impl CatalogState {
         } else {
             (self.choose(candidates, self.replicas(replication)), None)
         };
+        self.add_waiting_members(&mut voters, replication);
         voters.sort_unstable();
         Some(self.add_range(RangeRow {
             founders: voters.clone(),

@@ -6,7 +6,7 @@ use crate::catalog::{CatalogError, CatalogState, Departure, DropMode, Member, Me
 use crate::routes::MemberStatus;
 use storage::planted::{self, Bug};
 
-/// The departure of a dropped member that keeps its votes until successors have them. `None` for any other member.
+/// The departure of a member that keeps its votes until successors have them. `None` for any other member.
 pub(super) fn awaited_handover(member: &Member, seen: &ClusterView) -> Option<Departure> {
     let (node, departure) = member.node.zip(member.departure)?;
     let waits = match departure.mode {

@@ -119,6 +119,39 @@ fn a_member_whose_successor_is_dropped_waits_until_its_drop_is_forced() {
 }
 
 #[test]
+fn a_range_that_is_created_while_a_drop_waits_gets_all_its_replicas() {
+    let mut cluster = waiting();
+    cluster.namespace("later", Some(3));
+    cluster.topic("later", "new");
+    cluster.settle();
+    cluster.assert_voters(&[1, 2, 3]);
+    cluster.nodes.insert(NodeId(4));
+    cluster.settle();
+    cluster.assert_voters(&[2, 3, 4]);
+}
+
+#[test]
+fn a_member_that_stops_serving_keeps_its_replicas_if_its_successor_is_lost() {
+    for is_dropped in [false, true] {
+        let mut cluster = Cluster::of_version(3, 3);
+        cluster.define(4);
+        while cluster.member_phase(4) != Some(MemberPhase::Joined) {
+            cluster.round();
+        }
+        cluster.away.insert(NodeId(4));
+        let (node, roles) = (NodeId(1), Roles::NONE);
+        cluster.commit(MemberCommand::StopServing { node, roles }).unwrap();
+        if is_dropped {
+            cluster.drop_replica(1).unwrap();
+        }
+        cluster.drop_replica(4).unwrap();
+        for row in cluster.state.ranges().filter(|row| !row.is_empty()) {
+            assert_eq!(cluster.voters(row.id), [1, 2, 3], "{is_dropped}");
+        }
+    }
+}
+
+#[test]
 fn a_forced_drop_does_not_wait_in_the_place_of_another_member() {
     let mut cluster = Cluster::of_version(3, 3);
     cluster.define_unstarted(4);
