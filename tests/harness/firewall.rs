@@ -98,16 +98,17 @@ impl Firewall {
     /// Limits the traffic between a member and all others to `kilobits` per second in each direction. Excess packets
     /// wait for up to 400 ms, and are then dropped. A test can call this once.
     pub fn throttle(&self, cluster: &Cluster, member: usize, kilobits: u32) {
-        self.throttle_ways(cluster, member, kilobits, 2);
+        self.throttle_ways(cluster, member, kilobits, 2, "");
     }
 
-    /// Like [`Self::throttle`], but the member receives at full speed.
+    /// Like [`Self::throttle`], but the member receives at full speed. After a quiet time, it can also send 600 kB
+    /// at full speed.
     pub fn throttle_sending(&self, cluster: &Cluster, member: usize, kilobits: u32) {
-        self.throttle_ways(cluster, member, kilobits, 1);
+        self.throttle_ways(cluster, member, kilobits, 1, " burst 600kb cburst 600kb");
     }
 
     /// Throttles the first `count` directions: from the member, and to it.
-    fn throttle_ways(&self, cluster: &Cluster, member: usize, kilobits: u32, count: usize) {
+    fn throttle_ways(&self, cluster: &Cluster, member: usize, kilobits: u32, count: usize, options: &str) {
         let tc = |arguments: &str| run(Command::new("tc").args(arguments.split(' ')));
         // The queues must see packets of the size that a wire has.
         run(Command::new("ip").args(["link", "set", "lo", "gso_max_segs", "1"]));
@@ -115,7 +116,7 @@ impl Firewall {
         let ways = [("1:1", "original", "sport"), ("1:2", "reply", "dport")];
         for (class, own_calls, other_calls) in ways.into_iter().take(count) {
             tc(&format!(
-                "class add dev lo parent 1: classid {class} htb rate {kilobits}kbit"
+                "class add dev lo parent 1: classid {class} htb rate {kilobits}kbit{options}"
             ));
             tc(&format!(
                 "qdisc add dev lo parent {class} bfifo limit {}",
