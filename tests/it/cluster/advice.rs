@@ -98,3 +98,14 @@ fn the_advice_for_joins_moves_and_racks_works() {
     cluster.nodes[3].restart();
     cluster.until_healthy(&[0, 1, 2, 3]);
 }
+
+#[test]
+#[ignore = "slow"]
+fn the_advice_for_a_namespace_below_its_factor_works() {
+    let mut cluster = store(4);
+    cluster.anywhere(&[0], "ALTER NAMESPACE shop REPLICATION FACTOR 4");
+    until_advises(&cluster.nodes[0], "only 3 of the 4 replicas", "Add members");
+    cluster.nodes[3].restart();
+    cluster.anywhere(&[0], &cluster.row(3));
+    cluster.until_healthy(&[0, 1, 2, 3]);
+}

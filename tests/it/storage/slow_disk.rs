@@ -5,6 +5,7 @@ mod frozen;
 use crate::support::acknowledged::Acknowledged;
 use crate::support::load::{Load, Stream};
 use crate::support::requests::{batch, elect_preferred_leaders, leader_epochs, produce};
+use crate::support::scripts::until_advises;
 use harness::cluster::{Cluster, metadata, node_id};
 use harness::install;
 use harness::wait::until;
@@ -181,6 +182,30 @@ fn a_member_whose_catalog_lags_grants_no_revoked_permissions() {
     });
     store.delay_syncs(&[2], Duration::ZERO);
     until("it has caught up", || response().0 == 401);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_catalog_that_lags_is_reported_until_the_disk_works_again() {
+    let store = SlowDisks::form(&[]);
+    store.delay_syncs(&[2], HUNG);
+    // One of the drains moves the catalog's leadership, and m2 can't store its vote for the new leader.
+    for member in ["m0", "m1"] {
+        store
+            .cluster
+            .anywhere(&[0], &format!("ALTER REPLICA {member} ROLES serving, writable"));
+        let leads_nothing = |info: &str| info.matches("leading: 0,").count() == 2;
+        store.cluster.wait("it is drained", &[0], leads_nothing);
+        let roles = format!("ALTER REPLICA {member} ROLES serving, writable, coordinating");
+        store.cluster.anywhere(&[0], &roles);
+    }
+    until_advises(
+        &store.cluster.nodes[0],
+        "the catalog of m2 lags behind",
+        "Check its disk",
+    );
+    store.delay_syncs(&[2], Duration::ZERO);
+    store.cluster.until_healthy(&ALL);
 }
 
 #[test]
