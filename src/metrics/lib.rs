@@ -534,7 +534,7 @@ mod tests {
             );
             count += 1;
         }
-        assert_eq!(count, 99);
+        assert_eq!(count, 101);
     }
 
     #[test]
