@@ -35,12 +35,11 @@ fn a_consumer_releases_the_partition_lock_while_it_asks_for_the_leader() {
         rd_kafka_assign(client.as_ptr(), position.ptr());
     }
 
-    // A seek with an epoch sends OffsetForLeaderEpoch, once the client knows the leader.
+    // The client sends OffsetForLeaderEpoch when it learns of a new leader epoch. Naming the leader again raises it.
     let deadline = Instant::now() + 2 * TIMEOUT;
     while WAS_UNLOCKED.get().is_none() {
         assert!(Instant::now() < deadline, "the client did not ask for the leader");
-        // SAFETY: the client and the list are alive. The error may be null.
-        unsafe { rd_kafka_error_destroy(rd_kafka_seek_partitions(client.as_ptr(), position.ptr(), 1000)) };
+        cluster.partition_leader("orders", 0, Some(1)).unwrap();
         std::thread::sleep(Duration::from_millis(100));
     }
 
