@@ -34,8 +34,8 @@ fn leaders_ahead_of(seen: &ClusterView, node: NodeId) -> impl Iterator<Item = No
         .filter_map(|range| seen.leading(range))
 }
 
-/// Whether `me` falls behind or has a slow link although its disk is healthy, while a majority of a range's voters keeps
-/// up.
+/// Whether `me` falls behind or has a slow link although its disk is healthy, while a majority of a range's voters
+/// keeps up.
 pub(super) fn is_bottleneck(seen: &ClusterView, me: NodeId, replicas: &BTreeMap<NodeId, Replica>) -> bool {
     let is_healthy = |node: NodeId| {
         seen.recent(node)
