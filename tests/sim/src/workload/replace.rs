@@ -22,7 +22,8 @@ enum DropProgress {
 }
 
 /// Drops the member, waits until nothing is left on it, says so by `left`, and declares a member at the same address.
-/// The drop is forced if it is refused, or if the operator first waits in vain for a successor.
+/// The drop is forced if it is refused, or if the operator first waits in vain for a successor. It is also forced if
+/// the member was dropped while it was unreachable and has returned, because it then waits for a successor too.
 pub async fn replace(endpoints: Endpoints, node: usize, id: NodeId, left: Arc<AtomicBool>) {
     let mut is_forced = endpoints.any(2) == 0;
     if is_forced {
@@ -70,7 +71,13 @@ async fn try_drop(endpoints: &Endpoints, node: usize, id: NodeId, is_forced: boo
         if view.is_banned(id) && view.member(id).is_none() {
             return DropProgress::Left;
         }
-        let Ok(command) = drop_command(&view, &broker.routes().members(), format!("member{node}"), is_forced) else {
+        let members = broker.routes().members();
+        let lacks_successor = view.member(id).is_some_and(|member| view.lacks_successor(member));
+        if !is_forced && lacks_successor && !members.unreachable.contains(&id) {
+            history.note(format_args!("node {node} runs, and waits for a successor"));
+            return DropProgress::Refused;
+        }
+        let Ok(command) = drop_command(&view, &members, format!("member{node}"), is_forced) else {
             return DropProgress::Refused;
         };
         let is_running = matches!(
