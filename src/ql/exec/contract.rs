@@ -1,8 +1,7 @@
 //! What each kind of statement costs, needs and changes, and the code that enforces it.
 //!
-//! Every statement runs through [`ScriptRun::run`]. The code of a statement therefore has no read barrier, quota or
-//! audit entry to forget. A new kind of statement does not compile without an entry in
-//! [`Contract::of`].
+//! Every statement runs through [`ScriptRun::run`], which handles its read barrier, quotas and audit entry. A new kind
+//! of statement does not compile without an entry in [`Contract::of`].
 
 use super::barrier::Consistency;
 use super::quotas::Cost;
