@@ -60,7 +60,7 @@ pub fn placement(state: &CatalogState, seen: &ClusterView, history: &DiskHistory
         let (voters, leader) = layout.nodes(range);
         let row: &RangeRow = range.row;
         // Skip a range without a leader: it can't be reassigned until it has elected one.
-        // A range is no longer marked as lost once it has a replica again, as after a cancelled drop.
+        // A range is no longer marked as lost once it has a leader again, as after a cancelled drop.
         let has_changed = voters != row.voters || leader != row.leader && !keeps_leaders || row.lost;
         let is_due = has_changed && seen.range(row.id).is_some();
         is_due.then_some(MemberCommand::Place {
