@@ -185,7 +185,7 @@ fn serve(requested: &Options) -> anyhow::Result<ExitCode> {
     }
     if requested.wants("more_seeds") {
         // In seed 456, both followers pause just as all disks become slow, and their disks must not seem healthier.
-        let three = (4..=9).chain([456]).map(|seed| job(seed, 3));
+        let three = (4..=9).chain([14, 456]).map(|seed| job(seed, 3));
         // Node 0 is isolated; sends no large packets; can't be called. And two random patterns among five. In the
         // second, leaderships return after a hold-down.
         let links = [(3, 3), (64 + 3, 3), (128 + 20, 3), (1, 5), (30_196, 5)]

@@ -10,6 +10,7 @@ pub mod disks;
 pub mod hiccups;
 pub mod links;
 pub mod pairs;
+pub mod power_cuts;
 pub mod timing;
 pub mod uplinks;
 
@@ -272,6 +273,8 @@ pub struct Plan {
     pub links: Option<links::LinkPattern>,
     /// Settings of all clocks, in place of all other faults. Empty in most plans.
     pub clock_phases: Vec<clocks::ClockPhase>,
+    /// Power cuts right after an acknowledgement or a vote, in place of all other faults. Empty in most plans.
+    pub power_cuts: Vec<power_cuts::PowerCut>,
     /// Stalls and single failures, in place of all other faults and of the usual clients.
     pub hiccups: Option<hiccups::Hiccups>,
     /// Members that send slowly, in place of all other faults and of the usual clients.
@@ -317,6 +320,7 @@ impl Plan {
             },
             request_timeout: *pick(r, &[2_000, 2_000, 3_500]),
             clock_phases: Vec::new(),
+            power_cuts: Vec::new(),
             leases: Vec::new(),
             disks: Vec::new(),
             hiccups: None,
@@ -355,6 +359,9 @@ impl Plan {
         if seed % 20 == 15 {
             plan.clock_phases = clocks::draw(r, nodes);
             return plan;
+        }
+        if seed % 20 == 14 {
+            return power_cuts::draw(r, plan);
         }
         if plan.is_pair {
             plan.grows = false;

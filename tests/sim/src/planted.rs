@@ -12,9 +12,9 @@ use strum::VariantArray;
 /// Seeds tried before a bug counts as not noticed. A late DeleteRecords does harm in only a few of a hundred.
 const SEEDS: usize = 200;
 
-/// Bugs that show in too few seeds for this search, because they need unlucky timing. Search for them by hand, for
-/// example with `--plant ForgottenVote --seeds 1000`. `InterruptsElections` also needs `--nodes 5`.
-const RARE: [Bug; 3] = [Bug::AckBeforeSync, Bug::ForgottenVote, Bug::InterruptsElections];
+/// The bug that shows in too few seeds for this search. It breaks the bound on a failover only if five voters with slow
+/// disks split the vote many times in a row. Search for it with `--plant InterruptsElections --nodes 5 --seeds N`.
+const RARE: Bug = Bug::InterruptsElections;
 
 /// Further harm that a bug must be seen to do, as patterns for `--only`.
 const FURTHER_HARM: [(Bug, &str); 4] = [
@@ -93,7 +93,8 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
             .is_some_and(|hiccups| *hiccups.sync.start() > plan.longest_lease()),
         _ if plan.hiccups.is_some() || plan.slow_uplinks.is_some() => false,
         Bug::AgesByLastBatch => !plan.clock_phases.is_empty(),
-        _ if !plan.clock_phases.is_empty() => false,
+        Bug::AckBeforeSync | Bug::ForgottenVote => !plan.power_cuts.is_empty(),
+        _ if !plan.clock_phases.is_empty() || !plan.power_cuts.is_empty() => false,
         Bug::NeverRelays => plan.links.as_ref().is_some_and(|links| !links.broken.is_empty()),
         // The pipeline must make a step within the upload of a round.
         Bug::ReadsOffsetsLast | Bug::ReadsStartsLast => {
@@ -167,7 +168,7 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
 /// Whether every bug is noticed.
 pub fn all() -> anyhow::Result<bool> {
     let mut well = true;
-    for bug in Bug::VARIANTS.iter().copied().filter(|bug| !RARE.contains(bug)) {
+    for bug in Bug::VARIANTS.iter().copied().filter(|bug| *bug != RARE) {
         well &= is_noticed(bug, None)?;
     }
     for (bug, harm) in FURTHER_HARM {

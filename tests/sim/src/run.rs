@@ -6,6 +6,7 @@ pub mod clocks;
 mod hiccups;
 pub mod lasting;
 pub mod links;
+mod power_cuts;
 mod restored;
 mod uplinks;
 
@@ -144,6 +145,7 @@ fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
     match (&plan.links, plan.absent) {
         (Some(pattern), _) => links::befall(world, pattern, &clients)?,
         (None, Some(node)) => absence::befall(world, node, &clients)?,
+        (None, None) if !plan.power_cuts.is_empty() => power_cuts::befall(world, &clients)?,
         (None, None) => befall(world, plan, &topic)?,
     }
     heal(world, plan);

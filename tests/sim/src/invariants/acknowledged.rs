@@ -73,6 +73,17 @@ impl Acknowledged {
         })
     }
 
+    /// Checks that no offset was acknowledged for two records. That proves a loss before all is read.
+    pub fn check_distinct_offsets(&self) -> Checked {
+        let mut records = BTreeMap::new();
+        self.acknowledged.iter().try_for_each(|(record, offset)| {
+            let first = *records.entry((record.0, offset)).or_insert(record);
+            check(NAME, first == record, || {
+                format!("both {first:?} and {record:?} were acknowledged at {offset}")
+            })
+        })
+    }
+
     /// A partition's only reader read a record, going on where it was.
     pub fn read(&mut self, partition: u32, offset: i64, producer: u32, number: u64) -> Checked {
         let read = self.read.entry(partition).or_default();
