@@ -9,6 +9,7 @@ pub mod fetches;
 pub mod growth;
 pub mod hiccups;
 mod identity;
+mod ids;
 mod leaders;
 pub mod ledger;
 mod liveness;
@@ -23,6 +24,7 @@ mod replicas;
 pub mod restores;
 pub mod scrubbed;
 pub mod stores;
+pub mod survival;
 mod tombstones;
 pub mod watermarks;
 
@@ -39,6 +41,7 @@ pub struct Invariants {
     pub coverage: Coverage,
     pub factor: factor::Factor,
     pub identity: identity::Identity,
+    pub ids: ids::Ids,
     pub leaders: leaders::Leaders,
     pub ledger: ledger::Ledger,
     pub majority: majority::Majority,
@@ -49,8 +52,17 @@ pub struct Invariants {
     pub promises: promises::Promises,
     pub queues: queues::Queues,
     pub replicas: replicas::Replicas,
+    pub survival: survival::Survival,
     pub tombstones: tombstones::Tombstones,
     pub watermarks: watermarks::Watermarks,
+}
+
+impl Invariants {
+    /// All members are stopped, and will continue from a catalog that may be older than the one that they showed.
+    pub fn rewind_catalog(&mut self) {
+        self.catalog = catalog::Catalogs::default();
+        self.ids.rewind();
+    }
 }
 
 type Checked = Result<(), Violation>;

@@ -19,6 +19,7 @@
 
 mod body;
 mod calls;
+mod lag;
 mod sockets;
 mod uplinks;
 mod ways;
@@ -26,6 +27,7 @@ mod ways;
 pub use sockets::{Socket, Sockets};
 
 use crate::plan::Weather;
+use crate::plan::disasters::Lag;
 use crate::trace::Trace;
 use body::{Arriving, Waiting};
 use bytes::Bytes;
@@ -71,6 +73,8 @@ struct Inner {
     lives: BTreeMap<NodeId, u64>,
     ways: BTreeMap<(NodeId, NodeId), Way>,
     uplinks: BTreeMap<NodeId, Uplink>,
+    /// The ranges of which a node receives no entries.
+    lags: BTreeMap<NodeId, Lag>,
     calls: BTreeMap<u64, Call>,
     next: u64,
 }
@@ -109,6 +113,7 @@ impl Net {
                 lives: BTreeMap::new(),
                 ways: BTreeMap::new(),
                 uplinks: BTreeMap::new(),
+                lags: BTreeMap::new(),
                 calls: BTreeMap::new(),
                 next: 0,
             })),
@@ -180,6 +185,11 @@ impl Net {
     /// The node can send so many bytes per millisecond to all others together, until all ways are freed.
     pub fn limit_sending(&self, node: NodeId, rate: u64) {
         self.inner.lock().uplinks.insert(node, Uplink::new(rate));
+    }
+
+    /// The node receives no entries and no snapshots of some ranges, until all ways are freed.
+    pub fn make_lag(&self, node: NodeId, lag: Lag) {
+        self.inner.lock().lags.insert(node, lag);
     }
 
     /// Nothing goes to or from a node, until it is plugged in as often.

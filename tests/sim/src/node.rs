@@ -9,6 +9,7 @@ use backup::{Backup, ObjectStorage};
 use broker::{Broker, BrokerConfig, ScrubConfig};
 use cluster::catalog::{ReportedAddresses, Topic};
 use cluster::lease::Tenures;
+use cluster::membership::LoadSource;
 use cluster::peer::{Serving, Transport};
 use cluster::raft::{HostConfig, RangeHost};
 use cluster::timing::Timing;
@@ -22,6 +23,7 @@ use node::config::UnsafeRecover;
 use node::{DataDir, LocalStore, PeerPort, StopReason, StoreSettings, recover_in};
 use partition_log::{LogConfig, Logs};
 use proto::MemberLoad;
+use ql::exec::{Engine, Settings};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -48,6 +50,8 @@ pub struct Node {
     pub broker: Arc<Broker>,
     pub backup: Arc<Backup>,
     pub migrations: MigrationService,
+    /// Runs TessariQL. Only the operators of disasters need it.
+    pub engine: Option<Arc<Engine>>,
     pub host: RangeHost,
     pub logs: Arc<Logs>,
     pub data_dir_damage: watch::Receiver<Option<String>>,
@@ -161,7 +165,19 @@ impl Beginning {
         let terminate = Arc::new(Notify::new());
         let phase = watch::Sender::new(ProcessPhase::Starting);
         let stop_reason = Arc::new(OnceLock::new());
+        let load = load_source(&store, self.disk);
+        let engine = self.plan.disasters.is_some().then(|| {
+            let settings = Settings {
+                node: store.id,
+                max_message_bytes: 1 << 20,
+                kafka_names: Default::default(),
+            };
+            let engine = Engine::new(store.broker.clone(), auth.clone(), groups.clone(), settings);
+            let engine = engine.with_backup(store.backup.clone());
+            Arc::new(engine.with_members(store.membership(), load.clone()))
+        });
         let node = Node {
+            engine,
             id: store.id,
             readiness: store.readiness(serving.subscribe()),
             broker: store.broker.clone(),
@@ -186,7 +202,10 @@ impl Beginning {
                 let listeners = vec![self.listener()];
                 let broker = store.broker.clone();
                 ports.push(KafkaServer::start(listeners, config, store.id, broker, groups.clone(), auth).port);
-                report_load(&store, self.disk);
+                // This tells the other members that the node serves clients.
+                if let Some(membership) = store.membership() {
+                    membership.report_load(load);
+                }
                 serving.send_replace(true);
                 phase.send_replace(ProcessPhase::Serving);
                 tokio::select! {
@@ -285,22 +304,21 @@ impl Beginning {
     }
 }
 
-/// Tells the other members that this node serves clients. The product's own meter would measure the real machine.
-fn report_load(store: &LocalStore, disk: ReportedDisk) {
-    let Some(membership) = store.membership() else { return };
+/// The product's own meter would measure the real machine.
+fn load_source(store: &LocalStore, disk: ReportedDisk) -> LoadSource {
     let wal = store.host.wal();
     let logs = store.logs.clone();
     let record_bytes = move || logs.all().iter().map(|log| log.size()).sum::<u64>();
-    membership.report_load(Arc::new(move || MemberLoad {
+    Arc::new(move || MemberLoad {
         disk_size: disk.size,
         disk_free: wal.space().free.min(disk.free(record_bytes()).max(HEADROOM)),
         disk_headroom: wal.space().headroom,
         ..MemberLoad::default()
-    }));
+    })
 }
 
 /// Small, so that all that happens once a log is long happens soon.
-fn host_config(plan: &Plan, timing: Timing) -> HostConfig {
+pub fn host_config(plan: &Plan, timing: Timing) -> HostConfig {
     HostConfig {
         lease: timing.lease(),
         wal: WalConfig {

@@ -6,6 +6,7 @@ mod absence;
 pub mod ageing;
 pub mod backups;
 pub mod clocks;
+pub mod disasters;
 pub mod disks;
 pub mod hiccups;
 pub mod links;
@@ -281,6 +282,8 @@ pub struct Plan {
     pub slow_uplinks: Option<uplinks::SlowUplinks>,
     /// Whether a light load runs for weeks, in place of all faults and of the usual clients.
     pub ages: bool,
+    /// Losses from which an operator must recover the store. They replace the usual clients.
+    pub disasters: Option<disasters::Disasters>,
     /// What the backup meets.
     pub backup: BackupPlan,
     /// In order of their beginnings.
@@ -326,10 +329,14 @@ impl Plan {
             hiccups: None,
             slow_uplinks: None,
             ages: false,
+            disasters: None,
             episodes: Vec::new(),
         };
         plan.leases = timing::leases(r, nodes, |r| timing::lease(r, plan.access));
         plan.request_timeout = plan.extend(plan.request_timeout);
+        if seed >= disasters::FIRST_SEED {
+            return disasters::draw(r, plan);
+        }
         if seed >= ageing::FIRST_SEED {
             return ageing::of(plan);
         }
@@ -472,6 +479,7 @@ impl Plan {
     /// Whether the plan makes a member give up replicas.
     pub fn reassigns_ranges(&self) -> bool {
         self.grows
+            || self.disasters.is_some()
             || self.nodes > FIRST_MEMBERS
             || self.has(|fault| matches!(fault, Fault::Roles { .. } | Fault::Replace { .. }))
     }

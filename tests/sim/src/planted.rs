@@ -4,7 +4,7 @@ use crate::campaign::{self, Job, Ran};
 use crate::damage::How;
 use crate::invariants::{factor, growth, hiccups};
 use crate::plan::backups::{BucketFault, Deletion, LastingFault};
-use crate::plan::{Fault, OperatorError, Plan, ageing, links, pairs};
+use crate::plan::{Fault, OperatorError, Plan, ageing, disasters, links, pairs};
 use parking_lot::Mutex;
 use storage::planted::Bug;
 use strum::VariantArray;
@@ -190,7 +190,7 @@ pub fn is_noticed(bug: Bug, only: Option<&str>) -> anyhow::Result<bool> {
     // Fewer than `SEEDS` plans may have a rare pair of faults, so the search must end with its kind of plan.
     let seeds = match bug {
         Bug::NeverRelays => links::FIRST_SEED..ageing::FIRST_SEED,
-        Bug::NeverJoinsSpans => ageing::FIRST_SEED..u64::MAX,
+        Bug::NeverJoinsSpans => ageing::FIRST_SEED..disasters::FIRST_SEED,
         _ => 1..links::FIRST_SEED,
     };
     let seeds = seeds.filter(|seed| may_show(bug, &Plan::new(*seed, 3)));

@@ -3,6 +3,7 @@
 mod absence;
 mod ageing;
 pub mod clocks;
+mod disasters;
 mod hiccups;
 pub mod lasting;
 pub mod links;
@@ -105,19 +106,15 @@ fn panic_is_violation(history: History, may_damage: bool) {
 fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
     world.history.note(format_args!("leases {:?}", plan.leases));
     world.history.note(format_args!("disks {:?}", plan.disks));
-    let [topic, table, administered] = form(world, plan)?;
     let (stage, stages) = watch::channel(Stage::Faults);
-    let clients = Clients {
-        endpoints: world.endpoints.clone(),
-        plan: plan.clone(),
-        topic: topic.clone(),
-        table: table.clone(),
-        administered,
-        sockets: world.net.sockets.clone(),
-        balancer: Balancer::new(world.endpoints.clone(), world.net.sockets.clone()),
-        stage: stages,
-        shared: Arc::new(Shared::default()),
-    };
+    if let Some(disasters) = &plan.disasters {
+        // These plans declare and check their topics themselves.
+        let clients = clients(world, plan, Default::default(), stages);
+        return disasters::simulate(world, disasters, &clients);
+    }
+    let topics = form(world, plan)?;
+    let clients = clients(world, plan, topics, stages);
+    let topic = clients.topic.clone();
     world.bucket.state().link = plan.backup.link;
     if let Some(fault) = plan.backup.lasting {
         return lasting::simulate(world, fault, &clients);
@@ -205,6 +202,21 @@ fn simulate(world: &mut World, plan: &Arc<Plan>) -> Result<(), Violation> {
     }
     end(world, plan, &topic, &clients)?;
     restored::drill(world, &clients)
+}
+
+fn clients(world: &World, plan: &Arc<Plan>, topics: [Arc<Topic>; 3], stage: watch::Receiver<Stage>) -> Clients {
+    let [topic, table, administered] = topics;
+    Clients {
+        endpoints: world.endpoints.clone(),
+        plan: plan.clone(),
+        topic,
+        table,
+        administered,
+        sockets: world.net.sockets.clone(),
+        balancer: Balancer::new(world.endpoints.clone(), world.net.sockets.clone()),
+        stage,
+        shared: Arc::new(Shared::default()),
+    }
 }
 
 fn step(world: &mut World, topic: &Topic) -> Result<(), Violation> {

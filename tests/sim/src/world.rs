@@ -4,10 +4,13 @@
 //! still is not stepped, one that goes on finds that its clock has jumped, and one that is killed is dropped with its
 //! runtime.
 
+mod disasters;
 mod drill;
 mod observe;
 mod operator_errors;
 mod sizes;
+
+pub use disasters::Volume;
 
 use crate::bucket::SimulatedBucket;
 use crate::damage::{self, Damage, Victim};
@@ -75,6 +78,8 @@ struct Machine {
     ahead: i64,
     /// Whether the machine's data directory was damaged, or replaced by an old copy.
     may_be_damaged: bool,
+    /// Whether an operator has tried to drop the node, and will delete its data directory when it exits.
+    may_be_dropped: bool,
 }
 
 /// Whether a node is stepped.
@@ -126,6 +131,7 @@ impl World {
             behind: 0,
             ahead: 0,
             may_be_damaged: false,
+            may_be_dropped: false,
         };
         Self {
             now: 0,
@@ -283,6 +289,7 @@ impl World {
             machine.id = NodeId(machine.id.0.wrapping_add(100));
         }
         machine.configured_id = Some(machine.id);
+        machine.may_be_dropped = false;
         machine.files = MemoryFs::new(machine.id.0 as u64);
     }
 

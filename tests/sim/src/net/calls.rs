@@ -1,6 +1,7 @@
 //! Calls on their way.
 
 use super::body::{Arriving, Piece};
+use super::lag::withholds;
 use super::ways::SILENCE;
 use super::{Inner, Net, broken, respond};
 use bytes::Bytes;
@@ -252,7 +253,11 @@ impl Inner {
             || self
                 .ways
                 .get(&(call.from, call.to))
-                .is_some_and(|way| way.drops_connections);
+                .is_some_and(|way| way.drops_connections)
+            || self
+                .lags
+                .get(&call.to)
+                .is_some_and(|lag| withholds(*lag, &call.path, &event));
         if let Some(id) = event.call().filter(|_| is_dropped) {
             call.lost = true;
             self.sent += 1;

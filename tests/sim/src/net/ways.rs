@@ -64,6 +64,7 @@ impl Inner {
 
     pub fn free_all(&mut self) {
         self.uplinks.clear();
+        self.lags.clear();
         for ((from, to), way) in std::mem::take(&mut self.ways) {
             if self.unplugged.contains_key(&from) || self.unplugged.contains_key(&to) {
                 self.ways.insert((from, to), way);

@@ -47,7 +47,7 @@ pub async fn declare(endpoints: Endpoints, plan: Arc<Plan>) -> [Arc<Topic>; 3] {
 }
 
 /// Declares the first `count` members, and waits until they have joined.
-async fn declare_members(endpoints: &Endpoints, plan: &Plan, count: usize) {
+pub async fn declare_members(endpoints: &Endpoints, plan: &Plan, count: usize) {
     for node in 0..count {
         let spec = MemberSpec {
             name: format!("member{node}"),

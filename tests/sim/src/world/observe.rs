@@ -56,13 +56,17 @@ impl World {
                 self.kill(number, false, false);
                 self.start(number);
             } else if let Some(Err(_)) = node.stop_reason.get()
-                && self.may_have_lost_its_damage(number)
+                && self.may_exit_as_dropped(number)
             {
                 self.wipe(number);
             } else if node.phase() < ProcessPhase::Closing {
                 self.look_at(number, alive, node);
             }
         }
+    }
+
+    fn may_exit_as_dropped(&self, number: usize) -> bool {
+        self.machines[number].may_be_dropped || self.may_have_lost_its_damage(number)
     }
 
     /// Whether a power cut may have undone the node's damage, which happens to bytes that were not synced. If the store
@@ -102,7 +106,7 @@ impl World {
         self.history.note(format_args!("node {number} does not open: {why}"));
         let is_disk = why.contains("os error 5") || why.contains("os error 28");
         let is_dropped = why.contains("was dropped") && self.leaving.iter().any(|(node, _)| *node == number);
-        if why.contains("was dropped") && self.may_have_lost_its_damage(number) {
+        if why.contains("was dropped") && self.may_exit_as_dropped(number) {
             return self.wipe(number);
         }
         if !is_disk && !is_dropped && !must_refuse(launch) {
@@ -116,16 +120,23 @@ impl World {
 
     fn look_at(&self, number: usize, alive: &Alive, node: &Node) {
         let view = node.broker.catalog().view();
-        self.history.report(|i| {
-            i.identity
-                .is_open(number, view.incarnation(), must_refuse(alive.launch))
-        });
+        if self.plan.disasters.is_none() {
+            self.history.report(|i| {
+                i.identity
+                    .is_open(number, view.incarnation(), must_refuse(alive.launch))
+            });
+        } else if node.phase() == ProcessPhase::Serving {
+            self.history.report(|i| i.ids.show(&view));
+        }
         if !self.plan.reassigns_ranges() && !alive.is_checked.swap(true, Ordering::Relaxed) {
             self.history.report(|i| i.promises.restarted(node.id, &node.host));
         }
         let diverged = &node.broker.routes().members().diverged;
         self.history.report(|i| i.replicas.agree(diverged));
-        self.history.report(|i| i.catalog.show(node.id.0, &view));
+        // A node that starts after a forced recovery may still show the catalog of the old store.
+        if self.plan.disasters.is_none() || node.phase() == ProcessPhase::Serving {
+            self.history.report(|i| i.catalog.show(node.id.0, &view));
+        }
         let ranges = view.ranges().map(|row| row.id).chain([SYSTEM_RANGE]);
         for range in ranges.filter_map(|id| node.host.range(id)) {
             let now = *range.leadership().borrow();

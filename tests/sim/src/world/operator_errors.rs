@@ -67,7 +67,7 @@ impl World {
 }
 
 /// Copies all files at one moment, like a snapshot of a file system.
-fn copy_data_dir(from: &MemoryFs, to: &MemoryFs, dir: &Path) -> io::Result<()> {
+pub(super) fn copy_data_dir(from: &MemoryFs, to: &MemoryFs, dir: &Path) -> io::Result<()> {
     to.create_dir(dir)?;
     for entry in from.list(dir)? {
         let path = dir.join(entry.name);

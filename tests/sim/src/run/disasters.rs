@@ -1,0 +1,153 @@
+//! Disasters strike a store under load. After each, an operator follows the page in `docs/operate`, and the store must
+//! be ordinary again.
+//!
+//! ```text
+//!   ordinary faults -> survivors lag, a member is dropped -> loss -> procedure -> members replaced -> checks
+//!          ^                                                             |                              |
+//!          +------------------------ the next disaster ------------------+------------------------------+
+//! ```
+
+mod operator;
+mod ordinary;
+mod procedures;
+mod witness;
+
+use super::{befall, heal};
+use crate::node::id_of;
+use crate::plan::Plan;
+use crate::plan::disasters::{Change, Disaster, Disasters, FAULTS_MS, Loss};
+use crate::workload::disasters::{self, admin};
+use crate::workload::statements::execute;
+use crate::workload::{Clients, declare_members};
+use crate::world::World;
+use operator::{Done, Operator, name_of};
+use procedures::Source;
+use rand::seq::SliceRandom;
+
+pub fn simulate(world: &mut World, disasters: &Disasters, clients: &Clients) -> Done {
+    let mut operator = Operator::new(world, clients);
+    form(&mut operator, disasters)?;
+    let mut is_ordinary = true;
+    for disaster in &disasters.sequence {
+        survive(&mut operator, disaster, is_ordinary)?;
+        is_ordinary = !disaster.is_interrupted;
+    }
+    Ok(())
+}
+
+fn form(operator: &mut Operator, disasters: &Disasters) -> Done {
+    let clients = operator.clients.clone();
+    let nodes = clients.plan.nodes;
+    (0..nodes).for_each(|node| operator.world.start(node));
+    operator.finish("the store does not form", async move {
+        declare_members(&clients.endpoints, &clients.plan, nodes).await;
+    })?;
+    operator.wait_until_all_serve()?;
+    operator.declare_topics(disasters)?;
+    operator.must("ALTER STORE BACKUP EVERY 500ms KEEP 1h")?;
+    operator.world.clients.spawn(disasters::run(operator.clients.clone()));
+    Ok(())
+}
+
+/// `is_ordinary` is false if the recovery from the last disaster is still going on.
+fn survive(operator: &mut Operator, disaster: &Disaster, is_ordinary: bool) -> Done {
+    let clients = operator.clients.clone();
+    let admin = is_ordinary.then(|| operator.world.clients.spawn(admin::run(clients.clone())));
+    if is_ordinary {
+        let faults = Plan {
+            episodes: disaster.faults.clone(),
+            length: FAULTS_MS,
+            ..(*clients.plan).clone()
+        };
+        befall(operator.world, &faults, &clients.topic)?;
+        heal(operator.world, &faults);
+        operator.wait_until_all_serve()?;
+    }
+    let (victims, survivors) = choose_victims(operator, disaster.loss);
+    let history = &clients.endpoints.history;
+    history.note(format_args!("operator: {disaster:?} spares {survivors:?}"));
+    approach(operator, disaster, &victims, &survivors)?;
+    let mut snapshots = Vec::new();
+    if let Loss::SinceSnapshots | Loss::AllButOneSnapshot = disaster.loss {
+        snapshots = operator.take_snapshots(&survivors)?;
+        operator.world.net.free_all();
+        operator.pass(clients.endpoints.any(3_000))?;
+    }
+
+    admin.inspect(|admin| admin.abort());
+    history.note(format_args!("operator: the disaster strikes"));
+    for victim in &victims {
+        match disaster.loss {
+            Loss::Nothing => operator.world.kill(*victim, true, true),
+            _ => operator.world.wipe(*victim),
+        }
+    }
+    operator.world.net.free_all();
+    match disaster.loss {
+        Loss::Disk => operator.replace_dead_disk(victims[0])?,
+        Loss::Nothing => operator.drop_and_bring_back(victims[0])?,
+        Loss::DroppedMembers => operator.continue_without_dropped(&victims)?,
+        Loss::Majority => operator.recover_majority(Source::Intact)?,
+        Loss::MajorityAndAnchor => operator.recover_majority(Source::WithoutAnchor)?,
+        Loss::SinceSnapshots => operator.restore_all_volumes(snapshots)?,
+        Loss::AllButOneSnapshot => operator.restore_one_volume(snapshots)?,
+    }
+    if disaster.is_interrupted {
+        operator.start_empty_members();
+        return operator.pass(clients.endpoints.any(2_000));
+    }
+    operator.replace_lost_members()?;
+    operator.check_ordinary()
+}
+
+/// Returns the machines that the disaster hits, and the others.
+fn choose_victims(operator: &Operator, loss: Loss) -> (Vec<usize>, Vec<usize>) {
+    let nodes = operator.clients.plan.nodes;
+    let mut victims: Vec<usize> = (0..nodes).collect();
+    victims.shuffle(&mut rand::rng());
+    let serving = operator.serving();
+    victims.sort_by_key(|node| serving.contains(node));
+    let spared = match loss {
+        Loss::Disk | Loss::Nothing => nodes - 1,
+        Loss::DroppedMembers => nodes - 2,
+        Loss::Majority if nodes > 3 => 1 + operator.clients.endpoints.any(2) as usize,
+        Loss::Majority | Loss::MajorityAndAnchor | Loss::AllButOneSnapshot => 1,
+        Loss::SinceSnapshots => nodes,
+    };
+    let survivors = victims.split_off(nodes - spared);
+    (victims, survivors)
+}
+
+/// Lets survivors fall behind, and begins to move replicas.
+fn approach(operator: &mut Operator, disaster: &Disaster, victims: &[usize], survivors: &[usize]) -> Done {
+    let endpoints = operator.clients.endpoints.clone();
+    if let Some(lag) = disaster.lag {
+        operator.world.net.make_lag(id_of(survivors[0]), lag);
+    }
+    let before_change = endpoints.any(disaster.approach_ms);
+    operator.pass(before_change)?;
+    let any = endpoints.some();
+    let dropped = match disaster.change {
+        _ if disaster.loss == Loss::DroppedMembers => victims.to_vec(),
+        Some(Change::DropVictim) => victims.iter().copied().take(1).collect(),
+        // A store needs a survivor, and a dropped member may leave in time.
+        Some(Change::DropAny) if survivors != [any] => vec![any],
+        _ => Vec::new(),
+    };
+    dropped.iter().for_each(|node| operator.world.expect_drop(*node));
+    let mut statements = Vec::from_iter(
+        dropped
+            .iter()
+            .map(|node| format!("DROP REPLICA {} FORCE", name_of(*node))),
+    );
+    if disaster.change == Some(Change::TakeRoles) {
+        statements.push(format!("ALTER REPLICA {} ROLES NONE", name_of(any)));
+    }
+    for statement in statements {
+        operator.world.operate(|endpoints| async move {
+            // The disaster may prevent the change.
+            let _ = execute(&endpoints, endpoints.some(), &statement).await;
+        });
+    }
+    operator.pass(disaster.approach_ms - before_change)
+}

@@ -1,0 +1,192 @@
+//! The procedures of `disasters.md`, `volume-snapshots.md` and `damage.md`, step by step.
+
+mod majority;
+mod members;
+
+pub use majority::Source;
+
+use super::operator::{Done, Operator, fail, name_of};
+use super::witness::witness;
+use crate::invariants::survival::Witness;
+use crate::node::DATA;
+use node::config::UnsafeRecover;
+use std::collections::BTreeSet;
+use storage::ids::RangeId;
+
+/// Milliseconds until the operator notices a loss. The other members have then noticed it too.
+const NOTICE_MS: u64 = 3_500;
+
+/// Why `unsafe-recover` has not recovered a member.
+enum Refusal {
+    /// This member or node must be listed as lost too.
+    OtherReplica(String),
+    Other(String),
+}
+
+fn request(lost: Vec<String>) -> UnsafeRecover {
+    UnsafeRecover {
+        path: DATA.into(),
+        lost,
+        accept_files: false,
+        from_snapshot: false,
+        give_up_only_replicas: false,
+        incarnation: None,
+    }
+}
+
+/// The word that follows `marker` in the output of a command.
+fn word_after<'a>(output: &'a str, marker: &str) -> Option<&'a str> {
+    output.split_once(marker)?.1.split([' ', ',', '.', '\n']).next()
+}
+
+impl Operator<'_> {
+    /// "Replace a dead disk".
+    pub fn replace_dead_disk(&mut self, dead: usize) -> Done {
+        if self.one_in(2) {
+            self.world.start(dead);
+        }
+        self.pass(NOTICE_MS)?;
+        self.continue_with_remaining_replicas(&[dead])
+    }
+
+    /// The operator drops a member that seems dead. It then returns with its data.
+    pub fn drop_and_bring_back(&mut self, absent: usize) -> Done {
+        for _ in 0..1 + self.clients.endpoints.any(2) {
+            self.pass(NOTICE_MS)?;
+            self.try_drop(absent, "")?;
+        }
+        self.pass(self.clients.endpoints.any(NOTICE_MS))?;
+        self.start(&[absent])
+    }
+
+    /// "Dropped members were deleted too early".
+    pub fn continue_without_dropped(&mut self, dropped: &[usize]) -> Done {
+        self.pass(NOTICE_MS)?;
+        let witnesses = self.witnesses(&self.serving());
+        self.accept_loss(&Vec::from_iter(witnesses.iter().map(|(_, witness)| witness)));
+        dropped.iter().try_for_each(|node| self.try_drop(*node, ""))?;
+        self.continue_with_remaining_replicas(dropped)
+    }
+
+    /// "Continue with the remaining replica", if health says that this is needed.
+    fn continue_with_remaining_replicas(&mut self, dead: &[usize]) -> Done {
+        let catalog = self.catalog();
+        let is_lost = |name: &String| {
+            let node = catalog.member_named(name).and_then(|member| member.node);
+            node.is_some_and(|node| dead.iter().all(|dead| self.world.id(*dead) != node))
+        };
+        let lost: Vec<String> = dead.iter().map(|node| name_of(*node)).filter(is_lost).collect();
+        let health = self.must("INFO FOR HEALTH")?;
+        if health.field("state").as_str() == Some("down") {
+            return self.recover_majority(Source::Intact);
+        }
+        let has_leaderless = catalog.ranges().any(|row| !row.is_empty() && !self.has_leader(row.id));
+        if lost.is_empty() || !has_leaderless {
+            return Ok(());
+        }
+        for node in self.serving() {
+            let id = self.world.id(node);
+            self.stop(&[node])?;
+            if self.world.id(node) != id {
+                continue;
+            }
+            let recovered = self.unsafe_recover(node, &mut request(lost.clone()));
+            self.start(&[node])?;
+            match recovered {
+                Ok(_) => {}
+                Err(Refusal::OtherReplica(_)) => return self.recover_majority(Source::Intact),
+                Err(Refusal::Other(why)) => return fail(format!("unsafe-recover fails: {why}")),
+            }
+        }
+        Ok(())
+    }
+
+    fn has_leader(&self, range: RangeId) -> bool {
+        let replicas = self
+            .serving()
+            .into_iter()
+            .filter_map(|node| self.world.open(node)?.host.range(range));
+        replicas
+            .into_iter()
+            .any(|replica| replica.leadership().borrow().serves_here)
+    }
+
+    /// Runs the command, and corrects it as its error messages say.
+    fn unsafe_recover(&mut self, node: usize, request: &mut UnsafeRecover) -> Result<String, Refusal> {
+        loop {
+            let why = match self.world.unsafe_recover(node, request) {
+                Ok(output) => return Ok(output),
+                Err(why) => why,
+            };
+            let is_unknown = |name: &String| {
+                why.starts_with(&format!("{name} is ")) || why.ends_with(&format!("no member with node id {name}"))
+            };
+            if let Some(other) = word_after(&why, "also has a replica on ") {
+                return Err(Refusal::OtherReplica(other.to_owned()));
+            } else if why.contains("add --give-up-only-replicas") && !request.give_up_only_replicas {
+                request.give_up_only_replicas = true;
+            } else if request.lost.iter().any(is_unknown) {
+                request.lost.retain(|name| !is_unknown(name));
+            } else {
+                return Err(Refusal::Other(why));
+            }
+        }
+    }
+
+    /// "When all replicas of a topic are lost".
+    fn give_up_lost_ranges(&mut self) -> Done {
+        if self.ranges_without_replica().is_empty() {
+            return Ok(());
+        }
+        self.pass(NOTICE_MS)?;
+        let lost = self.ranges_without_replica();
+        let catalog = self.catalog();
+        for node in 0..self.clients.plan.nodes {
+            let member = catalog.member_named(&name_of(node));
+            if !lost.is_empty() && member.is_some_and(|member| member.node.is_some_and(|id| id != self.world.id(node)))
+            {
+                self.try_drop(node, "")?;
+            }
+        }
+        self.pass(NOTICE_MS)?;
+        self.may_have_lost = true;
+        for namespace in catalog.namespaces() {
+            let has_lost_groups = lost.contains(&namespace.coordinator);
+            for topic in catalog.topics().filter(|topic| topic.namespace == namespace.id) {
+                if has_lost_groups || topic.partitions.iter().any(|range| lost.contains(range)) {
+                    self.drop_topic(topic)?;
+                }
+            }
+            if has_lost_groups {
+                let name = &namespace.name;
+                let _ = self.run(&format!("USE NAMESPACE {name}; DROP DATABASE orders"))?;
+                let _ = self.run(&format!("DROP NAMESPACE {name}"))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn ranges_without_replica(&self) -> BTreeSet<RangeId> {
+        let nodes: Vec<_> = self
+            .serving()
+            .into_iter()
+            .filter_map(|node| self.world.open(node))
+            .collect();
+        let catalog = self.catalog();
+        let in_use = catalog.ranges().filter(|row| !row.is_empty()).map(|row| row.id);
+        in_use
+            .filter(|range| nodes.iter().all(|node| node.host.last(*range).is_none()))
+            .collect()
+    }
+
+    fn witnesses(&self, nodes: &[usize]) -> Vec<(usize, Witness)> {
+        let of = |node: &usize| Some((*node, witness(self.world.open(*node)?, &self.world.history)));
+        nodes.iter().filter_map(of).collect()
+    }
+
+    /// Several members are lost, and with them what only they had.
+    fn accept_loss(&mut self, survivors: &[&Witness]) {
+        self.may_have_lost = true;
+        self.clients.survival(|survival| survival.keep_only(survivors));
+    }
+}

@@ -1,0 +1,81 @@
+//! The end of each procedure: the lost members are replaced.
+
+use crate::node::address_of;
+use crate::run::disasters::operator::{Done, Operator, name_of};
+use cluster::catalog::{MemberPhase, Roles};
+
+impl Operator<'_> {
+    /// "Start the lost members with empty data directories".
+    pub fn start_empty_members(&mut self) {
+        (0..self.clients.plan.nodes).for_each(|node| self.world.start(node));
+    }
+
+    /// Drops some of the lost members, gives up what only they had, and waits until each machine has a member again.
+    pub fn replace_lost_members(&mut self) -> Done {
+        let machines = 0..self.clients.plan.nodes;
+        for node in machines.clone() {
+            if !self.world.is_up(node) && self.one_in(2) {
+                self.try_drop(node, "")?;
+            }
+        }
+        self.start_empty_members();
+        self.give_up_lost_ranges()?;
+        self.wait(|operator| {
+            let obstacles: Done<Vec<_>> = machines.clone().map(|node| operator.advance_member(node)).collect();
+            Ok(obstacles?
+                .into_iter()
+                .flatten()
+                .reduce(|all, one| format!("{all}; {one}")))
+        })
+    }
+
+    /// Takes the next step towards a member with all roles on a machine. Returns what is still missing.
+    fn advance_member(&mut self, node: usize) -> Done<Option<String>> {
+        let name = name_of(node);
+        let catalog = self.catalog();
+        let member = catalog.member_named(&name);
+        let is_own = member.is_some_and(|member| member.node == Some(self.world.id(node)));
+        self.world.start(node);
+        let missing = match member {
+            None if self.world.open(node).is_some() => "is gone, but its node does not exit",
+            None => {
+                self.must(&format!(
+                    "DEFINE REPLICA IF NOT EXISTS {name} AT '{}'",
+                    address_of(node)
+                ))?;
+                "is not declared"
+            }
+            Some(member) if member.phase == MemberPhase::Leaving => {
+                // All machines are in use, so no successor can come first.
+                if self.one_in(4) {
+                    self.try_drop(node, "FORCE")?;
+                }
+                if is_own {
+                    "does not leave"
+                } else {
+                    "is dead, and stays draining"
+                }
+            }
+            Some(member) if member.roles != Roles::ALL => {
+                self.must(&format!("ALTER REPLICA {name} ROLES serving, writable, coordinating"))?;
+                "has no roles"
+            }
+            Some(_) if !is_own => "is not replaced by the empty node",
+            Some(member) if member.phase == MemberPhase::Declared || !self.serving().contains(&node) => "does not join",
+            Some(_) => return Ok(None),
+        };
+        Ok(Some(format!("{name} {missing}")))
+    }
+
+    /// Types `DROP REPLICA` once. The store may refuse it, or have no majority.
+    pub fn try_drop(&mut self, node: usize, force: &str) -> Done {
+        let catalog = self.catalog();
+        let member = catalog.member_named(&name_of(node));
+        if member.is_some_and(|member| member.node == Some(self.world.id(node))) {
+            self.world.expect_drop(node);
+        }
+        let at = self.clients.endpoints.pick(&self.serving());
+        self.run_at(at, &format!("DROP REPLICA {} {force}", name_of(node)))
+            .map(drop)
+    }
+}
