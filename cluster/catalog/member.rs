@@ -4,7 +4,7 @@ use super::error::CatalogError;
 use super::reassignments::ReassignmentChange;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use storage::ids::{BrokerId, NodeId, RangeId};
+use storage::ids::{BrokerId, NodeId, PartitionId, RangeId};
 use storage::machine::LogIndex;
 use uuid::Uuid;
 
@@ -319,8 +319,30 @@ pub enum MemberCommand {
         voters: Vec<NodeId>,
         leader: Option<NodeId>,
     },
-    /// Marks a range as lost: all its voters were dropped.
+    /// Sets a range's [former voters](super::RangeRow::former_voters), unless its voters have changed since the catalog
+    /// version `placed_at`. Needs store version 3.
+    RecordReplicas {
+        range: RangeId,
+        placed_at: u64,
+        former_voters: BTreeSet<NodeId>,
+    },
+    /// Marks a range as [lost](super::RangeRow::lost).
     MarkLost { range: RangeId },
+    /// Gives up a range's records and committed offsets. Its partitions continue empty in a new range, whose terms
+    /// exceed `min_term`. Needs store version 3.
+    GiveUpRange { range: RangeId, min_term: u64 },
+    /// After a forced recovery, assigns partitions to the range that has their records, as `node` has found. Needs
+    /// store version 3.
+    Claim {
+        range: RangeId,
+        node: NodeId,
+        partitions: Vec<PartitionId>,
+    },
+    /// Sets the [split index](super::RangeRow::split_index) of a range whose log a forced recovery has cut. Needs store
+    /// version 3.
+    ResetSplitIndex { range: RangeId, index: LogIndex },
+    /// Skips the ids that the store may have issued before its catalog lost entries. Needs store version 3.
+    SkipIds,
     /// Removes a range that has permanently lost its quorum. The range must have no partitions and coordinate no
     /// groups.
     RemoveRange { range: RangeId },

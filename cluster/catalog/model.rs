@@ -5,7 +5,7 @@ use super::command::TopicSpec;
 use super::grants::Grants;
 use super::migration::KafkaSource;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage::ids::{DatabaseId, NamespaceId, NodeId, PartitionId, RangeId, TopicId, UserId};
 use storage::machine::LogIndex;
@@ -34,6 +34,10 @@ pub struct Namespace {
     pub default_retain_ms: Option<u64>,
     /// The range that stores the namespace's committed offsets, and whose leader coordinates its groups.
     pub coordinator: RangeId,
+    /// Whether the coordinator range has at least the default number of replicas, whatever `replication` says. False
+    /// for a namespace from before store version 3, whose topics share that range and must not gain replicas.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub has_replicated_groups: bool,
 }
 
 /// A database within a namespace.
@@ -156,12 +160,19 @@ pub struct RangeRow {
     pub moved: bool,
     /// The members that should hold the range.
     pub voters: Vec<NodeId>,
+    /// The other nodes that may still belong to the range's Raft group, because a move has not ended. `None` if the
+    /// range has never moved, or if no leader has reported on it since store version 3.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub former_voters: Option<BTreeSet<NodeId>>,
+    /// The catalog version at which `voters` last changed. 0 before store version 3.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub placed_at: u64,
     /// The preferred leader, once the controller has chosen one.
     pub leader: Option<NodeId>,
     /// The replication factor that the range was created for. `None` means the default.
     pub replication: Option<u8>,
-    /// Whether all members that held the range were dropped from the store. A lost range gets no new partitions. The
-    /// flag is cleared when one of those members comes back and hands the data over.
+    /// Whether the range has no leader, and seems to need dropped members that don't respond. It gets no new
+    /// partitions. The flag is cleared when the range has a leader again.
     pub lost: bool,
     /// The number of partitions in the range, used to place partitions evenly.
     pub partitions: u32,
@@ -169,7 +180,8 @@ pub struct RangeRow {
     pub coordinated_namespaces: u32,
     /// Whether this range is the coordinator range of the store-wide groups.
     pub coordinates_store: bool,
-    /// The ranges that this range descends from by splits, the oldest first. The last entry is the parent.
+    /// The ranges that this range descends from, the oldest first. The last entry is the parent: the range that was
+    /// split, or that was given up and replaced by this one.
     pub ancestors: Vec<RangeId>,
     /// The split in progress, if this range is its parent.
     pub split: Option<Split>,
@@ -199,6 +211,21 @@ impl RangeRow {
     /// Whether the range has no partitions, and coordinates no groups.
     pub fn is_empty(&self) -> bool {
         self.partitions == 0 && self.coordinated_namespaces == 0 && !self.coordinates_store
+    }
+
+    /// The voters and the known former voters.
+    pub fn holders(&self) -> impl Iterator<Item = NodeId> {
+        self.voters.iter().chain(self.former_voters.iter().flatten()).copied()
+    }
+
+    /// Whether `node` may have a replica that the range needs. True if the catalog can't rule that out.
+    pub fn may_have_replica(&self, node: NodeId) -> bool {
+        self.moved && self.former_voters.is_none() || self.holders().any(|holder| holder == node)
+    }
+
+    /// Whether the range can be expected to elect a leader if only the nodes for which `runs` holds take part.
+    pub fn may_elect(&self, runs: impl Fn(NodeId) -> bool) -> bool {
+        !self.lost && self.has_majority(&runs) && self.former_voters.iter().flatten().all(|node| runs(*node))
     }
 
     /// Whether `counts` is true for more than half of the range's voters.

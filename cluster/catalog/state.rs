@@ -33,6 +33,7 @@ mod migration;
 mod pool;
 mod queues;
 mod racks;
+mod recovery;
 mod restores;
 mod retention;
 mod rows;
@@ -46,6 +47,7 @@ pub use charges::MAX_DECLARED_BYTES;
 pub use kept::KeptTopic;
 pub use pool::MAX_REPLICAS;
 pub use racks::Candidate;
+pub(crate) use recovery::RECOVERY_VERSION;
 pub use rows::Rows;
 pub use saved::{SavedCatalog, SavedRows};
 pub use splits::SKIPPED_TERMS;
@@ -77,6 +79,8 @@ pub struct CatalogState {
     /// range may later be recreated on another range. The other range's term must then exceed this one, so that clients
     /// never see the leader epoch fall.
     retired_term: u64,
+    /// The ranges that operators have given up. An entry stays, because a member with a replica may return at any time.
+    given_up: OrdSet<RangeId>,
     reassignments: ReassignmentSettings,
     pub(super) backup: BackupState,
     group_settings: OrdMap<(Scope, String), GroupSettings>,
@@ -360,6 +364,7 @@ impl CatalogState {
                     acknowledge,
                     default_retain_ms: None,
                     coordinator: self.pick_coordinator_range(replication)?,
+                    has_replicated_groups: self.has_recovery_commands(),
                 };
                 self.next.namespace = next_scope_id(self.next.namespace)?;
                 self.admit(self.container_charge(Scope::Store))?;

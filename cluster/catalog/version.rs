@@ -16,7 +16,7 @@
 
 use super::error::CatalogError;
 use super::member::{MemberCommand, MemberPhase};
-use super::state::CatalogState;
+use super::state::{CatalogState, RECOVERY_VERSION};
 use storage::ids::NodeId;
 
 impl CatalogState {
@@ -42,9 +42,9 @@ impl CatalogState {
             let node = member.node?;
             match supported(node) {
                 Some(version) => to = to.min(version),
-                // Ignore a dropped member that does not report its version. It could otherwise block the upgrade for
-                // ever, because it stays in the catalog if it held the last replica of a range.
-                None if member.phase == MemberPhase::Leaving => continue,
+                // Ignore a dropped or lost member that does not report its version. It could otherwise block the
+                // upgrade for ever, because it stays in the catalog if it held the last replica of a range.
+                None if member.phase == MemberPhase::Leaving || member.is_lost => continue,
                 None => return None,
             }
             members.push(node);
@@ -53,14 +53,15 @@ impl CatalogState {
     }
 
     /// Applies [`MemberCommand::RaiseVersion`]. `members` lists the nodes that support version `to`. Fails unless it
-    /// includes all members except those that are leaving. A member can be missing if it joined after the list was
+    /// includes all members except those that are leaving or lost. A member can be missing if it joined after the list was
     /// built.
     pub(super) fn raise_version(&mut self, to: u32, members: &[NodeId]) -> Result<(), CatalogError> {
         if self.is_version_held {
             return Err(CatalogError::InvalidValue("the store version is held".to_owned()));
         }
         let is_covered = self.members().all(|member| {
-            member.phase == MemberPhase::Leaving || member.node.is_some_and(|node| members.contains(&node))
+            let is_gone = member.phase == MemberPhase::Leaving || member.is_lost && to >= RECOVERY_VERSION;
+            is_gone || member.node.is_some_and(|node| members.contains(&node))
         });
         if !is_covered {
             return Err(CatalogError::InvalidValue(format!(

@@ -33,6 +33,8 @@ pub enum Work {
     ReplicaChange(RangeId),
     #[display("adopt the node of broker {}", _0.0)]
     Adoption(BrokerId),
+    #[display("reconcile its ranges with the catalog after a forced recovery")]
+    Reconciliation,
 }
 
 /// The work whose last attempt has failed, with one entry each. Cheap to clone; all clones share their state.

@@ -31,6 +31,7 @@ mod disks;
 mod fault_tolerance;
 mod gossip;
 mod hold_down;
+mod holders;
 mod identity;
 mod in_sync;
 mod leader;

@@ -19,7 +19,7 @@ use crate::generated::{
 use crate::restore_point::RestorePoint;
 use crate::{Backup, declarations};
 use bytes::Bytes;
-use cluster::catalog::{CatalogState, KeptTopic, Namespace, SavedRows, Scope, ScopeKey};
+use cluster::catalog::{CatalogState, KeptTopic, Namespace, SavedRows, Scope, ScopeKey, Topic};
 use consumer_groups::group_of_reader;
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,6 +35,8 @@ pub(crate) struct Drops {
     /// The namespaces whose coordinator range has not reported its groups' final offsets in this backup round.
     silent_namespaces: Vec<Arc<Namespace>>,
     committed_offsets: BTreeMap<u64, TopicCommittedOffsets>,
+    /// The latest append time in each kept topic that has records.
+    last_append_ms: BTreeMap<u64, i64>,
 }
 
 impl Drops {
@@ -47,10 +49,8 @@ impl Drops {
             ..Self::default()
         };
         // Ask the coordinator range of every namespace, because a group of any namespace may have committed offsets in
-        // a dropped topic. A range whose replicas are all lost has no offsets left, and would never respond.
-        let has_replicas = |of: &&Arc<Namespace>| catalog.range(of.coordinator).is_some_and(|row| !row.lost);
-        let namespaces = Vec::from_iter(catalog.namespaces().filter(has_replicas));
-        let coordinators: BTreeSet<_> = namespaces.iter().map(|namespace| namespace.coordinator).collect();
+        // a dropped topic.
+        let coordinators: BTreeSet<_> = catalog.namespaces().map(|namespace| namespace.coordinator).collect();
         let mut by_range: BTreeMap<RangeId, Vec<u64>> = BTreeMap::new();
         for kept in &drops.kept {
             for range in kept
@@ -67,6 +67,10 @@ impl Drops {
         });
         for (range, response) in join_all(calls).await.into_iter().flatten() {
             drops.closed.insert(range);
+            for (topic, ms) in response.last_append_ms {
+                let latest = drops.last_append_ms.entry(topic).or_insert(ms);
+                *latest = ms.max(*latest);
+            }
             for (topic, found) in response.topics {
                 let committed_offsets = drops.committed_offsets.entry(topic).or_default();
                 committed_offsets.readers.extend(found.readers);
@@ -74,8 +78,8 @@ impl Drops {
             }
         }
         if !drops.kept.is_empty() {
-            let silent = namespaces
-                .into_iter()
+            let silent = catalog
+                .namespaces()
                 .filter(|of| !drops.closed.contains(&of.coordinator));
             drops.silent_namespaces = silent.cloned().collect();
         }
@@ -153,17 +157,38 @@ impl Drops {
     }
 
     /// The kept topics that `point` has saved completely. `point` must be this backup round's restore point, and its
-    /// manifest must already be in the bucket.
-    pub fn saved_in(&self, point: &RestorePoint) -> BTreeSet<TopicId> {
-        // Only its coordinator range knows whether a namespace's groups have offsets in these topics.
-        if !self.silent_namespaces.is_empty() {
-            return BTreeSet::new();
-        }
-        let closed = self.kept.iter().filter(|kept| self.is_closed(kept));
+    /// manifest must already be in the bucket. `now_ms` is the round's time.
+    pub fn saved_in(&self, point: &RestorePoint, now_ms: i64) -> BTreeSet<TopicId> {
+        // Only its coordinator range knows whether another namespace's groups have offsets in a topic. The topic waits
+        // for them only as long as the backup promises to restore it.
+        let keep_ms = point.header.keep.duration_ms(point.header.elapsed_ms);
+        let has_expired = |closed: &ClosedTopic| closed.time_ms.saturating_add_unsigned(keep_ms) <= now_ms;
+        let has_offsets =
+            |topic| self.silent_namespaces.is_empty() || point.closed_topic(topic).is_some_and(has_expired);
+        let closed = self
+            .kept
+            .iter()
+            .filter(|kept| self.is_closed(kept) && has_offsets(&kept.topic));
         closed
             .map(|kept| kept.topic.id)
             .filter(|id| !point.lags.has_topic(*id))
             .collect()
+    }
+
+    /// The kept topics whose drop a forced recovery had lost, and which have taken no record since. `point` lists them
+    /// already, with at least as many records.
+    pub fn repeated_in(&self, point: &RestorePoint) -> BTreeSet<TopicId> {
+        let is_repeated = |topic: &Topic| {
+            let mut earlier = point
+                .dropped
+                .iter()
+                .filter(|dropped| dropped.closed == Some(topic.id.0));
+            let last_append_ms = self.last_append_ms.get(&topic.id.0);
+            earlier.any(|dropped| dropped.name == topic.full_name() && last_append_ms < Some(&dropped.time_ms))
+        };
+        let closed = self.kept.iter().filter(|kept| self.is_closed(kept));
+        let repeated = closed.filter(|kept| !point.has_topic(&kept.topic) && is_repeated(&kept.topic));
+        repeated.map(|kept| kept.topic.id).collect()
     }
 }
 
@@ -221,7 +246,14 @@ impl Backup {
         let found = within(limit, "the catalog", final_offsets)
             .await?
             .ok_or_else(|| BackupError::unavailable("a dropped topic was deleted"))?;
-        let mut response = CloseResponse::default();
+        let mut response = CloseResponse {
+            last_append_ms: found
+                .last_append_ms
+                .into_iter()
+                .map(|(topic, ms)| (topic.0, ms))
+                .collect(),
+            ..CloseResponse::default()
+        };
         for (scope, name, reader) in found.readers {
             for topic in BTreeSet::from_iter(reader.committed_offsets.keys().map(|id| id.topic)) {
                 let row = reader.only_in(&[topic].into()).unwrap_or_default().encode().into();

@@ -3,7 +3,7 @@
 mod maintenance;
 
 use crate::chain::Chain;
-use crate::drops::DropVerifier;
+use crate::drops::{DropVerifier, Drops};
 use crate::error::{BackupError, Result};
 use crate::generated::{Header, RepairRequest, SaveRequest};
 use crate::history::MAX_SKEW_MS;
@@ -14,6 +14,7 @@ use cluster::catalog::BackupSchedule;
 use futures::FutureExt;
 use maintenance::Maintenance;
 use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::planted::{self, Bug};
@@ -208,6 +209,12 @@ impl BackupLeader {
         self.maintenance.collect(&mut self.chain);
 
         let overwrites = requests.iter().any(|request| request.overwrites);
+        // Older members don't report the append times that this needs.
+        if overwrites && catalog.has_recovery_commands() {
+            let drops = Drops::close(&self.backup, &catalog, &BTreeSet::new()).boxed().await;
+            let repeated = drops.repeated_in(&self.chain.point);
+            self.backup.release_topics(repeated).boxed().await?;
+        }
         let mut round = Round::collect(&self.backup, &self.chain, &mut self.baseline, overwrites).await?;
         self.chain.note_compared(&round.changes);
         let Header { time_ms, clock_ms, .. } = round.changes.header;
@@ -228,7 +235,7 @@ impl BackupLeader {
             // reads it from the bucket again.
             self.chain.check_confirmed().await?;
         }
-        let mut saved = round.drops.saved_in(&self.chain.point);
+        let mut saved = round.drops.saved_in(&self.chain.point, time_ms);
         let interval = Duration::from_millis(schedule.every_ms);
         let step = self
             .verifier

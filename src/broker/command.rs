@@ -19,6 +19,9 @@ use storage::version::{FIRST_STORE_VERSION, SUPPORTED_STORE_VERSION};
 
 pub(super) use proto::{Append, AppendItem, OffsetChangeResult, RestoreBatches};
 
+/// The store version from which a split may discard its partitions.
+const DISCARD_VERSION: u32 = 3;
+
 /// A command of a data range.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum RangeCommand {
@@ -42,7 +45,8 @@ pub(super) enum RangeCommand {
     DropSpans(Vec<TopicSpan>),
     /// Refuses all further changes of a dropped topic, and keeps its partitions and committed offsets for the backup.
     CloseTopic(TopicId),
-    /// Moves partitions to a new child range with these voters.
+    /// Moves partitions to a new child range with these voters. Without voters, discards the partitions, and creates no
+    /// child: see `missed_splits.rs`.
     SplitOff {
         child: RangeId,
         voters: BTreeSet<NodeId>,
@@ -75,6 +79,7 @@ impl RangeCommand {
     pub(super) fn store_version(&self) -> u32 {
         match self {
             Self::ChangeOffsets { changes, .. } if changes.iter().any(is_verbatim_commit) => VERBATIM_COMMITS_VERSION,
+            Self::SplitOff { voters, .. } if voters.is_empty() => DISCARD_VERSION,
             Self::Append(_)
             | Self::TrimLogStart(_)
             | Self::ChangeOffsets { .. }

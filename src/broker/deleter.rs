@@ -4,11 +4,18 @@ use super::declare::Declarations;
 use super::ranges::Ranges;
 use super::{AccessError, DeleteError, OffsetQuery};
 use crate::reads::queries::Queries;
-use cluster::catalog::{Catalog, CatalogCommand, CatalogFailure, CatalogReply, Requester, Scope, Topic};
+use cluster::catalog::{
+    Catalog, CatalogCommand, CatalogError, CatalogFailure, CatalogReply, MemberCommand, Requester, Scope, Topic,
+};
+use futures::future::join_all;
 use partition_log::Offset;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage::ids::{PartitionId, RangeId};
+
+/// The successor of a range that was given up begins this many terms above all known ones. Nobody knows the last term of
+/// the lost range, and clients ignore a leader whose epoch is below one that they have seen.
+const SKIPPED_TERMS: u64 = 10_000;
 
 /// Deletes records and topics, whichever members lead them.
 pub struct Deleter {
@@ -76,10 +83,28 @@ impl Deleter {
         let drops = ranges
             .into_iter()
             .map(|range| self.ranges.drop_in_range(range, last.id));
-        tokio::join!(
-            futures::future::join_all(drops),
-            self.declarations.wait_for_members(declared)
-        );
+        tokio::join!(join_all(drops), self.declarations.wait_for_members(declared));
         Ok(())
+    }
+
+    /// The command that gives up the records and committed offsets of `ranges`, to be passed to
+    /// [`Declarations::declare`]. First waits a few seconds for the ranges to elect leaders.
+    ///
+    /// # Errors
+    /// One of the ranges works, or the store version is below 3.
+    pub async fn give_up_command(&self, ranges: &[RangeId]) -> Result<CatalogCommand, CatalogError> {
+        if !self.catalog.view().has_recovery_commands() {
+            let why = "GIVE UP RANGE needs store version 3. Upgrade or drop all members, and release the version";
+            return Err(CatalogError::InvalidValue(why.into()));
+        }
+        // An empty trim is a no-op. A leader that has lost its majority can't commit it.
+        let probes = join_all(ranges.iter().map(|range| self.ranges.trim(*range, Vec::new()))).await;
+        if let Some((range, _)) = ranges.iter().zip(probes).find(|(_, probe)| probe.is_ok()) {
+            let why = format!("range {range} has a leader, so it is not lost. Nothing was given up");
+            return Err(CatalogError::InvalidValue(why));
+        }
+        let min_term = self.ranges.highest_term() + SKIPPED_TERMS;
+        let give_up = |&range: &RangeId| CatalogCommand::Member(MemberCommand::GiveUpRange { range, min_term });
+        Ok(CatalogCommand::Batch(ranges.iter().map(give_up).collect()))
     }
 }

@@ -17,8 +17,8 @@ use tokio::sync::watch;
 
 /// Makes this node start or stop serving a range. Only the code that assembles the node (`src/node`) uses it.
 pub struct Hosting {
-    ranges: Arc<Ranges>,
-    catalog: Catalog,
+    pub(super) ranges: Arc<Ranges>,
+    pub(super) catalog: Catalog,
     machines: MachineParts,
     /// The views of the ranges that are starting. `machine` stores a range's view here, and `add_range` takes it out to
     /// serve reads from it.

@@ -13,7 +13,7 @@ use crate::{BackupAccess, ConsumerOffsets, LedRange};
 use cluster::catalog::{BackupCommand, Catalog, CatalogFailure, ScopeKey};
 use cluster::raft::ProposeError;
 use futures::future::{join_all, try_join_all};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::TopicId;
 use storage::machine::Payload;
 
@@ -25,6 +25,8 @@ pub struct FinalOffsets {
     pub readers: Vec<(ScopeKey, String, ConsumerOffsets)>,
     /// For each queue and partition, the offset of the first unfinished record.
     pub queue_starts: Vec<(QueuePartition, i64)>,
+    /// The latest append time in each topic, in milliseconds since the epoch.
+    pub last_append_ms: BTreeMap<TopicId, i64>,
 }
 
 impl LedRange {
@@ -81,6 +83,10 @@ impl LedRange {
         }
         drop(committed_offsets);
         let logs = view.logs.lock().clone();
+        for (id, log) in logs.iter().filter(|(id, _)| topics.contains(&id.topic)) {
+            let latest = found.last_append_ms.entry(id.topic).or_default();
+            *latest = log.clock().last_ms.max(*latest);
+        }
         for (target, window) in view.windows.lock().iter() {
             if topics.contains(&target.partition().topic) {
                 let log_start = logs.get(&target.partition()).map_or(0, |log| log.log_start().0);

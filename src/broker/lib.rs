@@ -35,6 +35,7 @@ mod hosting;
 mod kept;
 mod machine;
 mod maintenance;
+mod missed_splits;
 mod producer_ids;
 mod producers;
 pub mod queues;
@@ -45,6 +46,7 @@ mod recovery;
 mod remote;
 mod snapshot;
 mod stored_ranges;
+mod survey;
 mod usage;
 pub mod work;
 
@@ -114,6 +116,7 @@ pub use reads::wakeups::Subscription;
 pub use recompressor::{Recompressor, can_recompress, topic_encoding};
 pub use recovery::recover_child;
 pub use remote::{RemoteFetch, RemoteFetchPart, RemoteFetchRequest, RemoteReader, RemoteSession};
+pub use survey::Survey;
 
 /// A batch that passed `record::validate` and may be stored.
 #[derive(Clone, Debug)]

@@ -40,6 +40,7 @@ use cluster::raft::Leadership;
 use metrics::BrokerMetrics;
 use parking_lot::Mutex;
 use partition_log::{Logs, Offset, PartitionLog};
+pub(super) use split::LastSplit;
 use split::Splits;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
@@ -68,6 +69,8 @@ pub(super) struct RangeView {
     pub(super) logs: Mutex<BTreeMap<PartitionId, Arc<PartitionLog>>>,
     /// The partitions that splits have given to other ranges.
     pub(super) moved: ArcSwap<BTreeSet<PartitionId>>,
+    /// The newest split that this replica has applied.
+    pub(super) last_split: Mutex<LastSplit>,
     /// The id of the newest child range whose split is in a durable checkpoint of this replica; 0 if there is none.
     pub(super) saved_child: AtomicU32,
     /// Set while this replica installs a snapshot, and copies the records that go with it from another member.

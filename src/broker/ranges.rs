@@ -218,6 +218,18 @@ impl Ranges {
         self.get(range).is_some_and(|replica| replica.leadership().serves_here)
     }
 
+    pub(super) fn has_leader(&self, range: RangeId) -> bool {
+        self.routes.table().range(range).is_some()
+    }
+
+    /// The highest term that this node knows any range's leader to have.
+    pub(super) fn highest_term(&self) -> u64 {
+        let table = self.routes.table();
+        let catalog = self.catalog.view();
+        let ranges = catalog.ranges().map(|row| row.id).chain([SYSTEM_RANGE]);
+        ranges.filter_map(|id| Some(table.range(id)?.epoch)).max().unwrap_or(0)
+    }
+
     /// The remote leader of a partition. `None` if this node is the leader or no leader is known.
     pub fn remote_leader(&self, topic: &Topic, index: u32) -> Option<NodeId> {
         let known = *topic

@@ -8,6 +8,7 @@ mod machine;
 mod members;
 mod producer_bound;
 mod producers;
+mod recovery;
 mod released_rows;
 mod remote;
 mod stalled;

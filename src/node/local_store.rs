@@ -157,9 +157,8 @@ impl LocalStore {
         let mut links = peering.map(|peering| peering.serve(&host, &broker)).transpose()?;
         let broker_id = while_writing(&host, join(&catalog, &system, id, adopted.is_some(), reason)).await?;
         raise_version_if_alone(&catalog).await;
-        if let Some(links) = &links {
-            while_writing(&host, recover::finish_pending(&links.store, &meta, reason)).await?;
-        }
+        let handles = links.as_ref().map(|links| &links.store);
+        let survey = while_writing(&host, recover::finish_pending(&host, &meta, &broker, handles, reason)).await?;
 
         ranges::start_all(&host, &broker, id, &BTreeSet::new()).await?;
         let mut tasks = JoinSet::new();
@@ -167,7 +166,7 @@ impl LocalStore {
         tasks::spawn_in(
             &mut tasks,
             "follow-catalog",
-            ranges::follow_catalog(host.clone(), broker.clone(), id, membership),
+            ranges::follow_catalog(host.clone(), broker.clone(), membership, survey),
         );
         if let Some(links) = &mut links {
             links.start();

@@ -1,16 +1,18 @@
 //! The data ranges of this node: starts the ranges that the catalog assigns to the node, and removes the ranges that
 //! were reassigned to other members.
 
+pub(crate) mod reconcile;
 mod splits;
 
 use anyhow::Context;
-use broker::{Broker, forget_range, given_up};
+use broker::{Broker, Survey, forget_range, given_up};
 use cluster::catalog::RangeRow;
 use cluster::membership::Membership;
 use cluster::raft::{HostError, Leadership, RangeHost, Start};
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
 use storage::meta::{MetaError, MetaStore};
@@ -25,6 +27,7 @@ pub async fn start_all(
 ) -> anyhow::Result<()> {
     let view = broker.catalog().view();
     let known = local_ranges(host, broker)?;
+    view.ranges().for_each(|row| host.expect_split(row.id, row.split_index));
     let stopped = |row: &RangeRow| host.range(row.id).is_none() && !leaving.contains(&row.id);
     for row in view.ranges().filter(|row| stopped(row)) {
         if !known.contains(&row.id) && !row.voters.contains(&node) || !splits::may_start(host, broker, &view, row)? {
@@ -83,15 +86,37 @@ const REMOVAL_INTERVAL: Duration = Duration::from_secs(2);
 const REMOVAL_DELAY: Duration = Duration::from_secs(10);
 
 /// Starts the ranges that the catalog assigns to this node, splits the ranges that the node leads, and removes the
-/// ranges that were reassigned to other members.
-pub async fn follow_catalog(host: RangeHost, broker: Arc<Broker>, node: NodeId, membership: Option<Membership>) {
+/// ranges that were reassigned to other members. `survey` is what the node's ranges held at its start, if the store has
+/// had a forced recovery.
+pub async fn follow_catalog(
+    host: RangeHost,
+    broker: Arc<Broker>,
+    membership: Option<Membership>,
+    survey: Option<Survey>,
+) {
+    let is_reconciled = AtomicBool::new(survey.is_none());
+    let reconcile = async {
+        if let Some(survey) = survey {
+            reconcile::claim_partitions(&host, &broker, &survey).await;
+            is_reconciled.store(true, Relaxed);
+            reconcile::report_missed_drops(&host, &broker, &survey).await;
+        }
+        std::future::pending().await
+    };
     tokio::select! {
+        () = reconcile => {}
         () = splits::run(&host, &broker) => {}
-        () = start_and_remove(&host, &broker, node, membership) => {}
+        () = start_and_remove(&host, &broker, membership, &is_reconciled) => {}
     }
 }
 
-async fn start_and_remove(host: &RangeHost, broker: &Arc<Broker>, node: NodeId, membership: Option<Membership>) {
+async fn start_and_remove(
+    host: &RangeHost,
+    broker: &Arc<Broker>,
+    membership: Option<Membership>,
+    is_reconciled: &AtomicBool,
+) {
+    let node = broker.node();
     let mut changed = broker.catalog().changed();
     let mut passed = broker.hosting.splits_applied();
     let mut leaving = ReassignedRanges::default();
@@ -104,7 +129,9 @@ async fn start_and_remove(host: &RangeHost, broker: &Arc<Broker>, node: NodeId, 
             Ok(()) = passed.changed() => {}
             _ = removals.tick(), if membership.is_some() => {}
         }
-        if let Some(membership) = &membership
+        // A range that the catalog has missed looks like one that was removed.
+        let may_remove = is_reconciled.load(Relaxed) || !broker.catalog().view().has_recovery_commands();
+        if let Some(membership) = membership.as_ref().filter(|_| may_remove)
             && let Err(e) = leaving.remove_settled(host, broker, membership).await
         {
             tracing::error!(
@@ -174,6 +201,11 @@ impl ReassignedRanges {
         self.needed.retain(|id| given_up.contains(id));
         let mut due = Vec::new();
         for id in given_up {
+            // The range's successor waits for its partitions.
+            if state.was_given_up(id) {
+                self.removing.extend(host.stop(id).await.ok().map(|_| id));
+                continue;
+            }
             let (since, last) = *self
                 .settled
                 .entry(id)

@@ -373,6 +373,8 @@ pub enum Administration {
     NodeRoles(Roles),
     /// `ALTER STORE` with a setting for the reassignment of replicas, such as `PAUSE MOVES`.
     AlterReassignments(ReassignmentChange),
+    /// `ALTER STORE GIVE UP RANGE 7, 9`.
+    GiveUpRanges(Vec<u32>),
     HoldVersion {
         is_held: bool,
     },

@@ -331,6 +331,10 @@ impl Display for Administration {
                     ReassignmentChange::ReplaceAfterMs(ms) => clause_or_none(f, "REPLACE AFTER", ms.map(time)),
                 }
             }
+            Self::GiveUpRanges(ranges) => {
+                let ranges = Vec::from_iter(ranges.iter().map(u32::to_string));
+                write!(f, "ALTER STORE GIVE UP RANGE {}", ranges.join(", "))
+            }
             Self::HoldVersion { is_held: true } => f.write_str("ALTER STORE HOLD VERSION"),
             Self::HoldVersion { is_held: false } => f.write_str("ALTER STORE RELEASE VERSION"),
             Self::DropReplica { name, is_forced } => {

@@ -24,6 +24,7 @@ mod links;
 mod lost_disk;
 #[cfg(target_os = "linux")]
 mod lost_lookups;
+pub(crate) mod lost_ranges;
 mod maintenance;
 mod opening;
 #[cfg(target_os = "linux")]

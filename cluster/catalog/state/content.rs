@@ -32,6 +32,7 @@ impl CatalogState {
             incarnation: _,
             store_version: _,
             retired_term: _,
+            given_up: _,
             dropped: _,
             authentication_history: _,
             next: _,

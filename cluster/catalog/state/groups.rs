@@ -26,14 +26,15 @@ impl CatalogState {
     }
 
     /// Assigns a coordinator range to the store-wide groups, if the store has any namespace. Once assigned, the range
-    /// changes only if all its replicas are lost.
+    /// changes only if it is given up.
     ///
     /// The groups share the coordinator range of a namespace that has at least the default number of replicas. If there
     /// is no such namespace, they get a new range.
     pub(super) fn place_store_groups(&mut self) {
         let is_intact = |state: &Self, id| state.range(id).is_some_and(|row| !row.lost);
         if let Some(current) = self.store_coordinator() {
-            if is_intact(self, current) && !self.namespaces.is_empty() {
+            let stays = self.has_recovery_commands() || is_intact(self, current);
+            if stays && !self.namespaces.is_empty() {
                 return;
             }
             self.change_range(current, |row| row.coordinates_store = false);
@@ -43,7 +44,7 @@ impl CatalogState {
         }
         let shared = self
             .namespaces()
-            .filter(|namespace| namespace.replication.is_none_or(|factor| factor >= DEFAULT_REPLICAS))
+            .filter(|row| row.has_replicated_groups || row.replication.is_none_or(|factor| factor >= DEFAULT_REPLICAS))
             .map(|namespace| namespace.coordinator)
             .find(|range| is_intact(self, *range));
         if let Some(range) = shared.or_else(|| self.create_range(None)) {

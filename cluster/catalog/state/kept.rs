@@ -107,7 +107,7 @@ impl CatalogState {
             .collect();
         let (account, bytes) = self.topic_charge(topic);
         let group_scopes = self.scopes_around(Scope::Database(topic.database));
-        let is_intact = |range| self.range(range).is_some_and(|row| !row.lost);
+        let is_intact = |range| self.range(range).is_some_and(|row| !self.is_lost(row));
         let kept = KeptTopic {
             topic: topic.clone(),
             namespace: self.namespace_by_id(topic.namespace)?.clone(),

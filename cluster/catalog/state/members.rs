@@ -7,20 +7,12 @@ use super::super::member::{
     Roles, check_rack,
 };
 use super::super::names::check_name;
+use super::recovery::SKIPPED_IDS_VERSION;
 use super::{CatalogState, name_taken, unknown};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage::ids::{BrokerId, NodeId, RangeId};
 use uuid::Uuid;
-
-/// The store version from which a new incarnation skips ids.
-const SKIPPED_IDS_VERSION: u32 = 2;
-
-/// More topics, queues or users than an outdated catalog can have missed.
-const SKIPPED_IDS: u64 = 1 << 32;
-
-/// The same for namespaces and databases, which have only 2³¹ ids.
-const SKIPPED_SCOPE_IDS: u32 = 1 << 20;
 
 impl CatalogState {
     /// All members, sorted by broker id.
@@ -127,11 +119,24 @@ impl CatalogState {
                 self.members.remove(&member.broker);
             }
             MemberCommand::Place { range, voters, leader } => self.place(range, voters, leader)?,
-            MemberCommand::MarkLost { range } => {
-                self.change_range(range, |row| row.lost = true);
-                self.stop_keeping_in(range);
-                self.place_store_groups();
+            MemberCommand::RecordReplicas {
+                range,
+                placed_at,
+                former_voters,
+            } => {
+                if self.find_range(range)?.placed_at == placed_at {
+                    self.change_range(range, |row| row.former_voters = Some(former_voters));
+                }
             }
+            MemberCommand::MarkLost { range } => self.mark_lost(range),
+            MemberCommand::GiveUpRange { range, min_term } => self.give_up_range(range, min_term)?,
+            MemberCommand::Claim {
+                range,
+                node,
+                partitions,
+            } => self.claim(range, node, &partitions)?,
+            MemberCommand::ResetSplitIndex { range, index } => self.change_range(range, |row| row.split_index = index),
+            MemberCommand::SkipIds => self.skip_missed_ids(),
             MemberCommand::RemoveRange { range } => self.remove_range(range)?,
             MemberCommand::RetireRange { range, term } => {
                 self.remove_range(range)?;
@@ -173,16 +178,6 @@ impl CatalogState {
         if let Ok(member) = self.member_mut(node) {
             member.is_lost = true;
         }
-    }
-
-    /// After a forced recovery, the catalog may be older than the data ranges. A new declaration must not get the id of
-    /// one that the catalog has missed, or it would inherit its records, queue windows or groups.
-    fn skip_missed_ids(&mut self) {
-        self.next.topic += SKIPPED_IDS;
-        self.next.user += SKIPPED_IDS;
-        self.queues.skip_ids(SKIPPED_IDS);
-        self.next.namespace = self.next.namespace.saturating_add(SKIPPED_SCOPE_IDS);
-        self.next.database = self.next.database.saturating_add(SKIPPED_SCOPE_IDS);
     }
 
     fn begin_incarnation(&mut self, id: Uuid) {
@@ -361,7 +356,14 @@ impl CatalogState {
                 member.phase != MemberPhase::Declared && !is_voter(member)
             });
         }
+        let placed_at = self.has_recovery_commands().then_some(self.version + 1);
         self.change_range(range, |row| {
+            if let Some(placed_at) = placed_at.filter(|_| row.voters != voters) {
+                row.placed_at = placed_at;
+                if !row.moved || row.former_voters.is_some() {
+                    row.former_voters = Some(row.holders().filter(|node| !voters.contains(node)).collect());
+                }
+            }
             if !row.moved && row.founders != voters {
                 row.moved = true;
                 row.founders = Vec::new();

@@ -56,6 +56,9 @@ impl CatalogState {
             let replicas = factor(namespace.replication);
             namespaces.insert(namespace.id, replicas);
             want(namespace.coordinator, replicas);
+            if namespace.has_replicated_groups {
+                want(namespace.coordinator, factor(None));
+            }
         }
         if let Some(range) = self.store_coordinator() {
             want(range, factor(None));
@@ -104,14 +107,33 @@ impl CatalogState {
 
     /// Chooses the coordinator range for a namespace with this replication factor.
     pub(super) fn pick_coordinator_range(&mut self, replication: Option<u8>) -> Result<RangeId, CatalogError> {
-        self.grow_pool(replication);
-        let coordinator_range = self
-            .pool(replication)
+        let needs_more = self.has_recovery_commands() && replication.is_some_and(|factor| factor < DEFAULT_REPLICAS);
+        let candidates = if needs_more {
+            self.fully_replicated_ranges()
+        } else {
+            self.grow_pool(replication);
+            self.pool(replication).cloned().collect()
+        };
+        let coordinator_range = candidates
+            .iter()
             .min_by_key(|r| (self.drawbacks(r), r.coordinated_namespaces, r.partitions, r.id))
             .map(|r| r.id)
             .ok_or_else(|| CatalogError::InvalidValue("no member can hold a range".into()))?;
         self.change_range(coordinator_range, |r| r.coordinated_namespaces += 1);
         Ok(coordinator_range)
+    }
+
+    /// The ranges of the default pool that have at least the default replication factor, so that no topic gains
+    /// replicas if they coordinate groups. Adds a range if there is none, or if the pool is not complete.
+    fn fully_replicated_ranges(&mut self) -> Vec<Arc<RangeRow>> {
+        let factors = self.replication_factors();
+        let has_factor = |row: &&Arc<RangeRow>| factors[&row.id] >= DEFAULT_REPLICAS.into();
+        let mut ranges = Vec::from_iter(self.pool(None).filter(has_factor).cloned());
+        if ranges.is_empty() || self.pool(None).count() < self.pool_size() {
+            let created = self.create_range(None);
+            ranges.extend(created.and_then(|id| self.range(id)).cloned());
+        }
+        ranges
     }
 
     fn drawbacks(&self, row: &RangeRow) -> Drawbacks {

@@ -278,6 +278,7 @@ impl CatalogState {
             banned: _,
             ranges: _,
             retired_term: _,
+            given_up: _,
             reassignments: _,
             backup: _,
             dropped: _,

@@ -14,7 +14,7 @@ use crate::reassignments::ReassignmentSettings;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use storage::ids::NodeId;
+use storage::ids::{NodeId, RangeId};
 use uuid::Uuid;
 
 #[derive(Serialize, Deserialize)]
@@ -31,6 +31,8 @@ pub struct Rows {
     topics: Vec<Arc<Topic>>,
     ranges: Vec<Arc<RangeRow>>,
     retired_term: u64,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    given_up: Vec<RangeId>,
     #[serde(rename = "moves")]
     reassignments: ReassignmentSettings,
     backup: BackupState,
@@ -64,6 +66,7 @@ impl From<&CatalogState> for Rows {
             topics: s.topics.values().cloned().collect(),
             ranges: s.ranges.values().cloned().collect(),
             retired_term: s.retired_term,
+            given_up: s.given_up.iter().copied().collect(),
             reassignments: s.reassignments,
             backup: s.backup.clone(),
             group_settings: s.group_settings.clone().into_iter().collect(),
@@ -104,6 +107,7 @@ impl From<Rows> for CatalogState {
             topics: index(&r.topics, |t| (t.database, t.name.clone())),
             ranges: index(&r.ranges, |g| g.id),
             retired_term: r.retired_term,
+            given_up: r.given_up.into_iter().collect(),
             reassignments: r.reassignments,
             backup: r.backup,
             group_settings: r.group_settings.into_iter().collect(),

@@ -50,6 +50,7 @@ impl From<SavedRows> for SavedCatalog {
         };
         for mut row in rows.namespaces {
             row.coordinator = RangeId::default();
+            row.has_replicated_groups = false;
             state.namespaces.insert(row.name.clone(), Arc::new(row));
         }
         for row in rows.databases {
@@ -144,6 +145,7 @@ impl CatalogState {
             banned: _,
             ranges: _,
             retired_term: _,
+            given_up: _,
             reassignments: _,
             backup: _,
             dropped: _,

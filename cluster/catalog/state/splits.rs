@@ -52,27 +52,61 @@ impl CatalogState {
                 "range {range} has changed, and is not split"
             )));
         }
+        // Choose the child's partitions at even intervals, so that each large topic gives the same fraction of its
+        // partitions to the child.
+        let due = |seen: u64| seen * u64::from(count) / u64::from(parent.partitions);
+        let of_range = self.partitions_in(range);
+        let chosen = (0..).zip(of_range).filter(|(seen, _)| due(seen + 1) > due(*seen));
+        let partitions = chosen.map(|(_, id)| id).collect();
+        let child = self.add_range(self.child_of(&parent));
+        self.change_range(range, |row| row.split = Some(Split { child, partitions }));
+        Ok(())
+    }
+
+    /// The row of a new child of `parent`, without an id and partitions.
+    pub(super) fn child_of(&self, parent: &RangeRow) -> RangeRow {
+        let former_voters = parent.former_voters.clone().unwrap_or_default();
+        RangeRow {
+            moved: true,
+            voters: parent.voters.clone(),
+            former_voters: self.has_recovery_commands().then_some(former_voters),
+            leader: parent.leader,
+            replication: parent.replication,
+            ancestors: [&parent.ancestors[..], &[parent.id]].concat(),
+            min_term: parent.min_term + SKIPPED_TERMS,
+            ..RangeRow::default()
+        }
+    }
+
+    /// The partitions of the declared and the kept topics that belong to a range.
+    pub fn partitions_in(&self, range: RangeId) -> Vec<PartitionId> {
         let kept = self.kept_topics().map(|kept| &kept.topic);
         let of_range = self.topics_by_id.values().chain(kept).flat_map(|topic| {
             let indexes = (0..).zip(&topic.partitions).filter(|(_, of)| **of == range);
             indexes.map(|(index, _)| PartitionId { topic: topic.id, index })
         });
-        // Choose the child's partitions at even intervals, so that each large topic gives the same fraction of its
-        // partitions to the child.
-        let due = |seen: u64| seen * u64::from(count) / u64::from(parent.partitions);
-        let chosen = (0..).zip(of_range).filter(|(seen, _)| due(seen + 1) > due(*seen));
-        let partitions = chosen.map(|(_, id)| id).collect();
-        let child = self.add_range(RangeRow {
-            moved: true,
-            voters: parent.voters.clone(),
-            leader: parent.leader,
-            replication: parent.replication,
-            ancestors: [&parent.ancestors[..], &[range]].concat(),
-            min_term: parent.min_term + SKIPPED_TERMS,
-            ..RangeRow::default()
-        });
-        self.change_range(range, |row| row.split = Some(Split { child, partitions }));
-        Ok(())
+        of_range.collect()
+    }
+
+    /// The range of a partition of a declared or kept topic.
+    pub fn range_of(&self, id: PartitionId) -> Option<RangeId> {
+        self.stored_topic(id.topic)?.partitions.get(id.index as usize).copied()
+    }
+
+    /// Assigns existing partitions to the range `to`. Skips those whose topic was deleted.
+    pub(super) fn move_partitions(&mut self, partitions: &[PartitionId], to: RangeId) {
+        for partitions in partitions.chunk_by(|one, next| one.topic == next.topic) {
+            let Some(topic) = self.stored_topic(partitions[0].topic) else {
+                continue;
+            };
+            let mut topic = Topic::clone(topic);
+            for id in partitions {
+                let from = std::mem::replace(&mut topic.partitions[id.index as usize], to);
+                self.change_range(from, |row| row.partitions -= 1);
+                self.change_range(to, |row| row.partitions += 1);
+            }
+            self.put_stored_topic(topic);
+        }
     }
 
     /// Completes the split of `range`: moves the partitions that were chosen when the split began to `child`. Does
@@ -82,22 +116,8 @@ impl CatalogState {
         let Some(split) = split.filter(|split| split.child == child) else {
             return;
         };
-        let mut count = 0;
-        for partitions in split.partitions.chunk_by(|one, next| one.topic == next.topic) {
-            // Skip a topic that was deleted after the split began.
-            let Some(topic) = self.stored_topic(partitions[0].topic) else {
-                continue;
-            };
-            let mut topic = Topic::clone(topic);
-            partitions
-                .iter()
-                .for_each(|id| topic.partitions[id.index as usize] = child);
-            count += partitions.len() as u32;
-            self.put_stored_topic(topic);
-        }
-        self.change_range(child, |row| row.partitions = count);
+        self.move_partitions(&split.partitions, child);
         self.change_range(range, |row| {
-            row.partitions -= count;
             row.split = None;
             row.split_index = index;
         });

@@ -88,6 +88,11 @@ impl CatalogMachine {
         })
     }
 
+    /// Deletes the checkpoint, so that the next start begins with an empty catalog. Remove the Raft log first.
+    pub fn discard(meta: &MetaStore) -> Result<(), MetaError> {
+        meta.write(vec![Change::delete(TABLE, STATE), Change::delete(TABLE, MARKER)])
+    }
+
     /// The state applied so far. Right after opening, this is the last checkpoint.
     pub fn state(&self) -> &CatalogState {
         &self.state

@@ -1,12 +1,12 @@
 //! The controller on the catalog's leader: derives catalog commands from the members' status reports.
 
 use super::departures::awaited_handover;
-use super::gossip::{ClusterView, Gossip, ReplicaReport};
+use super::gossip::{ClusterView, Gossip, RangeReport, ReplicaReport};
+use super::holders::{may_hold, range_command};
 use super::placement::{DiskHistory, placement};
 use super::steps::Goal;
-use crate::catalog::{Candidate, CatalogState, MemberCommand, MemberPhase, RangeRow};
+use crate::catalog::{Candidate, CatalogState, MemberCommand, MemberPhase};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::{NodeId, RangeId, SYSTEM_RANGE};
 use tokio::time::Instant;
@@ -191,16 +191,14 @@ fn commands(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
                 commands.push(MemberCommand::Joined { node });
             }
         }
-        // Remove a leaving member once it holds no replica. For each range that the member may have held, the range's
-        // leader must confirm that the replica is gone. A lost range has no leader to do so. A member that may have
-        // data of a lost range therefore stays for as long as that range exists.
-        let is_empty = || holds_no_range(state, seen, node) && is_without(seen, SYSTEM_RANGE, node);
+        // Remove a leaving member once it holds no replica. It waits for a range without a leader that it may hold.
+        let is_without = |report: &RangeReport| !report.members.contains_key(&node);
+        let is_empty = || holds_no_range(state, seen, node) && seen.range(SYSTEM_RANGE).is_some_and(is_without);
         if member.phase == MemberPhase::Leaving && is_empty() {
             commands.push(MemberCommand::Left { node });
         }
     }
-    commands.extend(lost(state, seen).map(|range| MemberCommand::MarkLost { range }));
-    commands.extend(useless(state, seen).map(|range| MemberCommand::RemoveRange { range }));
+    commands.extend(state.ranges().filter_map(|row| range_command(state, seen, row)));
     let spare = state.spare_ranges().into_iter();
     let terms = spare.filter_map(|range| Some((range, seen.range(range)?.term)));
     commands.extend(terms.map(|(range, term)| MemberCommand::RetireRange { range, term }));
@@ -210,65 +208,9 @@ fn commands(state: &CatalogState, seen: &ClusterView) -> Vec<MemberCommand> {
     commands
 }
 
-/// The ranges that should be marked as lost: they have no leader, and all their voters are silent and were dropped from
-/// the store. If such a voter returns later, it hands the range over to other members despite the mark.
-fn lost(state: &CatalogState, seen: &ClusterView) -> impl Iterator<Item = RangeId> {
-    let is_gone = |node: &NodeId| {
-        let row = state.member(*node);
-        !seen.live.contains(node) && row.is_none_or(|member| member.phase == MemberPhase::Leaving)
-    };
-    // Mark no range as lost until every joined member has sent a status report. A member that has not reported yet
-    // might be the range's leader.
-    let mut stay = state.members().filter(|member| member.phase == MemberPhase::Joined);
-    let all_reported = stay.all(|member| member.node.is_some_and(|node| seen.reports.contains_key(&node)));
-    let lost = move |row: &&Arc<RangeRow>| {
-        all_reported && !row.lost && seen.range(row.id).is_none() && row.voters.iter().all(&is_gone)
-    };
-    state.ranges().filter(lost).map(|row| row.id)
-}
-
-/// Returns the empty ranges that can never have a majority again, because too many of their voters were dropped or lost
-/// their disks.
-fn useless(state: &CatalogState, seen: &ClusterView) -> impl Iterator<Item = RangeId> {
-    let may_return = |node| !state.is_banned(node) || seen.live.contains(&node);
-    // Check whether any dropped member is gone for good. If so, a range that was reassigned and has no leader is
-    // assumed to have lost its majority. The member may still be one of its voters, although the catalog no longer
-    // lists it as one.
-    let mut leaving = state.members().filter(|member| member.phase == MemberPhase::Leaving);
-    let one_is_gone = leaving.any(|member| member.node.is_some_and(|node| !may_return(node)));
-    let is_stranded = move |row: &RangeRow| match seen.range(row.id) {
-        // A leader keeps reporting for a while after it has lost its majority, so a report does not prove that the
-        // range works. Check whether a majority of the reported voters are running, or can still come back.
-        Some(report) => {
-            let voters = report.members.iter().filter(|(_, member)| member.voter);
-            let (back, gone): (Vec<_>, Vec<_>) = voters.partition(|(node, _)| may_return(**node));
-            !gone.is_empty() && back.len() <= gone.len()
-        }
-        None => {
-            let may_be_gone = one_is_gone || !row.founders.iter().all(|node| may_return(*node));
-            !row.has_majority(may_return) || row.moved && may_be_gone
-        }
-    };
-    let is_useless = move |row: &&Arc<RangeRow>| row.is_empty() && !state.awaits_split(row) && is_stranded(row);
-    state.ranges().filter(is_useless).map(|row| row.id)
-}
-
 /// Whether `node` holds no data range, and is assigned to none. The system range does not count.
 fn holds_no_range(state: &CatalogState, seen: &ClusterView, node: NodeId) -> bool {
     !state.ranges().any(|row| may_hold(seen, row, node))
-}
-
-/// Whether `node` is assigned to a range, or may still have a replica of it. Only the range's leader can rule that out
-/// once the range has moved.
-pub fn may_hold(seen: &ClusterView, row: &RangeRow, node: NodeId) -> bool {
-    let never_had = !row.moved && !row.founders.contains(&node);
-    row.voters.contains(&node) || !never_had && !is_without(seen, row.id, node)
-}
-
-/// Whether the leader of a range reports that `node` holds no replica of the range.
-fn is_without(seen: &ClusterView, range: RangeId, node: NodeId) -> bool {
-    let report = seen.range(range);
-    report.is_some_and(|report| !report.members.contains_key(&node))
 }
 
 #[cfg(test)]

@@ -90,7 +90,7 @@ fn is_caught_up(state: &CatalogState, me: NodeId, seen: &ClusterView, began_empt
     let wanted = state.replicas_wanted();
     let heard = seen.heard();
     let has_disk = |node: &NodeId| !state.is_excluded(*node);
-    let is_in_use = |row: &RangeRow| !row.lost && !row.is_empty() && !state.awaits_split(row);
+    let is_in_use = |row: &RangeRow| !row.is_empty() && !state.awaits_split(row);
     for row in state.ranges().filter(|row| is_in_use(row)) {
         let wanted = wanted[&row.id];
         let has_vacancy = row.voters.iter().copied().filter(has_disk).count() < wanted;
@@ -101,7 +101,7 @@ fn is_caught_up(state: &CatalogState, me: NodeId, seen: &ClusterView, began_empt
         let is_behind = match seen.range(row.id) {
             Some(report) if report.voters().any(|voter| voter == me) => !report.in_sync().contains(&me),
             Some(report) => is_awaited && lacks_voters(report),
-            None if is_awaited && row.has_majority(|node| heard.contains(&node)) => {
+            None if is_awaited && row.may_elect(|node| heard.contains(&node)) => {
                 return Err(NotInSync::NoReport(row.id));
             }
             // No leader reports on this range, but that does not make this member out of sync. Either the member is not

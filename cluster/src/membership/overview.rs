@@ -1,7 +1,8 @@
 //! The overview of the members for operators.
 
-use super::controller::{is_due_to_vote, may_hold};
+use super::controller::is_due_to_vote;
 use super::gossip::{ClusterView, ReplicaReport};
+use super::holders::may_hold;
 use crate::catalog::{CatalogState, Member, MemberPhase, RangeRow};
 use proto::MemberLoad;
 use std::collections::BTreeMap;
@@ -169,7 +170,8 @@ fn votes_wherever_given(
 ) -> bool {
     let lacks = |row: &RangeRow| row.voters.len() < wanted[&row.id];
     let given = |row: &RangeRow| {
-        !row.lost && !state.awaits_split(row) && (row.voters.contains(&node) || (member.holds_data() && lacks(row)))
+        let works = seen.range(row.id).is_some() || row.may_elect(|node| seen.live.contains(&node));
+        works && !state.awaits_split(row) && (row.voters.contains(&node) || (member.holds_data() && lacks(row)))
     };
     let votes = |row: &RangeRow| seen.replica(row.id, node).is_some_and(|replica| replica.voter);
     state.ranges().all(|row| !given(row) || votes(row))

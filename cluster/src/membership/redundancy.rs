@@ -4,6 +4,7 @@
 use super::departures::awaited_handover;
 use super::disks;
 use super::gossip::{ClusterView, RangeReport, ReplicaReport};
+use super::holders::may_hold;
 use crate::catalog::CatalogState;
 use crate::raft::DiskState;
 use std::collections::BTreeMap;
@@ -211,8 +212,8 @@ pub fn check_range(
         }
         Obstacle::Incomplete => {
             let otherwise = match state.range(range).map(|row| row.voters.len()) {
-                Some(1) => "drop the member and give up the data that only it had",
-                _ => "run `tessaridb unsafe-recover` on the members that have a replica",
+                Some(1) => format!("accept the loss with ALTER STORE GIVE UP RANGE {range}"),
+                _ => "run `tessaridb unsafe-recover` on the members that have a replica".to_owned(),
             };
             let first = if state.is_excluded(node) {
                 ""
@@ -239,12 +240,10 @@ pub fn check_range(
     })
 }
 
-/// Applies [`check_range`] to every range that `node` may hold. That includes every range that was ever reassigned,
-/// even if it is not assigned to `node` now. The reason is that a move away from `node` may be unfinished, and `node`
-/// may then have the only replica.
+/// Applies [`check_range`] to every range of which `node` may have a replica.
 pub fn check_node(state: &CatalogState, seen: &ClusterView, node: NodeId, loss: Loss) -> Result<(), String> {
-    let in_use = state.ranges().filter(|row| !row.lost && !row.is_empty());
-    let ranges_at_risk = in_use.filter(|row| row.moved || row.voters.contains(&node));
+    let in_use = state.ranges().filter(|row| !state.is_lost(row) && !row.is_empty());
+    let ranges_at_risk = in_use.filter(|row| may_hold(seen, row, node));
     let mut ranges = ranges_at_risk.map(|row| row.id).chain([SYSTEM_RANGE]);
     ranges.try_for_each(|range| check_range(state, seen, range, node, loss))
 }

@@ -451,7 +451,7 @@ impl Membership {
                 .progress(range)
                 .is_some_and(|led| led.members.contains_key(&to)),
             Work::ReplicaChange(range) => led.contains_key(&range),
-            Work::Repair(..) | Work::Adoption(_) => true,
+            Work::Repair(..) | Work::Adoption(_) | Work::Reconciliation => true,
         });
         let mut seen = inner.gossip.seen();
         if Instant::now() >= work.next_disk_sample {

@@ -13,7 +13,9 @@ use catalog_state::SKIPPED_TERMS;
 use openraft::Membership;
 use std::collections::BTreeSet;
 use std::io;
+use std::sync::atomic::Ordering::Relaxed;
 use storage::ids::{NodeId, RangeId};
+use storage::machine::LogIndex;
 use storage::wal::{self, GroupLog};
 
 /// Encodes the last log id and the membership for the first checkpoint of a range that a split creates. `term` is the
@@ -66,6 +68,13 @@ impl RangeHost {
         }
     }
 
+    /// Tells a running replica that is still empty of the catalog's split index, which a forced recovery may lower.
+    pub fn expect_split(&self, id: RangeId, index: LogIndex) {
+        if let Some(range) = self.range(id).filter(|_| self.last(id).is_none()) {
+            range.state().split_index.store(index.0, Relaxed);
+        }
+    }
+
     /// Whether this node's replica of a range must be built from a snapshot instead of the range's log. That applies to
     /// an empty replica of a range that was split. Replaying the log from before the split would change partitions that
     /// may now belong to other ranges on this node.
@@ -76,7 +85,7 @@ impl RangeHost {
     /// The log index of the range's last split, from [`Machine::split_index`](storage::machine::Machine::split_index).
     /// 0 if the range does not run on this node.
     pub(super) fn split_index(&self, id: RangeId) -> u64 {
-        let index = |range: super::Range| range.state().split_index.load(std::sync::atomic::Ordering::Relaxed);
+        let index = |range: super::Range| range.state().split_index.load(Relaxed);
         self.range(id).map_or(0, index)
     }
 }

@@ -23,6 +23,7 @@ pub(super) fn decode_namespace(stored: proto::Namespace) -> Result<Namespace> {
         acknowledge: Acknowledge::from_stored_name(&stored.acknowledge)?,
         default_retain_ms: stored.default_retain_ms,
         coordinator: RangeId::default(),
+        has_replicated_groups: false,
     })
 }
 

@@ -279,13 +279,6 @@ impl<'r> Mapping<'r> {
             Some(group) => self.add_group(group, saved_scope.scope(), Some(topic))?,
             None => Scope::Database(topic.now.database),
         };
-        let coordinator = self.catalog.coordinator_range(group_scope.key());
-        if coordinator.is_some_and(|range| self.catalog.range(range).is_some_and(|row| row.lost)) {
-            self.note(format!(
-                "the offsets of {name:.255} are not restored, because all replicas of its coordinator are lost"
-            ));
-            return None;
-        }
         Some(group_scope.key())
     }
 

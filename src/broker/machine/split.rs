@@ -43,6 +43,16 @@ pub(super) struct Splits {
     unsaved: Vec<Child>,
 }
 
+/// A range's newest split; all zero if it has none.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct LastSplit {
+    pub child: RangeId,
+    /// The index of the split's latest step in the Raft log.
+    pub index: LogIndex,
+    /// Whether the range still has the child's initial state.
+    pub holds_child: bool,
+}
+
 struct Child {
     id: RangeId,
     marker: Vec<u8>,
@@ -127,15 +137,23 @@ impl PartitionMachine {
         }
         self.view.topics.lock().extend(ids.iter().map(|id| id.topic));
         self.to_wake.extend(ids);
-        let marker = child_marker(at.term, voters);
-        self.splits.row = SplitRow {
+        let passed = SplitRow {
             last_child: child.0,
             index: at.index.0,
-            child_marker: marker.clone().into(),
-            child_snapshot: snapshot.into_snapshot(self.parts.meta.version()),
             ..SplitRow::default()
         };
         self.splits.is_changed = true;
+        if voters.is_empty() {
+            let discarded = partitions.iter().map(|partition| partition.log.id());
+            self.unsaved.dropped_partitions.extend(discarded);
+            return self.set_last_split(passed);
+        }
+        let marker = child_marker(at.term, voters);
+        self.set_last_split(SplitRow {
+            child_marker: marker.clone().into(),
+            child_snapshot: snapshot.into_snapshot(self.parts.meta.version()),
+            ..passed
+        });
         self.splits.unsaved.push(Child {
             id: child,
             marker,
@@ -146,13 +164,22 @@ impl PartitionMachine {
 
     pub(super) fn release_child(&mut self, at: EntryPosition, child: RangeId) {
         if child == self.splits.last_child() {
-            self.splits.row = SplitRow {
+            self.set_last_split(SplitRow {
                 last_child: child.0,
                 index: at.index.0,
                 ..SplitRow::default()
-            };
+            });
             self.splits.is_changed = true;
         }
+    }
+
+    fn set_last_split(&mut self, row: SplitRow) {
+        *self.view.last_split.lock() = LastSplit {
+            child: RangeId(row.last_child),
+            index: LogIndex(row.index),
+            holds_child: !row.child_marker.is_empty(),
+        };
+        self.splits.row = row;
     }
 
     /// Whether a split has given the partition to another range.
@@ -171,7 +198,7 @@ impl PartitionMachine {
     pub(super) fn restore_splits(&mut self, mut row: SplitRow) {
         let moved = from_columns(std::mem::take(&mut row.topics), std::mem::take(&mut row.indexes));
         self.view.moved.store(Arc::new(moved.collect()));
-        self.splits.row = row;
+        self.set_last_split(row);
     }
 
     /// Adds the `SplitRow` to `rows`, if the range has ever split.

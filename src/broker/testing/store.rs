@@ -25,6 +25,7 @@ pub struct Store {
     pub broker: Arc<Broker>,
     pub logs: Arc<Logs>,
     pub host: RangeHost,
+    pub meta: Arc<MetaStore>,
 }
 
 impl Store {
@@ -79,7 +80,7 @@ impl Store {
             routes,
             forward,
             logs: logs.clone(),
-            meta,
+            meta: meta.clone(),
             live_members: Arc::new(BTreeSet::new),
             clock: Arc::default(),
             config,
@@ -89,6 +90,7 @@ impl Store {
             broker,
             logs,
             host,
+            meta,
         }
     }
 
@@ -119,8 +121,9 @@ impl Store {
             host,
             broker,
             logs,
-            ..
+            meta,
         } = self;
+        drop(meta);
         files.crash();
         broker.stop();
         host.shutdown().await;

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! All changes are made, or none. If a range of this node has another surviving voter, the command fails: if both
-//! continued alone, there would be two stores.
+//! continued alone, there would be two stores. The exception is a voter of the catalog that `--keep` names. It discards
+//! its catalog with `--incarnation`.
 //!
 //! The operator may be wrong, and the data directory may be a copy taken from a store that still runs. So the recovered
 //! ranges must never communicate with the members that were declared lost:
@@ -22,11 +23,11 @@ use crate::config::UnsafeRecover;
 use crate::data_dir::adoption;
 use crate::data_dir::{DataDir, META, existing_node_id, metadata_store};
 use crate::runtime;
-use anyhow::{Context, anyhow, bail, ensure};
-use broker::{range_marker, recover_child};
+use anyhow::{Context, bail, ensure};
+use broker::{Survey, range_marker, recover_child};
 use cluster::catalog::{CatalogCommand, CatalogMachine, CatalogState, KafkaAddress, MemberCommand, RangeRow};
 use cluster::raft::{HostConfig, RangeHost, SurvivingReplica};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::path::Path;
 use std::sync::Arc;
@@ -85,6 +86,7 @@ pub async fn recover_in(
             dir,
             host: &host,
             node,
+            survey: Survey::read(&host, &meta)?,
             meta: &meta,
             catalog,
             marker,
@@ -92,6 +94,9 @@ pub async fn recover_in(
         let mut report = recovery.continue_alone(what).await?;
         if what.accept_files {
             recovery.raise_terms().await?;
+            if what.lost.is_empty() {
+                pending::set(&meta, &BTreeSet::new())?;
+            }
         }
         if what.from_snapshot {
             host.skip_terms(own_ms()).await?;
@@ -110,6 +115,7 @@ struct Recovery<'a> {
     host: &'a RangeHost,
     node: NodeId,
     meta: &'a MetaStore,
+    survey: Survey,
     /// The catalog as this node knows it.
     catalog: CatalogMachine,
     /// The Raft log id and the membership as of the catalog's last checkpoint, in encoded form. `None` without a
@@ -118,8 +124,9 @@ struct Recovery<'a> {
 }
 
 impl Recovery<'_> {
-    fn lost(&self, members: &[String]) -> anyhow::Result<BTreeSet<NodeId>> {
-        let mut lost = BTreeSet::new();
+    /// The nodes of other members, which are given by name or by node id.
+    fn nodes(&self, members: &[String]) -> anyhow::Result<BTreeSet<NodeId>> {
+        let mut nodes = BTreeSet::new();
         for member in members {
             let id = match self.catalog.state().member_named(member) {
                 Some(row) => row
@@ -130,9 +137,78 @@ impl Recovery<'_> {
                     .with_context(|| format!("{member} is neither a member nor a node id"))?,
             };
             ensure!(id != self.node, "{member} is this node");
-            lost.insert(id);
+            nodes.insert(id);
+        }
+        Ok(nodes)
+    }
+
+    /// The nodes that `request` names as lost, and the voters of `ranges` that can't take part any more anyway.
+    fn lost(&self, request: &UnsafeRecover, ranges: &[SurvivingReplica]) -> anyhow::Result<BTreeSet<NodeId>> {
+        let state = self.catalog.state();
+        // An earlier run with `--incarnation` may have discarded the catalog, which has the names.
+        if request.lost.is_empty() || request.incarnation.is_some() && state.store().is_none() {
+            return Ok(BTreeSet::new());
+        }
+        let mut lost = self.nodes(&request.lost)?;
+        let mut voters = BTreeSet::from_iter(ranges.iter().flat_map(|range| &range.voters).flatten().copied());
+        voters.remove(&self.node);
+        if let Some(stranger) = lost
+            .iter()
+            .find(|id| !voters.contains(id) && state.member(**id).is_none())
+        {
+            bail!("this node knows no member with node id {stranger}");
+        }
+        lost.extend(voters.iter().filter(|node| state.is_excluded(**node)));
+        // If this catalog continues, it admits no node whose join it has missed.
+        let mut catalog = ranges.iter().filter(|range| range.range == SYSTEM_RANGE);
+        if request.incarnation.is_none() && catalog.any(|range| !range.has_quorum_without(&lost)) {
+            lost.extend(voters.iter().filter(|node| state.member(**node).is_none()));
         }
         Ok(lost)
+    }
+
+    /// The ranges that continue with this node alone. Fails if one of them has another surviving voter.
+    fn alone(
+        &self,
+        ranges: &[SurvivingReplica],
+        lost: &BTreeSet<NodeId>,
+        kept: &BTreeSet<NodeId>,
+    ) -> anyhow::Result<BTreeSet<RangeId>> {
+        let mut alone = BTreeSet::new();
+        for replica in ranges {
+            let range = replica.range;
+            match fate(self.node, replica, lost) {
+                Fate::Unchanged => continue,
+                Fate::Shared(others) if range != SYSTEM_RANGE || !others.is_subset(kept) => {
+                    let others = Vec::from_iter(others.into_iter().map(|other| self.name(other)));
+                    let remedy = match range {
+                        SYSTEM_RANGE => "--keep",
+                        _ => "--lost, and give them empty data directories",
+                    };
+                    bail!(
+                        "{} also has a replica on {}. Recover on the node with its latest entry, and list the other \
+                         nodes there with {remedy}. Nothing was changed",
+                        title(range),
+                        others.join(" and "),
+                    );
+                }
+                Fate::Alone | Fate::Shared(_) => alone.insert(range),
+            };
+        }
+        Ok(alone)
+    }
+
+    /// Names the records that a recovery from this node's catalog deletes.
+    fn deletions(&self) -> String {
+        let state = self.catalog.state();
+        let drops = self.survey.missed_drops(state).map(|topic| {
+            let name = topic.full_name();
+            format!("this catalog has missed the drop of {name}, which a recovery completes\n")
+        });
+        let topics = self.survey.missed_topics(state).into_iter().map(|topic| {
+            format!("this catalog has missed the topic with id {topic}, so a recovery from it deletes its records\n")
+        });
+        drops.chain(topics).collect()
     }
 
     /// Raises the Raft term of each range, after the end of the write-ahead log was lost. The lost part may have
@@ -161,34 +237,17 @@ impl Recovery<'_> {
     }
 
     async fn continue_alone(&self, request: &UnsafeRecover) -> anyhow::Result<String> {
-        let lost = &self.lost(&request.lost)?;
         let mut report = format!("node {}\n", self.node);
-        let mut ranges = Vec::new();
-        for range in self.host.ranges_in_log() {
-            ranges.push(self.host.surviving_replica(range, self.marker(range)?.as_deref())?);
-        }
+        let mut ranges = vec![self.host.surviving_replica(SYSTEM_RANGE, self.marker.as_deref())?];
+        ranges.extend(surviving_replicas(self.host, self.meta, &self.survey)?);
         let state = self.catalog.state();
-        let votes = |id| {
-            ranges
-                .iter()
-                .flat_map(|range| &range.voters)
-                .any(|set| set.contains(id))
-        };
-        if let Some(stranger) = lost.iter().find(|id| !votes(*id) && state.member(**id).is_none()) {
-            bail!("this node knows no member with node id {stranger}");
-        }
+        let lost = &self.lost(request, &ranges)?;
+        let kept = self.nodes(&request.keep)?;
+        ensure!(kept.is_disjoint(lost), "--keep names a member that is lost");
         // With `--incarnation`, the catalog was already recovered on another node, so leave out this node's replica of
         // it.
         ranges.retain(|range| range.range != SYSTEM_RANGE || request.incarnation.is_none());
-        let alone = alone(self.node, &ranges, lost).map_err(|(range, others)| {
-            let others: Vec<String> = others.into_iter().map(|other| self.name(other)).collect();
-            anyhow!(
-                "{} also has a replica on {}. Recover on the node with its latest entry, list the other nodes there \
-                 with --lost, and give them empty data directories. Nothing was changed",
-                title(range),
-                others.join(" and "),
-            )
-        })?;
+        let alone = self.alone(&ranges, lost, &kept)?;
         for range in &ranges {
             let what = match (lost.is_empty(), alone.contains(&range.range)) {
                 (false, true) => "continues with this node alone",
@@ -215,20 +274,25 @@ impl Recovery<'_> {
             } else {
                 "is not held by this node"
             };
-            writeln!(report, "{} {what}", title(row.id))?;
+            writeln!(report, "{} {what}{}", title(row.id), contents(state, row))?;
+        }
+        if state.store().is_some() {
+            report += &self.deletions();
         }
         let is_lost = |node| node == self.node || lost.contains(&node);
         let is_last = state.members().filter_map(|member| member.node).all(is_lost);
         let is_new = !alone.is_empty() || lost.iter().any(|node| !state.is_excluded(*node));
         if let Some(incarnation) = request.incarnation {
-            adoption::record(self.files, self.dir, incarnation)?;
+            self.join_incarnation(incarnation).await?;
             writeln!(report, "this node joins incarnation {incarnation} of the store")?;
-        } else if !lost.is_empty() && is_new && (is_last || alone.contains(&SYSTEM_RANGE)) {
+            return Ok(report);
+        }
+        if !lost.is_empty() && is_new && (is_last || alone.contains(&SYSTEM_RANGE)) {
             return Ok(report + &self.begin_incarnation(lost, &alone).await?);
         }
         if !lost.is_empty() && !alone.is_empty() {
-            if request.incarnation.is_none() && !request.give_up_only_replicas {
-                self.check_other_replicas(lost, &alone)?;
+            if !request.give_up_only_replicas {
+                self.check_other_replicas(lost)?;
             }
             pending::set(self.meta, lost)?;
             writeln!(
@@ -239,16 +303,28 @@ impl Recovery<'_> {
         Ok(report)
     }
 
-    /// Fails if a range has all its replicas on the `lost` members, and is not in `recovered`. Once these members are
-    /// declared lost, the store refuses their data directories forever. That range's data could then never be brought
-    /// back.
-    fn check_other_replicas(&self, lost: &BTreeSet<NodeId>, recovered: &BTreeSet<RangeId>) -> anyhow::Result<()> {
+    /// Makes this node a member of an incarnation that began on another node. Its own catalog may have entries that
+    /// the incarnation has lost, so it gets the catalog anew.
+    async fn join_incarnation(&self, id: Uuid) -> anyhow::Result<()> {
+        pending::set(self.meta, &BTreeSet::new())?;
+        adoption::record(self.files, self.dir, id)?;
+        if self.catalog.state().incarnation() != Some(id) {
+            self.host.forget(SYSTEM_RANGE).await?;
+            CatalogMachine::discard(self.meta)?;
+        }
+        Ok(())
+    }
+
+    /// Fails if a range has all its replicas on the `lost` members. Once these members are declared lost, the store
+    /// refuses their data directories forever. That range's data could then never be brought back. A replica that has
+    /// moved away from this node does not count, because it may lack records.
+    fn check_other_replicas(&self, lost: &BTreeSet<NodeId>) -> anyhow::Result<()> {
         let state = self.catalog.state();
         let at_risk: Vec<String> = state
             .ranges()
-            .filter(|row| !row.lost && !row.is_empty() && !recovered.contains(&row.id))
-            .filter(|row| row.voters.iter().all(|voter| lost.contains(voter)))
-            .map(|row| title(row.id))
+            .filter(|row| !state.is_lost(row) && !row.is_empty())
+            .filter(|row| row.holders().all(|node| lost.contains(&node)))
+            .map(|row| title(row.id) + &contents(state, row))
             .collect();
         ensure!(
             at_risk.is_empty(),
@@ -266,7 +342,7 @@ impl Recovery<'_> {
         let state = self.catalog.state();
         if planted::has(Bug::KeepsIncarnation) {
             self.host.force_sole_voter(SYSTEM_RANGE, self.marker.as_deref()).await?;
-            force_data_ranges(self.host, self.meta, state, ranges).await?;
+            force_data_ranges(self.host, self.meta, state, &self.survey, ranges).await?;
             return Ok(String::new());
         }
         let id = Uuid::new_v4();
@@ -274,7 +350,7 @@ impl Recovery<'_> {
         // members of the old incarnation.
         adoption::record(self.files, self.dir, id)?;
         pending::set(self.meta, &BTreeSet::new())?;
-        force_data_ranges(self.host, self.meta, state, ranges).await?;
+        force_data_ranges(self.host, self.meta, state, &self.survey, ranges).await?;
         self.host.force_sole_voter(SYSTEM_RANGE, self.marker.as_deref()).await?;
         let nodes = lost.iter().copied().collect();
         for command in [
@@ -328,19 +404,29 @@ impl Recovery<'_> {
     }
 }
 
+/// The data ranges that have a checkpoint or a log on this node.
+fn surviving_replicas(host: &RangeHost, meta: &MetaStore, survey: &Survey) -> anyhow::Result<Vec<SurvivingReplica>> {
+    let stored = survey.ranges().filter(|(_, parent)| parent.is_none());
+    let read = |(range, _)| Ok(host.surviving_replica(range, range_marker(meta, range)?.as_deref())?);
+    stored.map(read).collect()
+}
+
 /// Makes this node the only voter of the data ranges among `ranges`, and of the children that they are splitting off.
 async fn force_data_ranges(
     host: &RangeHost,
     meta: &MetaStore,
     state: &CatalogState,
+    survey: &Survey,
     ranges: &BTreeSet<RangeId>,
 ) -> anyhow::Result<()> {
-    let here = host.ranges_in_log();
-    for row in state
-        .ranges()
-        .filter(|row| !here.contains(&row.id) && follows_parent(state, row, ranges))
-    {
-        recover_child(meta, row.id)?;
+    let mut parents = BTreeMap::from_iter(survey.ranges());
+    for row in state.ranges().filter(|row| state.awaits_split(row)) {
+        parents.entry(row.id).or_insert_with(|| row.ancestors.last().copied());
+    }
+    for (child, parent) in parents {
+        if parent.is_some_and(|parent| ranges.contains(&parent)) {
+            recover_child(meta, child)?;
+        }
     }
     for range in ranges.iter().copied().filter(|range| *range != SYSTEM_RANGE) {
         host.force_sole_voter(range, range_marker(meta, range)?.as_deref())
@@ -354,28 +440,38 @@ fn follows_parent(state: &CatalogState, row: &RangeRow, parents: &BTreeSet<Range
     row.ancestors.last().is_some_and(|parent| parents.contains(parent)) && state.awaits_split(row)
 }
 
-/// Returns the ranges that can't reach a quorum without the `lost` nodes. The recovery makes `node` their only voter.
-/// Fails if such a range has other surviving voters: the error names the range and these voters.
-fn alone(
-    node: NodeId,
-    ranges: &[SurvivingReplica],
-    lost: &BTreeSet<NodeId>,
-) -> Result<BTreeSet<RangeId>, (RangeId, BTreeSet<NodeId>)> {
-    let without = ranges.iter().filter(|range| !range.has_quorum_without(lost));
-    // Skip a range in which this node no longer votes, unless all of the range's voters are lost.
-    let is_voter = |range: &&SurvivingReplica| range.voters.iter().any(|voters| voters.contains(&node));
-    without
-        .filter(|range| is_voter(range) || range.survivors(lost).is_empty())
-        .map(|range| {
-            let mut others = range.survivors(lost);
-            others.remove(&node);
-            if others.is_empty() {
-                Ok(range.range)
-            } else {
-                Err((range.range, others))
-            }
-        })
-        .collect()
+/// What the loss of some nodes means for a replica on this node.
+#[derive(Debug, PartialEq, Eq)]
+enum Fate {
+    /// A majority survives, or the decision is up to the surviving voters, of which this node is none.
+    Unchanged,
+    /// This node becomes the only voter.
+    Alone,
+    /// These other voters survive too, but without a majority.
+    Shared(BTreeSet<NodeId>),
+}
+
+fn fate(node: NodeId, replica: &SurvivingReplica, lost: &BTreeSet<NodeId>) -> Fate {
+    let mut others = replica.survivors(lost);
+    let is_voter = others.remove(&node);
+    match (replica.has_quorum_without(lost), others.is_empty()) {
+        (false, true) => Fate::Alone,
+        (false, false) if is_voter => Fate::Shared(others),
+        _ => Fate::Unchanged,
+    }
+}
+
+/// The topics and the groups of a range, in brackets. Empty if it has none.
+fn contents(state: &CatalogState, row: &RangeRow) -> String {
+    let topics = state.topics().filter(|topic| topic.partitions.contains(&row.id));
+    let mut names = Vec::from_iter(topics.map(|topic| topic.full_name()));
+    let namespaces = state.namespaces().filter(|namespace| namespace.coordinator == row.id);
+    names.extend(namespaces.map(|namespace| format!("the groups of {}", namespace.name)));
+    names.extend(row.coordinates_store.then(|| "the store's groups".to_owned()));
+    if names.is_empty() {
+        return String::new();
+    }
+    format!(" [{}]", names.join(", "))
 }
 
 fn title(range: RangeId) -> String {
@@ -392,26 +488,18 @@ mod tests {
     #[test]
     fn two_survivors_cannot_both_recover_alone() {
         let nodes = |nodes: &[u128]| nodes.iter().copied().map(NodeId).collect::<BTreeSet<_>>();
-        let remains = |range, voters: &[u128]| SurvivingReplica {
-            range: RangeId(range),
-            voters: vec![nodes(voters)],
-            last: None,
+        let fate = |voters: &[u128], lost: &[u128]| {
+            let replica = SurvivingReplica {
+                range: RangeId(1),
+                voters: vec![nodes(voters)],
+                last: None,
+            };
+            fate(NodeId(1), &replica, &nodes(lost))
         };
-        let ranges = [
-            remains(0, &[1, 2, 3, 4, 5]),
-            remains(1, &[1, 3, 4]),
-            remains(2, &[1, 2, 3]),
-        ];
-        let refused = alone(NodeId(1), &ranges, &nodes(&[3, 4, 5])).unwrap_err();
-        assert_eq!(refused, (RangeId(0), nodes(&[2])));
-        let all = alone(NodeId(1), &ranges, &nodes(&[2, 3, 4, 5]));
-        assert_eq!(all, Ok(BTreeSet::from([RangeId(0), RangeId(1), RangeId(2)])));
-        let one = alone(NodeId(1), &ranges, &nodes(&[3, 4]));
-        assert_eq!(one, Ok(BTreeSet::from([RangeId(1)])), "the others have a majority");
-
-        let moved = [remains(3, &[2, 3])];
-        assert_eq!(alone(NodeId(1), &moved, &nodes(&[3])), Ok(BTreeSet::new()));
-        let last = alone(NodeId(1), &moved, &nodes(&[2, 3]));
-        assert_eq!(last, Ok(BTreeSet::from([RangeId(3)])), "no voter survives");
+        assert_eq!(fate(&[1, 2, 3, 4, 5], &[3, 4, 5]), Fate::Shared(nodes(&[2])));
+        assert_eq!(fate(&[1, 3, 4], &[3, 4, 5]), Fate::Alone);
+        assert_eq!(fate(&[1, 2, 3], &[3, 4, 5]), Fate::Unchanged, "a majority survives");
+        assert_eq!(fate(&[2, 3], &[3]), Fate::Unchanged, "another voter survives");
+        assert_eq!(fate(&[2, 3], &[2, 3]), Fate::Alone, "no voter survives");
     }
 }

@@ -151,6 +151,11 @@ pub struct UnsafeRecover {
     #[arg(long, value_name = "MEMBER", value_delimiter = ',')]
     pub lost: Vec<String>,
 
+    /// Another surviving voter of the catalog. Its catalog is not used: it joins the recovered store with
+    /// --incarnation, and keeps its records. Can be repeated.
+    #[arg(long, value_name = "MEMBER", value_delimiter = ',', conflicts_with = "incarnation")]
+    pub keep: Vec<String>,
+
     /// Accept the write-ahead log and the checkpoint as they are, even if the log is truncated or an .anchor file is
     /// lost. Writes that were cut off the log are lost, so use this only on the last remaining replica.
     #[arg(long)]

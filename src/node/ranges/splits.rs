@@ -39,8 +39,10 @@ pub(super) async fn run(host: &RangeHost, broker: &Broker) {
         let table = broker.routes().table();
         let work = view.ranges().filter_map(|row| {
             let term = table.range(row.id).filter(|leader| leader.serves_here)?.epoch;
-            (row.split.is_some() || term <= row.min_term).then_some(async move {
+            let has_missed_split = broker.hosting.has_missed_split(&view, row);
+            (has_missed_split || row.split.is_some() || term <= row.min_term).then_some(async move {
                 match &row.split {
+                    _ if has_missed_split => reconcile(host, broker, row.id).await,
                     Some(split) => try_split(host, broker, row, split).await,
                     None => host.raise_term(row.id, row.min_term).await,
                 }
@@ -52,6 +54,13 @@ pub(super) async fn run(host: &RangeHost, broker: &Broker) {
             Ok(()) = routes.changed() => {}
             () = sleep(RETRY_DELAY), if !is_idle => {}
         }
+    }
+}
+
+async fn reconcile(host: &RangeHost, broker: &Broker, range: RangeId) {
+    let result = timeout(host.timing().request(), broker.hosting.reconcile_split(range)).await;
+    if !matches!(result, Ok(Ok(()))) {
+        tracing::info!(%range, ?result, "can't reconcile a split with the catalog yet, will retry");
     }
 }
 

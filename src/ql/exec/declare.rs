@@ -23,6 +23,7 @@ use cluster::catalog::{
 use cluster::membership::{check_roles, drop_command};
 use std::sync::Arc;
 use storage::clock::own_ms;
+use storage::ids::RangeId;
 use uuid::Uuid;
 
 /// The declarations since BEGIN.
@@ -224,6 +225,11 @@ impl StatementPermissions<'_> {
                 command
             }
             Administration::AlterReassignments(change) => self.member(MemberCommand::AlterReassignments(change))?,
+            Administration::GiveUpRanges(ranges) => {
+                self.may(Action::Administer, AccessTarget::Store, "the store")?;
+                let ranges = Vec::from_iter(ranges.into_iter().map(RangeId));
+                broker.deleter.give_up_command(&ranges).await?
+            }
             Administration::HoldVersion { is_held } => self.member(MemberCommand::HoldVersion { is_held })?,
             Administration::NodeRoles(roles) => {
                 let node = broker.node();

@@ -7,6 +7,7 @@ mod factors;
 mod failures;
 mod limits;
 mod links;
+mod lost_ranges;
 mod placement;
 mod queues;
 mod readiness;
@@ -25,6 +26,7 @@ use cluster::membership::MemberState;
 use cluster::routes::MemberStatus;
 use contents::{contents, partitions, with_contents};
 use proto::MemberLoad;
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::time::Duration;
 
@@ -51,7 +53,7 @@ struct Problem {
     /// `store`.
     subject: String,
     what: String,
-    advice: &'static str,
+    advice: Cow<'static, str>,
 }
 
 impl Problem {
@@ -60,7 +62,7 @@ impl Problem {
             severity,
             subject: subject.to_owned(),
             what,
-            advice,
+            advice: advice.into(),
         }
     }
 }
@@ -102,6 +104,7 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
     members.extend(factors::factor_problems(permissions.state, &broker.routes().members()));
     members.extend(links::link_problems(permissions.state, &broker.routes().members()));
     members.extend(failures::failure_problems(&observed, broker.forward().liveness()));
+    members.extend(lost_ranges::range_problems(permissions.state, &broker.routes().table()));
     members.extend(stuck::stuck_problems(&broker.routes().members()));
     let backup = if no_majority.is_none() {
         backups::status(engine, permissions.state).await
@@ -146,7 +149,7 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
     problems.sort_by_key(|problem| problem.severity != CRITICAL);
     let problems = problems.into_iter().map(|problem| {
         Value::object([
-            ("advice", problem.advice.into()),
+            ("advice", problem.advice.into_owned().into()),
             ("severity", problem.severity.into()),
             ("subject", problem.subject.into()),
             ("what", problem.what.into()),
@@ -181,8 +184,8 @@ fn partition_problems(broker: &Broker, permissions: &StatementPermissions<'_>) -
     if let Some(partitions) = partitions(permissions, &leaderless) {
         let what = format!("{partitions} without a leader, which clients can't use");
         let advice = "Start the members that do not respond. If their data is lost, continue with the remaining \
-                      replicas: `tessaridb unsafe-recover`. If no replica remains, run DROP REPLICA for these members, \
-                      then drop the topics and declare them again.";
+                      replicas: `tessaridb unsafe-recover`. If no replica remains, an owner of the store can give up \
+                      their ranges.";
         problems.push(Problem::new(CRITICAL, "partitions", what, advice));
     }
     if let Some(partitions) = partitions(permissions, &incomplete) {
@@ -316,7 +319,7 @@ fn silence_problem(member: &ObservedMember, permissions: &StatementPermissions<'
             "may still have",
             "Start it again. It hands over its replicas, and then exits. If its data is lost, run DROP REPLICA again. \
              For what still has no leader, run `tessaridb unsafe-recover` on each other member. If no replica remains, \
-             drop the topics and namespaces that it had.",
+             give up the range.",
         ),
     };
     let what = match &observed.ranges[..] {

@@ -65,7 +65,7 @@ impl Parser<'_> {
 
     pub(super) fn alter_store(&mut self) -> Result<Statement, Error> {
         let change = match self.one_of(&[
-            "PAUSE", "RESUME", "MOVE", "REPLACE", "DEFAULT", "HOLD", "RELEASE", "BACKUP",
+            "PAUSE", "RESUME", "MOVE", "REPLACE", "DEFAULT", "HOLD", "RELEASE", "BACKUP", "GIVE",
         ])? {
             "BACKUP" => return self.alter_backup().map(Statement::Backup),
             "DEFAULT" => return self.default_retention(None).map(Statement::Declare),
@@ -73,6 +73,12 @@ impl Parser<'_> {
                 self.expect("VERSION")?;
                 let is_held = verb == "HOLD";
                 return Ok(Statement::Administer(Administration::HoldVersion { is_held }));
+            }
+            "GIVE" => {
+                self.expect("UP")?;
+                self.expect("RANGE")?;
+                let ranges = self.list(|parser| parser.count(1, u32::MAX.into()))?;
+                return Ok(Statement::Administer(Administration::GiveUpRanges(ranges)));
             }
             "MOVE" => {
                 self.expect("RATE")?;

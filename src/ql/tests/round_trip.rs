@@ -396,6 +396,7 @@ fn administration() -> impl Strategy<Value = Statement> {
         (name(), change).prop_map(|(name, change)| Administration::AlterReplica { name, change }),
         (name(), any::<bool>()).prop_map(|(name, is_forced)| Administration::DropReplica { name, is_forced }),
         name().prop_map(Administration::CancelDrop),
+        proptest::collection::vec(1..u32::MAX, 1..3).prop_map(Administration::GiveUpRanges),
         roles().prop_map(Administration::NodeRoles),
         (any::<bool>(), user(), scope, role.clone(), credential).prop_map(
             |(if_not_exists, name, scope, role, credential)| Administration::DefineUser {

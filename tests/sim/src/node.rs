@@ -241,6 +241,7 @@ impl Beginning {
             give_up_only_replicas: false,
             path: DATA.into(),
             lost: others.map(|member| format!("member{member}")).collect(),
+            keep: Vec::new(),
             accept_files: false,
             from_snapshot: false,
             incarnation: None,

@@ -1,4 +1,5 @@
 mod departures;
+mod lost_ranges;
 
 use super::super::gossip::{RangeReport, ReplicaReport, StatusReport};
 use super::super::redundancy::Replica;
@@ -6,6 +7,7 @@ use super::super::steps::{Step, next_step};
 use super::*;
 use crate::catalog::{Acknowledge, CatalogCommand, MemberSpec, ReportedAddresses, Roles, TopicSpec};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use storage::ids::RangeId;
 
 /// A model of a store: the catalog, and the members of each range. All members that are not in `away` can reach each
@@ -38,6 +40,17 @@ impl Cluster {
         let mut cluster = Self::of_one();
         cluster.namespace("n", None);
         (1..=members).for_each(|node| cluster.define(node));
+        cluster.settle();
+        cluster
+    }
+
+    /// Like [`Self::with`], at the newest store version.
+    fn current(members: u128) -> Self {
+        let mut cluster = Self::with(members);
+        let raise = cluster
+            .state
+            .version_to_raise(|_| Some(storage::version::SUPPORTED_STORE_VERSION));
+        cluster.apply(CatalogCommand::Member(raise.unwrap()));
         cluster.settle();
         cluster
     }
@@ -129,6 +142,7 @@ impl Cluster {
                 },
                 led: led.map(|(range, (_, members))| (*range, report(members))).collect(),
                 load: Some(proto::MemberLoad::default()),
+                catalog: self.state.progress(),
                 ..StatusReport::default()
             };
             reports.insert(*node, Arc::new(status_report));
@@ -360,7 +374,7 @@ fn an_empty_range_that_was_about_to_move_does_not_keep_a_dead_member() {
 /// Regression test: topics that were declared again to replace lost topics were placed on the lost ranges again.
 #[test]
 fn lost_ranges_get_no_new_partitions() {
-    let mut cluster = Cluster::with(3);
+    let mut cluster = Cluster::current(3);
     cluster.namespace("single", Some(1));
     cluster.topic("single", "old");
     cluster.settle();

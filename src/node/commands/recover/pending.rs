@@ -1,55 +1,80 @@
-//! A forced recovery of single ranges, in a store whose catalog still has a majority.
+//! The part of a forced recovery that needs the store's current catalog, and so waits for the node's next start.
 //!
-//! 1. The command `unsafe-recover` notes the lost nodes in the checkpoint.
+//! 1. The command `unsafe-recover` notes the recovery in the checkpoint, with the lost nodes that are not banned yet.
 //! 2. At its next start, the node gets the catalog from the catalog's leader.
 //! 3. If none of the lost nodes responds, the catalog bans them.
-//! 4. The ranges continue with only this node's replica.
+//! 4. The ranges that have no majority without the banned nodes continue with only this node's replica.
+//! 5. The node [reconciles](crate::ranges::reconcile) the catalog with its ranges.
 //!
 //! The catalog's leader sends its entries only to the member's declared address. So a node that runs on a copy of the
 //! data directory, at another address, never gets the catalog and never completes the recovery.
 
-use super::{alone, force_data_ranges};
-use broker::range_marker;
+use super::{Fate, fate, force_data_ranges, surviving_replicas};
+use crate::ranges::reconcile;
+use broker::{Broker, Survey};
 use cluster::catalog::{CatalogCommand, CatalogFailure, MemberCommand};
 use cluster::membership::StoreHandles;
 use cluster::peer::DataDirState;
+use cluster::raft::{RangeHost, SurvivingReplica};
 use http_api::NotReadyReason;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use storage::ids::{NodeId, SYSTEM_RANGE};
+use storage::ids::NodeId;
 use storage::meta::{Change, MetaError, MetaStore};
 
-/// Both the name of a table in the metadata store, and the key of that table's only row. The row lists the nodes that
-/// `unsafe-recover` has declared lost, as ids of 16 bytes each.
+/// Both the name of a table in the metadata store, and the key of its row that lists the nodes that `unsafe-recover` has
+/// declared lost, as ids of 16 bytes each.
 const LOST: &str = "lost";
+/// The key of a row of that table, which exists from `unsafe-recover` until the next start has completed the recovery.
+const PENDING: &str = "pending";
 /// The pause between attempts while the catalog has no leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Stores the ids of the lost nodes, replacing any earlier list. At its next start, the node continues without them.
+/// Leaves the rest of the recovery to the next start, which first bans the `lost` nodes. Replaces any earlier list.
 pub(super) fn set(meta: &MetaStore, lost: &BTreeSet<NodeId>) -> Result<(), MetaError> {
     let ids: Vec<u8> = lost.iter().flat_map(|node| node.0.to_be_bytes()).collect();
-    meta.write(vec![Change::put(LOST, LOST, ids)])
+    meta.write(vec![Change::put(LOST, LOST, ids), Change::put(LOST, PENDING, [])])
 }
 
 /// Completes the forced recovery that `unsafe-recover` has prepared, if any, or cancels it if a supposedly lost node
 /// responds. Call this before the data ranges start. It waits until the catalog has a majority, as any start does.
+/// `store` is `None` on a node without a port for other members.
+///
+/// Returns what the node's ranges hold, if the catalog may have missed something of that in any recovery.
 pub(crate) async fn finish_pending(
+    host: &RangeHost,
+    meta: &MetaStore,
+    broker: &Broker,
+    store: Option<&StoreHandles>,
+    reason: &NotReadyReason,
+) -> anyhow::Result<Option<Survey>> {
+    let ids = meta.get(LOST, LOST.as_bytes())?.unwrap_or_default();
+    let is_pending = !ids.is_empty() || meta.get(LOST, PENDING.as_bytes())?.is_some();
+    let catalog = broker.catalog().view();
+    if !is_pending && catalog.incarnation() == catalog.store() {
+        return Ok(None);
+    }
+    let survey = Survey::read(host, meta)?;
+    if is_pending {
+        if let Some(store) = store {
+            let lost = ids.as_chunks().0.iter().map(|id| NodeId(u128::from_be_bytes(*id)));
+            continue_without(&lost.collect(), store, meta, &survey, reason).await?;
+        }
+        reconcile::after_recovery(broker, &survey, reason).await;
+        meta.write(vec![Change::delete(LOST, LOST), Change::delete(LOST, PENDING)])?;
+    }
+    Ok(Some(survey))
+}
+
+async fn continue_without(
+    lost: &BTreeSet<NodeId>,
     store: &StoreHandles,
     meta: &MetaStore,
+    survey: &Survey,
     reason: &NotReadyReason,
 ) -> anyhow::Result<()> {
-    let ids = meta.get(LOST, LOST.as_bytes())?.unwrap_or_default();
-    let lost: BTreeSet<NodeId> = ids
-        .as_chunks()
-        .0
-        .iter()
-        .map(|id| NodeId(u128::from_be_bytes(*id)))
-        .collect();
-    if lost.is_empty() {
-        return Ok(());
-    }
     let running = loop {
-        match ban_unless_running(store, &lost).await {
+        match ban_unless_running(store, lost).await {
             Ok(running) => break running,
             Err(error) => reason.set(format!("a forced recovery waits for the catalog: {error}")),
         }
@@ -57,31 +82,25 @@ pub(crate) async fn finish_pending(
     };
     let state = store.catalog.view();
     if let Some(node) = running {
-        tracing::error!(
-            "the forced recovery is cancelled: {} is not lost",
-            state.member_name(node)
-        );
-    } else {
-        let mut ranges = Vec::new();
-        for range in store
-            .host
-            .ranges_in_log()
-            .into_iter()
-            .filter(|range| *range != SYSTEM_RANGE)
-        {
-            ranges.push(
-                store
-                    .host
-                    .surviving_replica(range, range_marker(meta, range)?.as_deref())?,
-            );
-        }
-        // Select the ranges that have no quorum without the lost nodes. The call fails only if such a range has another
-        // surviving voter. `unsafe-recover` has ruled that out, and the ranges have not run since.
-        let ranges = alone(store.peers.node(), &ranges, &lost).unwrap_or_default();
-        tracing::warn!(?ranges, "a forced recovery continues these ranges with this node alone");
-        force_data_ranges(&store.host, meta, &state, &ranges).await?;
+        let name = state.member_name(node);
+        tracing::error!("the forced recovery is cancelled: {name} is not lost");
+        return Ok(());
     }
-    Ok(set(meta, &BTreeSet::new())?)
+    let me = store.peers.node();
+    let is_gone = |node: NodeId| state.is_excluded(node) || state.member(node).is_none();
+    let continues_alone = |replica: &&SurvivingReplica| {
+        let gone = replica.voters.iter().flatten().copied().filter(|node| is_gone(*node));
+        // This replica may have missed that the range has moved to other members.
+        let row = state.range(replica.range);
+        let has_moved = row.is_some_and(|row| !row.may_have_replica(me) && row.has_majority(|node| !is_gone(node)));
+        !has_moved && fate(me, replica, &gone.collect()) == Fate::Alone
+    };
+    let replicas = surviving_replicas(&store.host, meta, survey)?;
+    let ranges = BTreeSet::from_iter(replicas.iter().filter(continues_alone).map(|replica| replica.range));
+    if !ranges.is_empty() {
+        tracing::warn!(?ranges, "a forced recovery continues these ranges with this node alone");
+    }
+    force_data_ranges(&store.host, meta, &state, survey, &ranges).await
 }
 
 /// Bans the lost nodes. If one of them still responds, returns that node and bans none.

@@ -77,30 +77,19 @@ fn the_remaining_replicas_continue_if_dropped_members_were_deleted_too_early() {
 
 #[test]
 #[ignore = "slow"]
-fn the_advice_for_topics_without_a_remaining_replica_works() {
+fn a_topic_without_a_remaining_replica_can_be_declared_again() {
     let mut cluster = Cluster::form(3);
     cluster.anywhere(&[0], "DEFINE NAMESPACE IF NOT EXISTS shop REPLICATION NONE");
     cluster.define_topic("events", 1);
-    // The first namespace's coordinator range also has the first partition.
     let dead = cluster.leading_members("events")[0];
     let others = [(dead + 1) % 3, (dead + 2) % 3];
     cluster.nodes[dead].wipe();
     let node = &cluster.nodes[others[0]];
-    until_advises(node, "(shop.orders.events) without a leader", "DROP REPLICA");
+    until_advises(node, "(shop.orders.events) without a leader", "give up");
     cluster.drop_member(others[0], dead);
     cluster.verdict(others[0], &format!("DROP TOPIC {TOPIC}"));
     cluster.anywhere(&others[..1], &format!("DEFINE TOPIC IF NOT EXISTS {TOPIC}"));
     cluster.anywhere(&others[..1], &format!("CREATE {TOPIC} = {{ id: 'new' }}"));
-
-    let groups = format!("{} the groups of 1 namespace (shop)", unfinished(dead));
-    until_advises(node, &groups, "drop the topics and namespaces");
-    for script in [
-        "DROP TOPIC shop.orders.events",
-        "USE NAMESPACE shop; DROP DATABASE orders",
-        "DROP NAMESPACE shop",
-    ] {
-        cluster.verdict(others[0], script);
-    }
     cluster.until_healthy(&others);
 }
 

@@ -174,8 +174,8 @@ fn a_dropped_topic_is_kept_until_its_lost_objects_are_replaced() {
 }
 
 /// A cluster in which a group of another namespace has committed offset 2 in a topic. The backup still has offset 1.
-/// The only member that holds the group is killed. Returns that member's number too.
-fn cluster_without_coordinator(bucket: &DirectoryBucket) -> (Cluster, usize) {
+/// The other namespace's topics have one replica, and all else has a replica on each member.
+fn cluster_with_foreign_group(members: usize, bucket: &DirectoryBucket, schedule: &str) -> Cluster {
     let arguments = [
         "--bucket",
         &bucket.url(),
@@ -183,12 +183,14 @@ fn cluster_without_coordinator(bucket: &DirectoryBucket) -> (Cluster, usize) {
         "--checkpoint-seconds=1",
         "--retention-check-seconds=1",
     ];
-    let mut cluster = Cluster::form_with_arguments(3, &arguments);
+    let cluster = Cluster::form_with_arguments(members, &arguments);
+    let everywhere = format!("DEFINE NAMESPACE IF NOT EXISTS shop REPLICATION FACTOR {members}");
+    cluster.anywhere(&[0], &everywhere);
     cluster.define_topic("late", 1);
     for script in [
         "INSERT INTO shop.orders.late (id) VALUES (1), (2), (3)",
         "DEFINE NAMESPACE IF NOT EXISTS other REPLICATION NONE; USE NAMESPACE other; DEFINE DATABASE IF NOT EXISTS db",
-        "ALTER STORE BACKUP EVERY 1h",
+        &format!("ALTER STORE BACKUP {schedule}"),
     ] {
         cluster.anywhere(&[0], script);
     }
@@ -196,25 +198,41 @@ fn cluster_without_coordinator(bucket: &DirectoryBucket) -> (Cluster, usize) {
     cluster.anywhere(&[0], "BACKUP STORE");
     client::commit(&cluster.nodes[0], 2);
     until("the records are in files", || cluster.nodes.iter().all(has_logs));
+    cluster.until_whole();
+    cluster.anywhere(&[0], "ALTER STORE PAUSE MOVES");
+    cluster
+}
 
-    let port = until_some("a coordinator", || client::coordinator_port(&cluster.nodes[0]));
-    let mut ports = cluster.nodes.iter().map(|node| i32::from(node.kafka));
-    let coordinator = ports.position(|of| of == port).expect("a member");
-    cluster.nodes[coordinator].kill();
-    (cluster, coordinator)
+/// Kills the group's coordinator, `count` times. Returns these members, and a member that still runs.
+fn kill_coordinators(cluster: &mut Cluster, count: usize) -> (Vec<usize>, usize) {
+    let mut killed = Vec::new();
+    let mut survivor = 0;
+    for _ in 0..count {
+        let coordinator = until_some("a coordinator", || {
+            let port = client::coordinator_port(&cluster.nodes[survivor])?;
+            let member = cluster.nodes.iter().position(|node| i32::from(node.kafka) == port);
+            member.filter(|member| !killed.contains(member))
+        });
+        cluster.nodes[coordinator].kill();
+        killed.push(coordinator);
+        survivor = (0..).find(|member| !killed.contains(member)).expect("a member");
+    }
+    (killed, survivor)
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_dropped_topic_is_kept_until_the_offsets_of_other_namespaces_are_saved() {
     let bucket = DirectoryBucket::new();
-    let (mut cluster, coordinator) = cluster_without_coordinator(&bucket);
-    let survivor = (coordinator + 1) % 3;
+    let mut cluster = cluster_with_foreign_group(5, &bucket, "EVERY 1h");
+    let (killed, survivor) = kill_coordinators(&mut cluster, 2);
     cluster.verdict(survivor, "DROP TOPIC shop.orders.late");
     // This waits for the round that saves the records.
     cluster.verdict(survivor, "RESTORE TOPIC shop.orders.late AS shop.orders.early");
+    let why = "dropped topics wait for the committed offsets of the namespace other";
+    until_says(&cluster.nodes[survivor], "INFO FOR BACKUP", why);
 
-    cluster.nodes[coordinator].restart();
+    killed.iter().for_each(|member| cluster.nodes[*member].restart());
     cluster.anywhere(&[survivor], "BACKUP STORE");
     let restored = cluster.verdict(survivor, "RESTORE TOPIC shop.orders.late");
     assert_eq!(client::committed(&cluster.nodes[survivor]), 2, "{restored:?}");
@@ -222,29 +240,13 @@ fn a_dropped_topic_is_kept_until_the_offsets_of_other_namespaces_are_saved() {
 
 #[test]
 #[ignore = "slow"]
-fn a_dropped_topic_does_not_wait_for_a_coordinator_that_is_lost() {
-    let bucket = DirectoryBucket::new();
-    let (cluster, coordinator) = cluster_without_coordinator(&bucket);
-    let survivor = (coordinator + 1) % 3;
-    cluster.verdict(survivor, "DROP TOPIC shop.orders.late");
-    let why = "dropped topics wait for the committed offsets of the namespace other";
-    until_says(&cluster.nodes[survivor], "INFO FOR BACKUP", why);
-    cluster.drop_member(survivor, coordinator);
-    until("the logs are deleted", || !has_logs(&cluster.nodes[survivor]));
-}
-
-#[test]
-#[ignore = "slow"]
-fn a_restore_does_not_wait_for_a_coordinator_that_is_lost() {
-    let bucket = DirectoryBucket::new();
-    let (cluster, coordinator) = cluster_without_coordinator(&bucket);
-    let survivor = (coordinator + 1) % 3;
-    let node = &cluster.nodes[survivor];
-    cluster.verdict(survivor, "DROP TOPIC shop.orders.late");
-    cluster.drop_member(survivor, coordinator);
-    until("the logs are deleted", || !has_logs(node));
-
-    cluster.verdict(survivor, "RESTORE TOPIC shop.orders.late");
-    until_says(node, "INFO FOR BACKUP", "the offsets of kafka:billing are not restored");
-    until_says(node, "READ FROM shop.orders.late", "id: 3");
+fn a_dropped_topic_goes_while_the_groups_of_another_namespace_are_down() {
+    for (members, down) in [(3, 1), (5, 2)] {
+        let bucket = DirectoryBucket::new();
+        let mut cluster = cluster_with_foreign_group(members, &bucket, "EVERY 1s KEEP 6s");
+        let (_, survivor) = kill_coordinators(&mut cluster, down);
+        cluster.verdict(survivor, "DROP TOPIC shop.orders.late");
+        until("the logs are deleted", || !has_logs(&cluster.nodes[survivor]));
+        until_says(&cluster.nodes[survivor], "INFO FOR BACKUP", "dropped: []");
+    }
 }

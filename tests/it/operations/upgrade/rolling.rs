@@ -6,6 +6,7 @@
 //! Without them, both builds are the same, and this is a test of rolling restarts.
 
 mod catalogs;
+mod disasters;
 mod faults;
 
 use super::transcript::run;

@@ -77,6 +77,7 @@ r-a ALTER TOPIC u COMPACT
 --a ALTER STORE BACKUP NONE
 --a ALTER STORE PAUSE MOVES
 --a ALTER STORE HOLD VERSION
+--- ALTER STORE GIVE UP RANGE 1
 --a DEFINE REPLICA first AT 'db-1.internal:9180' NODE 'THIS'
 --a DEFINE REPLICA second AT 'db-2.internal:9180'
 --a ALTER REPLICA second LEADS 3
@@ -168,7 +169,9 @@ fn every_statement_is_charged_and_audited_as_listed() {
                 count => "a".repeat(count),
             }
         );
-        if status != 200 || seen != expected {
+        // A single node has no lost range. `cluster::lost_ranges` checks the audit line.
+        let is_refused = script.contains("GIVE UP");
+        if (status != 200) != is_refused || seen != expected {
             faults.push(format!("{script}: {seen} instead of {expected}; {status} {body}"));
         }
     }

@@ -27,6 +27,7 @@ fn request(lost: Vec<String>) -> UnsafeRecover {
     UnsafeRecover {
         path: DATA.into(),
         lost,
+        keep: Vec::new(),
         accept_files: false,
         from_snapshot: false,
         give_up_only_replicas: false,

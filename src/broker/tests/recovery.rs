@@ -1,0 +1,127 @@
+//! After a forced recovery, the catalog and a range may each have missed what the other one has applied.
+
+use super::store::{NODE, Store, batch_at, partitions, to};
+use crate::Survey;
+use crate::command::RangeCommand;
+use cluster::catalog::{BackupCommand, CatalogCommand, MemberCommand, Topic};
+use partition_log::Offset;
+use std::sync::Arc;
+use storage::ids::{PartitionId, RangeId};
+use storage::machine::LogIndex;
+use storage::version::SUPPORTED_STORE_VERSION;
+
+/// A store with a topic of four partitions, each with a record. Partitions 0 and 2 share the returned range.
+async fn store() -> (Store, Arc<Topic>, RangeId) {
+    let store = Store::new().await;
+    let raise = MemberCommand::RaiseVersion {
+        to: SUPPORTED_STORE_VERSION,
+        members: vec![NODE],
+    };
+    change(&store, raise).await;
+    let topic = store.topic("t", partitions(4)).await;
+    let batches = (0..4).map(|index| to(&topic, index, batch_at(&[1]))).collect();
+    assert!(
+        store
+            .broker
+            .appender
+            .append(batches)
+            .await
+            .await
+            .iter()
+            .all(Result::is_ok)
+    );
+    let range = topic.partitions[0];
+    assert_eq!(topic.partitions[2], range);
+    (store, topic, range)
+}
+
+async fn change(store: &Store, command: MemberCommand) {
+    let command = CatalogCommand::Member(command);
+    store.broker.catalog().propose(command).await.unwrap();
+}
+
+fn survey(store: &Store) -> Survey {
+    Survey::read(&store.host, &store.meta).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drop_that_only_a_range_knows_is_completed() {
+    let (store, deleted, range) = store().await;
+    let catalog = store.broker.catalog();
+    let start_backup = BackupCommand::Schedule(Some(Default::default()));
+    catalog.propose(start_backup.into()).await.unwrap();
+    let closed = store.topic("closed", partitions(1)).await;
+    let intact = store.topic("intact", partitions(1)).await;
+    for command in [RangeCommand::DropTopic(deleted.id), RangeCommand::CloseTopic(closed.id)] {
+        store.broker.ranges.delete(range, command).await.unwrap();
+    }
+    let survey = survey(&store);
+    while let Some(command) = survey.next_drop(&catalog.view()) {
+        catalog.propose(command).await.unwrap();
+    }
+    let view = catalog.view();
+    assert_eq!(Vec::from_iter(view.topics().map(|topic| topic.id)), [intact.id]);
+    assert!(view.is_deleted(deleted.id) && view.kept_topic(closed.id).is_some());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_catalog_adopts_a_split_that_it_has_missed() {
+    let (store, topic, parent) = store().await;
+    let catalog = store.broker.catalog();
+    assert_eq!(survey(&store).next_claim(&catalog.view(), NODE), None);
+    let child = RangeId(40);
+    let moved = PartitionId::new(topic.id.0, 2);
+    let split = RangeCommand::SplitOff {
+        child,
+        voters: [NODE].into(),
+        partitions: vec![moved],
+    };
+    store.broker.ranges.propose(parent, split).await.unwrap();
+    let survey = survey(&store);
+    while let Some(command) = survey.next_claim(&catalog.view(), NODE) {
+        change(&store, command).await;
+    }
+    let view = catalog.view();
+    assert_eq!(view.partitions_in(child), [moved]);
+    assert_eq!(view.range(child).unwrap().ancestors, [parent]);
+    assert!(!view.predates(RangeId(41)), "the old catalog may have issued more ids");
+
+    let hosting = &store.broker.hosting;
+    let has_missed_split = || hosting.has_missed_split(&catalog.view(), catalog.view().range(parent).unwrap());
+    assert!(has_missed_split(), "the parent still has the child's initial state");
+    hosting.reconcile_split(parent).await.unwrap();
+    assert!(!has_missed_split());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_parent_that_has_missed_a_split_takes_the_partitions_of_a_lost_child_back() {
+    let (store, topic, range) = store().await;
+    let catalog = store.broker.catalog();
+    let begin = MemberCommand::BeginSplit {
+        range,
+        voters: vec![NODE],
+        partitions: 1,
+    };
+    change(&store, begin).await;
+    let child = catalog.view().range(range).unwrap().split.as_ref().unwrap().child;
+    let index = LogIndex(1000);
+    change(&store, MemberCommand::FinishSplit { range, child, index }).await;
+
+    let hosting = &store.broker.hosting;
+    while hosting.has_missed_split(&catalog.view(), catalog.view().range(range).unwrap()) {
+        hosting.reconcile_split(range).await.unwrap();
+    }
+    let view = catalog.view();
+    assert_eq!(view.topic_by_id(topic.id).unwrap().partitions, topic.partitions);
+    assert!(
+        view.range(range).unwrap().split_index < index,
+        "a new replica can get a snapshot"
+    );
+    let appended = store
+        .broker
+        .appender
+        .append(vec![to(&topic, 2, batch_at(&[2]))])
+        .await
+        .await;
+    assert_eq!(appended[0].as_ref().unwrap().base_offset, Offset(1));
+}

@@ -1,0 +1,42 @@
+//! Ranges without a leader, and the statement that gives them up.
+
+use super::{CRITICAL, Problem, at_most};
+use cluster::catalog::{CatalogState, RangeRow};
+use cluster::routes::Table;
+
+const MAX_RANGES: usize = 20;
+
+/// Lists no range while the store has no majority, because no range can be given up then.
+pub(super) fn range_problems(state: &CatalogState, routes: &Table) -> Vec<Problem> {
+    let has_majority = routes.members().no_majority.is_none();
+    let leaderless = state
+        .ranges()
+        .filter(|row| has_majority && !row.is_empty() && routes.range(row.id).is_none());
+    let problems = leaderless.map(|row| problem(state, row));
+    at_most(MAX_RANGES, problems, "range", "They have no leader either.")
+}
+
+fn problem(state: &CatalogState, row: &RangeRow) -> Problem {
+    let subject = format!("range {}", row.id);
+    let holders = row.holders().filter(|node| !state.is_excluded(*node));
+    let names = Vec::from_iter(holders.map(|node| state.member_name(node)));
+    let give_up = format!(
+        "accept the loss of its records and offsets: ALTER STORE GIVE UP RANGE {}",
+        row.id
+    );
+    let advice = if names.is_empty() {
+        format!("All its replicas are lost. To continue without them, {give_up}")
+    } else {
+        format!(
+            "Its replicas may be on {}. Start these members, which loses nothing. If only some have their data, run \
+             `tessaridb unsafe-recover` there. If none has, {give_up}",
+            names.join(", ")
+        )
+    };
+    Problem {
+        severity: CRITICAL,
+        what: format!("{subject} has no leader"),
+        subject,
+        advice: advice.into(),
+    }
+}
