@@ -53,8 +53,8 @@ impl CatalogState {
     }
 
     /// Applies [`MemberCommand::RaiseVersion`]. `members` lists the nodes that support version `to`. Fails unless it
-    /// includes all members except those that are leaving or lost. A member can be missing if it joined after the list was
-    /// built.
+    /// includes all members except those that are leaving or lost. A member can be missing if it joined after the list
+    /// was built.
     pub(super) fn raise_version(&mut self, to: u32, members: &[NodeId]) -> Result<(), CatalogError> {
         if self.is_version_held {
             return Err(CatalogError::InvalidValue("the store version is held".to_owned()));

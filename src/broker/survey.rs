@@ -88,9 +88,9 @@ impl Survey {
         self.0.values().any(|range| range.dropped.contains(&topic))
     }
 
-    /// The command that completes one of the [missed drops](Self::missed_drops), if any is left.
-    pub fn next_drop(&self, catalog: &CatalogState) -> Option<CatalogCommand> {
-        let topic = self.missed_drops(catalog).next()?.id;
+    /// The command that completes one of the [missed drops](Self::missed_drops) among `topics`, if any is left.
+    pub fn next_drop(&self, catalog: &CatalogState, topics: &[TopicId]) -> Option<CatalogCommand> {
+        let topic = self.missed_drops(catalog).find(|topic| topics.contains(&topic.id))?.id;
         let mut commands = vec![CatalogCommand::DropTopic { topic }];
         // A range deletes a topic only after the backup has saved it.
         if self.has_deleted(topic) {

@@ -56,7 +56,11 @@ async fn a_drop_that_only_a_range_knows_is_completed() {
         store.broker.ranges.delete(range, command).await.unwrap();
     }
     let survey = survey(&store);
-    while let Some(command) = survey.next_drop(&catalog.view()) {
+    assert!(
+        survey.next_drop(&catalog.view(), &[]).is_none(),
+        "nobody has named the drops"
+    );
+    while let Some(command) = survey.next_drop(&catalog.view(), &[deleted.id, closed.id, intact.id]) {
         catalog.propose(command).await.unwrap();
     }
     let view = catalog.view();

@@ -95,7 +95,7 @@ pub async fn recover_in(
         if what.accept_files {
             recovery.raise_terms().await?;
             if what.lost.is_empty() {
-                pending::set(&meta, &BTreeSet::new())?;
+                recovery.leave_to_next_start(&BTreeSet::new())?;
             }
         }
         if what.from_snapshot {
@@ -198,6 +198,16 @@ impl Recovery<'_> {
         Ok(alone)
     }
 
+    fn leave_to_next_start(&self, lost: &BTreeSet<NodeId>) -> anyhow::Result<()> {
+        let drops = self.survey.missed_drops(self.catalog.state()).map(|topic| topic.id);
+        Ok(pending::set(self.meta, lost, &Vec::from_iter(drops))?)
+    }
+
+    fn is_sole_catalog_voter(&self) -> anyhow::Result<bool> {
+        let replica = self.host.surviving_replica(SYSTEM_RANGE, self.marker.as_deref())?;
+        Ok(replica.voters == [BTreeSet::from([self.node])])
+    }
+
     /// Names the records that a recovery from this node's catalog deletes.
     fn deletions(&self) -> String {
         let state = self.catalog.state();
@@ -276,7 +286,7 @@ impl Recovery<'_> {
             };
             writeln!(report, "{} {what}{}", title(row.id), contents(state, row))?;
         }
-        if state.store().is_some() {
+        if state.store().is_some() && request.incarnation.is_none() {
             report += &self.deletions();
         }
         let is_lost = |node| node == self.node || lost.contains(&node);
@@ -294,7 +304,7 @@ impl Recovery<'_> {
             if !request.give_up_only_replicas {
                 self.check_other_replicas(lost)?;
             }
-            pending::set(self.meta, lost)?;
+            self.leave_to_next_start(lost)?;
             writeln!(
                 report,
                 "this takes effect at the next start, unless a lost member still responds"
@@ -306,7 +316,11 @@ impl Recovery<'_> {
     /// Makes this node a member of an incarnation that began on another node. Its own catalog may have entries that
     /// the incarnation has lost, so it gets the catalog anew.
     async fn join_incarnation(&self, id: Uuid) -> anyhow::Result<()> {
-        pending::set(self.meta, &BTreeSet::new())?;
+        ensure!(
+            self.catalog.state().incarnation() == Some(id) || !self.is_sole_catalog_voter()?,
+            "this node is the only voter of its catalog, which --incarnation would discard. Nothing was changed"
+        );
+        pending::set(self.meta, &BTreeSet::new(), &[])?;
         adoption::record(self.files, self.dir, id)?;
         if self.catalog.state().incarnation() != Some(id) {
             self.host.forget(SYSTEM_RANGE).await?;
@@ -349,7 +363,7 @@ impl Recovery<'_> {
         // Record the new incarnation first. Even if the recovery is interrupted, this node then can't connect to
         // members of the old incarnation.
         adoption::record(self.files, self.dir, id)?;
-        pending::set(self.meta, &BTreeSet::new())?;
+        self.leave_to_next_start(&BTreeSet::new())?;
         force_data_ranges(self.host, self.meta, state, &self.survey, ranges).await?;
         self.host.force_sole_voter(SYSTEM_RANGE, self.marker.as_deref()).await?;
         let nodes = lost.iter().copied().collect();

@@ -7,15 +7,16 @@ use cluster::failures::Work;
 use cluster::raft::{ProposeError, RangeHost};
 use http_api::NotReadyReason;
 use std::time::Duration;
+use storage::ids::TopicId;
 use tokio::time::sleep;
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// The reconciliation at the first start after `unsafe-recover`, before any data range serves. Only this one completes
-/// missed drops, because that command has named them. Waits until the catalog has a majority, as any start does.
-pub(crate) async fn after_recovery(broker: &Broker, survey: &Survey, reason: &NotReadyReason) {
+/// The reconciliation at the first start after `unsafe-recover`, before any data range serves. Also completes the
+/// missed `drops` that this command has named. Waits until the catalog has a majority, as any start does.
+pub(crate) async fn after_recovery(broker: &Broker, survey: &Survey, drops: &[TopicId], reason: &NotReadyReason) {
     loop {
-        match propose_all(broker, survey, true).await {
+        match propose_all(broker, survey, drops).await {
             Ok(()) => return,
             // The node must start, so that the operator can remove the cause. Health reports what is left.
             Err(CatalogFailure::Refused(_) | CatalogFailure::Range(ProposeError::NoSpace)) => return,
@@ -32,7 +33,7 @@ pub(super) async fn claim_partitions(host: &RangeHost, broker: &Broker, survey: 
     catalog
         .wait_for(|view| view.has_recovery_commands().then_some(()))
         .await;
-    while let Err(error) = propose_all(broker, survey, false).await {
+    while let Err(error) = propose_all(broker, survey, &[]).await {
         let pause = host
             .failures()
             .note(Work::Reconciliation, &error.to_string(), RETRY_DELAY);
@@ -42,7 +43,8 @@ pub(super) async fn claim_partitions(host: &RangeHost, broker: &Broker, survey: 
 }
 
 /// Reports the missed drops to health, until the operator has repeated them. They are left if an older release has done
-/// the recovery. Such a topic may have taken records since, so only the operator may drop it.
+/// the recovery, or if it began on another node. Such a topic may have taken records since, so only the operator may
+/// drop it.
 pub(super) async fn report_missed_drops(host: &RangeHost, broker: &Broker, survey: &Survey) {
     loop {
         let view = broker.catalog().view();
@@ -61,12 +63,12 @@ pub(super) async fn report_missed_drops(host: &RangeHost, broker: &Broker, surve
     }
 }
 
-async fn propose_all(broker: &Broker, survey: &Survey, completes_drops: bool) -> Result<(), CatalogFailure> {
+async fn propose_all(broker: &Broker, survey: &Survey, drops: &[TopicId]) -> Result<(), CatalogFailure> {
     let catalog = broker.catalog();
     loop {
         catalog.read_barrier().await?;
         let view = catalog.view();
-        let drop = survey.next_drop(&view).filter(|_| completes_drops);
+        let drop = survey.next_drop(&view, drops);
         let claim = || {
             survey
                 .next_claim(&view, broker.node())

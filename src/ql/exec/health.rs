@@ -104,7 +104,10 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
     members.extend(factors::factor_problems(permissions.state, &broker.routes().members()));
     members.extend(links::link_problems(permissions.state, &broker.routes().members()));
     members.extend(failures::failure_problems(&observed, broker.forward().liveness()));
-    members.extend(lost_ranges::range_problems(permissions.state, &broker.routes().table()));
+    // A range of other tenants does not degrade the caller's part of the store.
+    if permissions.sees(AccessTarget::Store) {
+        members.extend(lost_ranges::range_problems(permissions.state, &broker.routes().table()));
+    }
     members.extend(stuck::stuck_problems(&broker.routes().members()));
     let backup = if no_majority.is_none() {
         backups::status(engine, permissions.state).await

@@ -179,6 +179,9 @@ fn two_surviving_voters_of_the_catalog_both_keep_their_records() {
         .split("--incarnation ")
         .nth(1)
         .and_then(|rest| rest.lines().next());
+    let mistyped = ["--incarnation", "00000000-0000-4000-8000-000000000001"];
+    let (status, _, error) = recover(&cluster.nodes[0], &mistyped);
+    assert!(status == Some(2) && error.contains("only voter"), "{error}");
     for _ in 0..2 {
         let (status, _, error) = recover(&cluster.nodes[1], &["--incarnation", incarnation.expect("an id")]);
         assert_eq!(status, Some(0), "{error}");

@@ -19,21 +19,24 @@ use cluster::raft::{RangeHost, SurvivingReplica};
 use http_api::NotReadyReason;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use storage::ids::NodeId;
+use storage::ids::{NodeId, TopicId};
 use storage::meta::{Change, MetaError, MetaStore};
 
-/// Both the name of a table in the metadata store, and the key of its row that lists the nodes that `unsafe-recover` has
-/// declared lost, as ids of 16 bytes each.
+/// Both the name of a table in the metadata store, and the key of its row that lists the nodes that `unsafe-recover`
+/// has declared lost, as ids of 16 bytes each.
 const LOST: &str = "lost";
 /// The key of a row of that table, which exists from `unsafe-recover` until the next start has completed the recovery.
+/// It lists the topics whose missed drops the command has named, as ids of 8 bytes each.
 const PENDING: &str = "pending";
 /// The pause between attempts while the catalog has no leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Leaves the rest of the recovery to the next start, which first bans the `lost` nodes. Replaces any earlier list.
-pub(super) fn set(meta: &MetaStore, lost: &BTreeSet<NodeId>) -> Result<(), MetaError> {
+/// Leaves the rest of the recovery to the next start, which bans the `lost` nodes, and completes the missed `drops`.
+/// Replaces any earlier lists.
+pub(super) fn set(meta: &MetaStore, lost: &BTreeSet<NodeId>, drops: &[TopicId]) -> Result<(), MetaError> {
     let ids: Vec<u8> = lost.iter().flat_map(|node| node.0.to_be_bytes()).collect();
-    meta.write(vec![Change::put(LOST, LOST, ids), Change::put(LOST, PENDING, [])])
+    let drops: Vec<u8> = drops.iter().flat_map(|topic| topic.0.to_be_bytes()).collect();
+    meta.write(vec![Change::put(LOST, LOST, ids), Change::put(LOST, PENDING, drops)])
 }
 
 /// Completes the forced recovery that `unsafe-recover` has prepared, if any, or cancels it if a supposedly lost node
@@ -49,7 +52,8 @@ pub(crate) async fn finish_pending(
     reason: &NotReadyReason,
 ) -> anyhow::Result<Option<Survey>> {
     let ids = meta.get(LOST, LOST.as_bytes())?.unwrap_or_default();
-    let is_pending = !ids.is_empty() || meta.get(LOST, PENDING.as_bytes())?.is_some();
+    let drops = meta.get(LOST, PENDING.as_bytes())?;
+    let is_pending = !ids.is_empty() || drops.is_some();
     let catalog = broker.catalog().view();
     if !is_pending && catalog.incarnation() == catalog.store() {
         return Ok(None);
@@ -60,7 +64,9 @@ pub(crate) async fn finish_pending(
             let lost = ids.as_chunks().0.iter().map(|id| NodeId(u128::from_be_bytes(*id)));
             continue_without(&lost.collect(), store, meta, &survey, reason).await?;
         }
-        reconcile::after_recovery(broker, &survey, reason).await;
+        let drops = drops.unwrap_or_default();
+        let drops = Vec::from_iter(drops.as_chunks().0.iter().map(|id| TopicId(u64::from_be_bytes(*id))));
+        reconcile::after_recovery(broker, &survey, &drops, reason).await;
         meta.write(vec![Change::delete(LOST, LOST), Change::delete(LOST, PENDING)])?;
     }
     Ok(Some(survey))
@@ -134,7 +140,7 @@ mod tests {
     #[test]
     fn the_row_of_lost_nodes_has_its_released_form() {
         let meta = MetaStore::open(Arc::new(MemoryFs::new(1)), Path::new("/meta")).unwrap();
-        set(&meta, &[NodeId(7), NodeId(9)].into()).unwrap();
+        set(&meta, &[NodeId(7), NodeId(9)].into(), &[]).unwrap();
         let released = [&[0_u8; 15][..], &[7], &[0; 15], &[9]].concat();
         assert_eq!(meta.get("lost", b"lost").unwrap(), Some(released));
     }
