@@ -2,7 +2,7 @@
 
 use super::declare::Declarations;
 use super::ranges::Ranges;
-use super::{AccessError, DeleteError, OffsetQuery};
+use super::{AccessError, DeleteError, OffsetQuery, OffsetStore, OffsetStoreError, ReaderChange};
 use crate::reads::queries::Queries;
 use cluster::catalog::{
     Catalog, CatalogCommand, CatalogError, CatalogFailure, CatalogReply, MemberCommand, Requester, Scope, Topic,
@@ -23,6 +23,7 @@ pub struct Deleter {
     pub(super) ranges: Arc<Ranges>,
     pub(super) queries: Queries,
     pub(super) declarations: Arc<Declarations>,
+    pub(super) committed_offsets: Arc<OffsetStore>,
 }
 
 impl Deleter {
@@ -88,10 +89,11 @@ impl Deleter {
     }
 
     /// The command that gives up the records and committed offsets of `ranges`, to be passed to
-    /// [`Declarations::declare`]. First waits a few seconds for the ranges to elect leaders.
+    /// [`Declarations::declare`]. First waits a few seconds for the ranges to elect leaders. Then moves all readers of
+    /// their partitions to offset 0, where these will continue. The readers would otherwise skip new records.
     ///
     /// # Errors
-    /// One of the ranges works, or the store version is below 3.
+    /// One of the ranges works, the readers can't be moved, or the store version is below 3.
     pub async fn give_up_command(&self, ranges: &[RangeId]) -> Result<CatalogCommand, CatalogError> {
         if !self.catalog.view().has_recovery_commands() {
             let why = "GIVE UP RANGE needs store version 3. Upgrade or drop all members, and release the version";
@@ -103,8 +105,39 @@ impl Deleter {
             let why = format!("range {range} has a leader, so it is not lost. Nothing was given up");
             return Err(CatalogError::InvalidValue(why));
         }
+        self.rewind_readers(ranges).await.map_err(|error| {
+            CatalogError::InvalidValue(format!(
+                "nothing was given up, because the groups that read these ranges can't be reset: {error}. Start their \
+                 members, or give up their range in the same statement"
+            ))
+        })?;
         let min_term = self.ranges.highest_term() + SKIPPED_TERMS;
         let give_up = |&range: &RangeId| CatalogCommand::Member(MemberCommand::GiveUpRange { range, min_term });
         Ok(CatalogCommand::Batch(ranges.iter().map(give_up).collect()))
+    }
+
+    async fn rewind_readers(&self, lost: &[RangeId]) -> Result<(), OffsetStoreError> {
+        let catalog = self.catalog.view();
+        let is_lost = |range: &RangeId| lost.contains(range);
+        for topic in catalog.topics().filter(|topic| topic.partitions.iter().any(is_lost)) {
+            // The groups of another namespace seldom read the topic, so their outage does not block the statement.
+            let is_asked = |scope: &Scope| {
+                let is_own = catalog.is_within(Scope::Database(topic.database), *scope);
+                let coordinator = catalog.coordinator_range(scope.key());
+                coordinator.is_some_and(|range| !is_lost(&range) && (is_own || self.ranges.has_leader(range)))
+            };
+            let scopes = catalog.scopes().filter(is_asked).map(Scope::key).collect();
+            let (stored, error) = self.committed_offsets.in_scopes(&scopes, topic.id).await;
+            error.map_or(Ok(()), Err)?;
+            for (scope, reader, index, mut committed) in stored {
+                if committed.offset > 0 && topic.partitions.get(index as usize).is_some_and(is_lost) {
+                    committed.offset = 0;
+                    committed.leader_epoch = -1;
+                    let change = ReaderChange::Set(PartitionId { topic: topic.id, index }, committed);
+                    self.committed_offsets.change(scope, &reader, vec![change]).await?;
+                }
+            }
+        }
+        Ok(())
     }
 }

@@ -449,6 +449,7 @@ impl Broker {
                 ranges: ranges.clone(),
                 queries: queries.clone(),
                 declarations: declarations.clone(),
+                committed_offsets: committed_offsets.clone(),
             },
             backup: BackupAccess { ranges: ranges.clone() },
             queues: Queues::open(&parts, &machines, local.clone(), follower_reads.clone()),

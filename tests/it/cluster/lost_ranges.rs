@@ -134,8 +134,14 @@ fn a_member_that_returns_after_its_range_was_given_up_deletes_its_replica() {
     cluster.anywhere(&[other], &format!("CREATE {TOPIC} = {{ id: 'early' }}"));
     let epoch = |node: &Process| partition(node).leader_epoch;
     let before = epoch(&cluster.nodes[other]);
+    client::commit(&cluster.nodes[other], 1);
     cluster.nodes[away].terminate();
     give_up_as_advised(&cluster, other);
+    assert_eq!(
+        client::committed(&cluster.nodes[other]),
+        0,
+        "the group must not skip new records"
+    );
     cluster.anywhere(&[other], &format!("CREATE {TOPIC} = {{ id: 'late' }}"));
     until("the leader epoch rises", || epoch(&cluster.nodes[other]) > before);
 
