@@ -41,6 +41,7 @@ pub use change::{ChangeError, MemberProgress, RangeProgress};
 pub(crate) use change::{NEAR_BYTES, NEAR_ENTRIES};
 pub use config::HostConfig;
 pub use disk::DiskState;
+pub use divergence::Diverged;
 pub use host::{HostError, RangeHost, Start};
 pub use net::MAX_SNAPSHOT;
 pub use range::{Applied, Leadership, MAX_COMMAND, ProposeError, Range};

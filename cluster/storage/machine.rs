@@ -207,8 +207,16 @@ pub trait Machine: Send + 'static {
     ///
     /// The job may give up with `Interrupted`. However far it got, the machine must afterwards be able to apply its
     /// next entry, or to install any snapshot.
-    fn prefetch(&mut self, snapshot: Bytes, fetch: Box<dyn BulkFetcher>) -> io::Result<CheckpointJob> {
-        let _ = (snapshot, fetch);
+    ///
+    /// # Errors
+    /// The snapshot does not continue the applied state, whose last entry has the term `applied_term`. The node stops.
+    fn prefetch(
+        &mut self,
+        snapshot: Bytes,
+        applied_term: u64,
+        fetch: Box<dyn BulkFetcher>,
+    ) -> io::Result<CheckpointJob> {
+        let _ = (snapshot, applied_term, fetch);
         Ok(Box::new(|| Ok(())))
     }
 
@@ -264,6 +272,11 @@ pub const MAX_CHUNK_QUERIES: usize = 256;
 pub trait BulkFetcher: Send {
     /// The members to ask, beginning with the best one for the next request.
     fn sources(&self) -> Vec<NodeId>;
+
+    /// The member that has sent the snapshot, if known.
+    fn leader(&self) -> Option<NodeId> {
+        None
+    }
 
     /// Starts a request for at least one chunk. The caller chooses the `id`. See [`BulkSource::read`] for `queries`.
     fn send(&mut self, id: u64, source: NodeId, queries: Vec<Bytes>);

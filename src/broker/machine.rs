@@ -406,8 +406,13 @@ impl Machine for PartitionMachine {
         Ok(rows.into_snapshot(self.parts.meta.version()))
     }
 
-    fn prefetch(&mut self, snapshot: Bytes, fetch: Box<dyn BulkFetcher>) -> io::Result<CheckpointJob> {
-        self.prefetch_records(&snapshot, fetch)
+    fn prefetch(
+        &mut self,
+        snapshot: Bytes,
+        applied_term: u64,
+        fetch: Box<dyn BulkFetcher>,
+    ) -> io::Result<CheckpointJob> {
+        self.prefetch_records(&snapshot, applied_term, fetch)
     }
 
     fn install(&mut self, snapshot: Bytes, marker: Vec<u8>, fetch: Box<dyn BulkFetcher>) -> io::Result<CheckpointJob> {

@@ -9,7 +9,8 @@ use super::checkpoint::save_fetched_logs;
 use super::machine::{MachineParts, RangeView};
 use crate::chunk_sources::{SourceSearch, chunk_query};
 use bytes::Bytes;
-use partition_log::{Logs, Offset, PartitionLog};
+use cluster::raft::Diverged;
+use partition_log::{Logs, Offset, PartitionLog, decode_chunk};
 use prost::Message;
 use proto::ChunkQuery;
 use std::collections::{BTreeMap, VecDeque};
@@ -120,7 +121,8 @@ impl Transfer {
     /// Fetches all missing batches, and makes them durable. Blocks.
     ///
     /// # Errors
-    /// `Interrupted` if the fetcher gives up. Any other error means that the files can't be written.
+    /// `Interrupted` if the fetcher gives up. Any other error means that the files can't be written, or that a log
+    /// has [diverged] from the leader's.
     pub fn run(mut self) -> io::Result<()> {
         self.save_progress()?;
         loop {
@@ -133,7 +135,7 @@ impl Transfer {
                 return self.save_progress();
             }
             match self.fetch.receive()? {
-                Some((id, chunks)) => self.handle_response(id, chunks),
+                Some((id, chunks)) => self.handle_response(id, chunks)?,
                 None => self.abandon_dropped(),
             }
             if self.unsaved_bytes >= self.parts.transfer_step_bytes {
@@ -186,16 +188,16 @@ impl Transfer {
         });
     }
 
-    fn handle_response(&mut self, id: u64, chunks: Vec<Bytes>) {
+    fn handle_response(&mut self, id: u64, chunks: Vec<Bytes>) -> io::Result<()> {
         let Some((source, mut logs)) = self.in_flight.remove(&id) else {
-            return;
+            return Ok(());
         };
         if chunks.is_empty() {
             logs[0].search.accept(source, None);
         }
         for (wanted, chunk) in logs.iter_mut().zip(chunks) {
             if let Some(chunk) = wanted.search.accept(source, Some(chunk)) {
-                self.append(wanted, source, chunk);
+                self.append(wanted, source, chunk)?;
             }
         }
         // Continue with the same logs, so that few files are read and written at a time.
@@ -206,14 +208,19 @@ impl Transfer {
         {
             self.waiting.push_front(wanted);
         }
+        Ok(())
     }
 
-    fn append(&mut self, wanted: &mut IncompleteLog, source: NodeId, chunk: Bytes) {
+    fn append(&mut self, wanted: &mut IncompleteLog, source: NodeId, chunk: Bytes) -> io::Result<()> {
         let partition = wanted.log.id();
         let before = wanted.log.log_end();
         let bytes = chunk.len();
         // If the chunk has a malformed batch, the batches before it stay appended.
-        if let Err(error) = wanted.log.append_chunk(chunk, wanted.end) {
+        if let Err(error) = wanted.log.append_chunk(chunk.clone(), wanted.end) {
+            // Replicas have the same batch boundaries. A source that does not lead may itself be the one that differs.
+            if self.fetch.leader() == Some(source) && begins_below(chunk, before) {
+                return Err(diverged(partition));
+            }
             tracing::warn!(%partition, %source, %error, "bad snapshot data; trying another member");
         }
         if wanted.log.log_end() > before {
@@ -222,6 +229,7 @@ impl Transfer {
             self.unsaved.insert(partition, wanted.log.clone());
             self.unsaved_bytes += bytes;
         }
+        Ok(())
     }
 
     fn save_progress(&mut self) -> io::Result<()> {
@@ -235,4 +243,15 @@ impl Transfer {
         logs.sync_job(grown.into_keys().collect())()?;
         save_fetched_logs(meta, self.range, &checkpoints, stop)
     }
+}
+
+/// Whether the first batch of `chunk` is intact, and begins below `offset`.
+fn begins_below(chunk: Bytes, offset: Offset) -> bool {
+    let first = decode_chunk(chunk).ok().and_then(|(_, mut batches)| batches.next());
+    matches!(first, Some(Ok(batch)) if batch.base_offset < offset)
+}
+
+/// The fatal error for a partition whose records differ from the leader's.
+pub(super) fn diverged(partition: PartitionId) -> io::Error {
+    io::Error::other(format!("partition {partition}: {Diverged}"))
 }

@@ -213,7 +213,8 @@ impl StateMachine {
             return Err(io::ErrorKind::Interrupted.into());
         }
         let fetch = self.fetcher.of(&meta, self.position.last_log_id, options);
-        let job = self.with_whole_state(|machine| machine.prefetch(snapshot, fetch));
+        let applied_term = self.position.last_log_id.map_or(0, |last| last.leader_id.term);
+        let job = self.with_whole_state(|machine| machine.prefetch(snapshot, applied_term, fetch));
         state.is_installing.store(true, Ordering::Relaxed);
         let fetched = run(job.flatten()).await;
         state.is_installing.store(false, Ordering::Relaxed);

@@ -2,7 +2,7 @@
 
 use super::{LogEnds, MachineParts, Partition, PartitionMachine};
 use crate::checkpoint::CheckpointRows;
-use crate::snapshot::Transfer;
+use crate::snapshot::{Transfer, diverged};
 use partition_log::{LogCheckpoint, PartitionLog};
 use std::collections::BTreeSet;
 use std::io;
@@ -21,6 +21,7 @@ impl PartitionMachine {
     pub(super) fn prefetch_records(
         &mut self,
         snapshot: &[u8],
+        applied_term: u64,
         fetch: Box<dyn BulkFetcher>,
     ) -> io::Result<CheckpointJob> {
         let version = self.parts.meta.version();
@@ -30,6 +31,15 @@ impl PartitionMachine {
         if RangeId(state.splits.last_child) > self.splits.last_child() && !state.splits.child_marker.is_empty() {
             let child = rows.add_snapshot(&state.splits.child_snapshot, version)?;
             state.partitions.extend(child.partitions);
+        }
+        for (id, (wanted, _)) in &state.partitions {
+            if self
+                .partitions
+                .get(id)
+                .is_some_and(|own| !continues(wanted, own, applied_term))
+            {
+                return Err(diverged(*id));
+            }
         }
         self.view.is_installing.store(true, Release);
         let mut transfer = Transfer::new(self.range, self.parts.clone(), fetch);
@@ -116,4 +126,18 @@ impl PartitionMachine {
             Ok(())
         }))
     }
+}
+
+/// Whether a snapshot's `log` can be a later state of the partition `own`, whose entries have terms up to
+/// `applied_term`. Leaders of later terms can only have written beyond its end.
+///
+/// The partition's own epochs alone would not do: records that were copied from a compacted log may lack theirs.
+fn continues(log: &LogCheckpoint, own: &Partition, applied_term: u64) -> bool {
+    let applied_epoch = i32::try_from(applied_term).unwrap_or(i32::MAX);
+    let known = own.log.latest_epoch().unwrap_or(0).max(applied_epoch);
+    log.log_end >= own.end
+        && !log
+            .epochs
+            .iter()
+            .any(|(epoch, first)| *epoch > known && *first < own.end)
 }

@@ -211,7 +211,7 @@ impl Node {
         let snapshot = other.machine.snapshot()?;
         let mut fetcher = LocalFetcher::new(&[other]);
         fetcher.damages = true;
-        self.machine.prefetch(snapshot.clone(), fetcher)?()?;
+        self.machine.prefetch(snapshot.clone(), 0, fetcher)?()?;
         self.machine
             .install(snapshot, marker.to_vec(), LocalFetcher::new(&[]))?()
     }

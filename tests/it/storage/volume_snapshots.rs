@@ -1,11 +1,13 @@
 //! Clients that outlive a restore of the store from snapshots of its volumes.
 
-use crate::support::requests::{create, idempotent_batch, new_producer_id, produce_one, until_led};
+use crate::support::requests::{batch, create, idempotent_batch, list_offset, new_producer_id, produce_one, until_led};
+use bytes::Bytes;
 use harness::cluster::{Cluster, metadata, stored_partitions};
 use harness::process::{Process, run};
 use harness::wait::until;
 use harness::wire::Wire;
 use kafka_protocol::ResponseError;
+use record::{BatchBuilder, NewRecord};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -172,4 +174,96 @@ fn a_member_from_a_later_snapshot_stops_and_the_others_go_on() {
         assert!(late.log()[logged..].contains("the leader's log contradicts the committed entries"));
     }
     assert_continues_from_snapshot(&cluster, 1);
+}
+
+fn write(node: &Process, batch: &Bytes, times: usize) {
+    let mut wire = Wire::connect(node.kafka);
+    for _ in 0..times {
+        until("a write", || {
+            produce_one(&mut wire, "shop.orders.t", batch.clone()).0 == 0
+        });
+    }
+}
+
+/// A batch of about 900 kB that can't be compressed.
+fn bulk(records: usize) -> Bytes {
+    let mut builder = BatchBuilder::new();
+    for _ in 0..records {
+        let value: Vec<u8> = (0..900_000 / records).map(|_| rand::random()).collect();
+        let record = NewRecord {
+            timestamp: 1,
+            value: Some(&value),
+            ..NewRecord::default()
+        };
+        builder.push(record).expect("a record");
+    }
+    builder.build().expect("a batch")
+}
+
+fn take_snapshot_while_running(node: &Process) {
+    node.freeze();
+    take_snapshot(node);
+    node.signal(libc::SIGCONT);
+}
+
+/// Restores three members from snapshots. That of the third member has `later` more batches, of one record each. The
+/// other two then write batches of `records` records, until their Raft logs are purged. The third is not started.
+fn restored_apart(later: usize, records: usize, skips_epochs: bool) -> Cluster {
+    let mut cluster = Cluster::form(3);
+    cluster.define_topic("t", 1);
+    write(&cluster.nodes[2], &batch(1), 1);
+    cluster.until_whole();
+    cluster.nodes[..2].iter().for_each(take_snapshot_while_running);
+    write(&cluster.nodes[2], &batch(1), later);
+    cluster.anywhere(&[2], "READ FROM shop.orders.t");
+    cluster.nodes[..2].iter_mut().for_each(Process::kill);
+    // A clean stop saves the commit index.
+    cluster.nodes[2].terminate();
+    take_snapshot(&cluster.nodes[2]);
+    for node in &mut cluster.nodes {
+        node.add_argument("--checkpoint-seconds=1");
+        if skips_epochs {
+            recover_from_snapshot(node, &[]);
+        } else {
+            restore_snapshot(node);
+        }
+    }
+    cluster.nodes[..2].iter_mut().for_each(Process::begin);
+    cluster.nodes[..2].iter_mut().for_each(Process::until_ready);
+    write(&cluster.nodes[0], &bulk(records), 100);
+    cluster
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_member_from_a_later_snapshot_stops_even_if_the_leaders_log_is_purged() {
+    // The third member's records end within a batch of the leader, between two batches, or beyond the leader's log.
+    for (later, records, skips_epochs) in [(10, 7, true), (10, 1, false), (300, 1, true)] {
+        let mut cluster = restored_apart(later, records, skips_epochs);
+        let late = &mut cluster.nodes[2];
+        for _ in 0..2 {
+            let logged = late.log().len();
+            late.begin();
+            assert!(!late.ended().success());
+            assert!(late.log()[logged..].contains("the leader's log contradicts the committed entries"));
+        }
+        write(&cluster.nodes[0], &batch(1), 1);
+
+        let late = &mut cluster.nodes[2];
+        let (status, _, errors) = run(&["unsafe-recover", ".", "--lost", "m0,m1"], &late.data());
+        assert_eq!(status, Some(0), "{errors}");
+        late.restart();
+        let mut wire = Wire::connect(late.kafka);
+        until_led(&mut wire, "shop.orders.t");
+        let (_, end, _) = list_offset(&mut wire, "shop.orders.t", -1);
+        assert!(end > later as i64, "it has kept only {end} records");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_member_that_is_only_behind_catches_up() {
+    let mut cluster = restored_apart(0, 7, true);
+    cluster.nodes[2].restart();
+    cluster.until_whole();
 }

@@ -222,6 +222,10 @@ impl BulkFetcher for SnapshotFetcher {
         ranked.into_iter().map(|(.., node)| node).collect()
     }
 
+    fn leader(&self) -> Option<NodeId> {
+        self.options.leader.map(|vote| vote.leader_id.voted_for)
+    }
+
     fn send(&mut self, id: u64, source: NodeId, queries: Vec<Bytes>) {
         let stats = self.sources.entry(source).or_default();
         stats.note_request();

@@ -136,7 +136,12 @@ fn requests(
                 return Err(predates_split());
             }
             let replica = running(&host, range)?;
-            replica.check_history(&request).map_err(stopped)?;
+            let named = request
+                .entries
+                .iter()
+                .map(|entry| entry.log_id)
+                .chain(request.prev_log_id);
+            replica.check_history(request.vote, named).map_err(stopped)?;
             // Only entries that are not applied yet are checked against the free disk space. Applied entries take no
             // new space, but may arrive again: a new leader resends old entries while it searches for the end of this
             // follower's log.
@@ -262,6 +267,7 @@ impl RaftRpc for Service {
             return Err(predates_split());
         }
         let (vote, snapshot) = convert::snapshot_from(request)?;
+        range.check_history(vote, snapshot.meta.last_log_id).map_err(stopped)?;
         let declined = decline_snapshot(range.raft(), vote, snapshot.meta.last_log_id).await;
         let vote = match declined.map_err(stopped)? {
             Some(vote) => vote,

@@ -136,7 +136,7 @@ impl Machine for Journal {
         Ok(serde_json::to_vec(&self.commands)?.into())
     }
 
-    fn prefetch(&mut self, snapshot: Bytes, mut fetch: Box<dyn BulkFetcher>) -> io::Result<CheckpointJob> {
+    fn prefetch(&mut self, snapshot: Bytes, _: u64, mut fetch: Box<dyn BulkFetcher>) -> io::Result<CheckpointJob> {
         self.saved.lock().offered += 1;
         if !self.saved.lock().prefetches {
             return Ok(Box::new(|| Ok(())));

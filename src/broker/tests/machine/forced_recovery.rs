@@ -15,7 +15,7 @@ async fn new_records_follow_the_fetched_ones() {
         leader.apply(2, term, write(3));
         let mut replica = node();
         let snapshot = leader.machine.snapshot().unwrap();
-        let fetch = replica.machine.prefetch(snapshot, LocalFetcher::new(&[&leader]));
+        let fetch = replica.machine.prefetch(snapshot, 0, LocalFetcher::new(&[&leader]));
         fetch.unwrap()().unwrap();
         replica = replica.crash();
 

@@ -163,7 +163,7 @@ impl Pair {
                 let mut fetcher = LocalFetcher::new(&[&self.steady]);
                 fetcher.responses_left = responses;
                 let snapshot = self.steady.machine.snapshot().unwrap();
-                if let Err(error) = node.machine.prefetch(snapshot, fetcher).unwrap()() {
+                if let Err(error) = node.machine.prefetch(snapshot, 0, fetcher).unwrap()() {
                     assert_eq!(error.kind(), std::io::ErrorKind::Interrupted);
                 }
                 assert_eq!(node.machine.digest(), digest);

@@ -7,7 +7,7 @@ use partition_log::Offset;
 use std::io;
 use storage::machine::{BulkFetcher, BulkSource};
 
-/// Fetches chunks from other nodes in turn. The newest request ends first.
+/// Fetches chunks from other nodes in turn. The last node is the leader. The newest request ends first.
 pub(super) struct LocalFetcher {
     sources: Vec<BatchSource>,
     /// Whether every third response arrives damaged.
@@ -46,6 +46,10 @@ impl BulkFetcher for LocalFetcher {
         (0..count).map(|n| NodeId(((sent + n) % count) as u128)).collect()
     }
 
+    fn leader(&self) -> Option<NodeId> {
+        Some(NodeId(self.sources.len().checked_sub(1)? as u128))
+    }
+
     fn send(&mut self, id: u64, source: NodeId, queries: Vec<Bytes>) {
         let read = |query: &Bytes| self.sources[source.0 as usize].read(query, usize::MAX).ok();
         let mut chunks: Vec<_> = queries.iter().take(self.max_chunks).map_while(read).collect();
@@ -81,7 +85,7 @@ fn with_partitions(indexes: impl Iterator<Item = u32>) -> Node {
 /// Fetches the records for a snapshot of `leader` into a new node, and compares them.
 fn prefetch(leader: &mut Node, fetcher: Box<LocalFetcher>) -> io::Result<()> {
     let mut replica = node();
-    replica.machine.prefetch(leader.machine.snapshot()?, fetcher)?()?;
+    replica.machine.prefetch(leader.machine.snapshot()?, 0, fetcher)?()?;
     for id in leader.machine.view().logs.lock().keys() {
         assert_eq!(replica.content(*id), leader.content(*id));
     }
@@ -126,8 +130,42 @@ fn a_transfer_first_deletes_expired_records_and_saves_earlier_progress() {
     let appended = replica.logs.partition(fetched).append_chunk(chunk.unwrap(), Offset(1));
     appended.unwrap();
     let snapshot = leader.machine.snapshot().unwrap();
-    replica.machine.prefetch(snapshot, LocalFetcher::new(&[])).unwrap()().unwrap_err();
+    replica.machine.prefetch(snapshot, 1, LocalFetcher::new(&[])).unwrap()().unwrap_err();
     let replica = replica.crash();
     assert_eq!(replica.logs.partition(expired).log_start(), Offset(1));
     assert_eq!(replica.content(fetched), leader.content(fetched));
+}
+
+/// A node with one partition, which has a batch for each term and number of records.
+fn with_batches(batches: &[(u64, usize)]) -> Node {
+    let mut node = node();
+    for (term, records) in batches {
+        node.append(*term, vec![(partition(1, 0), batch(None, *records))]);
+    }
+    node
+}
+
+#[test]
+fn a_snapshot_that_contradicts_the_applied_records_is_fatal() {
+    let shorter = [(1, 2)].as_slice();
+    let rewritten_in_a_later_term = &[(1, 2), (2, 1), (2, 1)];
+    let with_other_batches = &[(1, 2), (1, 3)];
+    for batches in [shorter, rewritten_in_a_later_term, with_other_batches] {
+        let mut replica = with_batches(&[(1, 2), (1, 1)]);
+        let before = replica.content(partition(1, 0));
+        let error = replica.install_from(&mut with_batches(batches), b"1").unwrap_err();
+        assert_ne!(error.kind(), io::ErrorKind::Interrupted, "{batches:?}");
+        assert!(error.to_string().contains("contradicts"), "{error}");
+        assert_eq!(replica.content(partition(1, 0)), before);
+    }
+}
+
+#[test]
+fn a_source_that_differs_from_the_leader_is_skipped() {
+    let mut replica = with_batches(&[(1, 2)]);
+    let mut leader = with_batches(&[(1, 2), (2, 3)]);
+    let fetcher = LocalFetcher::new(&[&with_batches(&[(1, 5)]), &leader]);
+    let snapshot = leader.machine.snapshot().unwrap();
+    replica.machine.prefetch(snapshot, 1, fetcher).unwrap()().unwrap();
+    assert_eq!(replica.content(partition(1, 0)), leader.content(partition(1, 0)));
 }
