@@ -18,7 +18,7 @@
 
 mod members;
 
-pub use members::{BrokenLink, MemberStatus, NoMajority, Operation, Reassignment};
+pub use members::{BrokenLink, MemberStatus, MissingData, NoMajority, Operation, Reassignment};
 
 use crate::raft::{Leadership, Range};
 use arc_swap::ArcSwap;

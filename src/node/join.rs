@@ -2,7 +2,9 @@
 
 use anyhow::Context;
 use cluster::catalog::{Catalog, CatalogCommand, CatalogError, CatalogFailure, CatalogReply};
+use cluster::membership::recovery_advice;
 use cluster::raft::{ProposeError, Range};
+use cluster::routes::Routes;
 use http_api::NotReadyReason;
 use std::time::{Duration, SystemTime};
 use storage::ids::{BrokerId, NodeId};
@@ -25,22 +27,28 @@ const NO_ENTRIES: &str = "the catalog's leader can't reach this node, or its dis
 
 /// Waits until this node has applied everything that was in the catalog when it started. Otherwise its clients would
 /// get outdated topics, addresses and permissions.
-pub(super) async fn catch_up(catalog: &Catalog, id: NodeId, reason: &NotReadyReason) -> anyhow::Result<()> {
+pub(super) async fn catch_up(
+    catalog: &Catalog,
+    routes: &Routes,
+    id: NodeId,
+    reason: &NotReadyReason,
+) -> anyhow::Result<()> {
     let mut wait = Instant::now() + CATALOG_WAIT;
     while catalog.view().members().nth(1).is_some() {
         // Propose `JoinNode` as a barrier; repeating it changes nothing. Once this node has applied the command, it has
         // also applied all earlier entries.
-        match catalog.propose_at(CatalogCommand::JoinNode { node: id }).await {
+        let why = match catalog.propose_at(CatalogCommand::JoinNode { node: id }).await {
             Ok((index, _)) => match timeout(RETRY_INTERVAL, catalog.wait_applied(index)).await {
                 Ok(()) => return Ok(()),
-                Err(_) if Instant::now() < wait => {}
-                Err(_) => reason.set(NO_ENTRIES.to_owned()),
+                Err(_) => NO_ENTRIES.to_owned(),
             },
             // A dropped member must run until it has handed over its replicas, which may be the only ones. It can't
             // join, so it uses a read barrier. The caller ends the wait if the member has already left.
             Err(CatalogFailure::Refused(CatalogError::NodeTombstoned { .. })) => match catalog.read_barrier().await {
                 Ok(()) => return Ok(()),
-                Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
+                Err(error) => {
+                    format!("this member is being removed, and its read barrier fails ({error}): {NO_ENTRIES}")
+                }
             },
             Err(CatalogFailure::Refused(error)) => return Err(error.into()),
             Err(CatalogFailure::Range(ProposeError::NoSpace)) => {
@@ -48,14 +56,16 @@ pub(super) async fn catch_up(catalog: &Catalog, id: NodeId, reason: &NotReadyRea
                 return Ok(());
             }
             Err(CatalogFailure::Range(ProposeError::Fatal(why))) => anyhow::bail!("this node no longer writes: {why}"),
-            Err(CatalogFailure::Range(error)) => {
-                if Instant::now() >= wait {
-                    wait = Instant::now() + CATALOG_WAIT;
-                    reason.set(format!("{NO_CATALOG} ({error})"));
-                }
-                tokio::time::sleep(RETRY_INTERVAL).await;
-            }
+            Err(CatalogFailure::Range(error)) => match recovery_advice(&catalog.view(), &routes.members()) {
+                Some(advice) => format!("other members run with an empty or damaged data directory. {advice}"),
+                None => format!("{NO_CATALOG} ({error})"),
+            },
+        };
+        if Instant::now() >= wait {
+            wait = Instant::now() + CATALOG_WAIT;
+            reason.set(why);
         }
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
     Ok(())
 }

@@ -218,7 +218,7 @@ impl LocalStore {
     pub async fn catch_up(&self, reason: &NotReadyReason) -> anyhow::Result<()> {
         let Some(links) = &self.links else { return Ok(()) };
         let current = async {
-            catch_up(self.broker.catalog(), self.id, reason).await?;
+            catch_up(self.broker.catalog(), self.broker.routes(), self.id, reason).await?;
             self.broker.declarations.finish_start().await;
             Ok(())
         };

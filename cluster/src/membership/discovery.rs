@@ -1,22 +1,21 @@
-//! Finds members whose addresses have changed. The catalog can't always supply the new addresses: if all members have
-//! moved, they have no quorum to update it until they find each other.
+//! Finds out whether silent members have moved, or run without their data. Every member searches by itself, because in
+//! both cases the catalog may have no quorum.
 
 use super::identity::Identity;
-use crate::peer::Peers;
+use crate::peer::{DataDirState, Greeting, Peers};
+use crate::routes::MissingData;
 use futures::future::join_all;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
+use uuid::Uuid;
 
-/// How often this node checks whether silent members have moved to another address.
+/// How often this node searches for silent members.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Periodically searches for members that have gone silent, in case their address has changed. Tries the seed addresses
-/// and the addresses in the catalog. Does nothing if no seed addresses are configured. Never returns.
+/// Periodically searches for members that have gone silent. Tries the seed addresses and the addresses in the catalog.
+/// Follows a member to another address only if seed addresses are configured. Never returns.
 pub(super) async fn run(identity: &Identity, peers: &Peers) -> Infallible {
-    if identity.seeds.is_empty() {
-        return std::future::pending().await;
-    }
     loop {
         tokio::time::sleep(SEARCH_INTERVAL).await;
         search(identity, peers).await;
@@ -28,6 +27,7 @@ async fn search(identity: &Identity, peers: &Peers) {
     let live = identity.gossip.seen().live;
     let (heard, silent): (Vec<_>, Vec<_>) = used.iter().partition(|(node, _)| live.contains(node));
     if silent.is_empty() {
+        identity.missing_data.lock().clear();
         return;
     }
     let declared = identity.declared.lock().clone();
@@ -40,6 +40,14 @@ async fn search(identity: &Identity, peers: &Peers) {
     };
     let responses = join_all(candidates.into_iter().map(ask)).await;
     let store = identity.node_status().borrow().store;
+    let without_data = silent.iter().filter_map(|(node, used)| {
+        let (_, greeting) = responses.iter().flatten().find(|(at, _)| at == *used)?;
+        Some((**node, missing_data(greeting, store)?))
+    });
+    *identity.missing_data.lock() = without_data.collect();
+    if identity.seeds.is_empty() {
+        return;
+    }
     for (node, used) in silent {
         let own = responses
             .iter()
@@ -57,5 +65,15 @@ async fn search(identity: &Identity, peers: &Peers) {
                 .moved
                 .send_modify(|moved| drop(moved.insert(*node, (*at).clone())));
         }
+    }
+}
+
+/// Whether the node that has sent `greeting` from a member's address waits for the data of `store`.
+fn missing_data(greeting: &Greeting, store: Option<Uuid>) -> Option<MissingData> {
+    match greeting.data_dir {
+        // The members of a store without declarations also call themselves empty.
+        DataDirState::Empty => (greeting.store != store).then_some(MissingData::Empty),
+        DataDirState::Damaged(_) => Some(MissingData::Damaged),
+        DataDirState::Occupied | DataDirState::Unchecked => None,
     }
 }

@@ -5,6 +5,7 @@ use super::discovery;
 use super::gossip::Gossip;
 use crate::catalog::{Catalog, CatalogState};
 use crate::peer::{DataDirState, NodeStatus, ObservedPeer, Peers};
+use crate::routes::MissingData;
 use futures::future::{join, join_all};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -42,6 +43,8 @@ pub struct Identity {
     pub(super) declared: Arc<Mutex<BTreeMap<NodeId, String>>>,
     /// The members that were found at an address other than their declared one, with the address where they were found.
     pub(super) moved: watch::Sender<BTreeMap<NodeId, String>>,
+    /// The silent members at whose address the last search has found a node without their data.
+    pub(super) missing_data: Arc<Mutex<BTreeMap<NodeId, MissingData>>>,
 }
 
 impl Identity {
@@ -61,6 +64,7 @@ impl Identity {
             own_addresses: Arc::default(),
             declared: Arc::default(),
             moved: watch::Sender::default(),
+            missing_data: Arc::default(),
         };
         identity.publish(&CatalogState::default(), &BTreeMap::new());
         identity

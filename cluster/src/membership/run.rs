@@ -23,7 +23,7 @@ use super::redundancy::{self, Loss, Replica, voters};
 use super::slow_link::{LinkWatch, link};
 use super::status::{note_down, status};
 use super::steps::{Step, next_step};
-use crate::catalog::{Catalog, CatalogState, ReportedAddresses};
+use crate::catalog::{Catalog, CatalogState, MemberPhase, ReportedAddresses};
 use crate::failures::Work;
 use crate::lease::Leases;
 use crate::liveness::LivenessState;
@@ -336,6 +336,10 @@ impl Membership {
                 status.waiting = status.starting.iter().copied().filter(waits).collect();
             }
             status.moved = self.inner.identity.moved.borrow().clone();
+            status.missing_data = self.inner.identity.missing_data.lock().clone();
+            // A new member is expected to be empty.
+            let has_joined = |node| state.member(node).is_some_and(|one| one.phase != MemberPhase::Declared);
+            status.missing_data.retain(|node, _| has_joined(*node));
             status.stuck = self.inner.progress.stuck(&state, self.me(), &seen);
             match status.no_majority {
                 Some(_) => self.inner.sync.lock().note_no_majority(),

@@ -73,6 +73,7 @@ pub(super) fn status(
         avoids_clients: disks::avoids_clients(state, seen, me),
         diverged: disks::diverged(seen),
         moved: Default::default(),
+        missing_data: Default::default(),
         stuck: Default::default(),
     }
 }

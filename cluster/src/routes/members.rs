@@ -34,6 +34,8 @@ pub struct MemberStatus {
     pub diverged: BTreeSet<(NodeId, RangeId)>,
     /// The current address of each member that this node has found at a different address than the catalog lists.
     pub moved: BTreeMap<NodeId, String>,
+    /// The silent members at whose address a node runs without their data.
+    pub missing_data: BTreeMap<NodeId, MissingData>,
     /// Members whose disks are full.
     pub full: BTreeSet<NodeId>,
     /// The members that vote on the catalog.
@@ -47,6 +49,15 @@ pub struct MemberStatus {
     pub reassignment_time_left: Option<Duration>,
     /// The operations that have made no progress for five minutes or more, and for how long.
     pub stuck: BTreeMap<Operation, Duration>,
+}
+
+/// Why the node at a member's address does not have that member's data. Displayed after the member's name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+pub enum MissingData {
+    #[display("runs with an empty data directory")]
+    Empty,
+    #[display("runs, but cannot open its data directory")]
+    Damaged,
 }
 
 /// A member that can't call another one directly.

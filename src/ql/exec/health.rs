@@ -22,11 +22,10 @@ use super::topics::RangeReplicas;
 use auth::AccessTarget;
 use broker::Broker;
 use cluster::catalog::CatalogState;
-use cluster::membership::MemberState;
+use cluster::membership::{MemberState, recovery_advice};
 use cluster::routes::MemberStatus;
 use contents::{contents, partitions, with_contents};
 use proto::MemberLoad;
-use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::time::Duration;
 
@@ -53,16 +52,16 @@ struct Problem {
     /// `store`.
     subject: String,
     what: String,
-    advice: Cow<'static, str>,
+    advice: String,
 }
 
 impl Problem {
-    fn new(severity: &'static str, subject: &str, what: String, advice: &'static str) -> Self {
+    fn new(severity: &'static str, subject: &str, what: String, advice: &str) -> Self {
         Self {
             severity,
             subject: subject.to_owned(),
             what,
-            advice: advice.into(),
+            advice: advice.to_owned(),
         }
     }
 }
@@ -77,7 +76,9 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
     } = engine;
     let no_majority = broker.routes().members().no_majority.clone();
     let mut not_checked = Vec::new();
-    let mut problems = partition_problems(broker, permissions);
+    let recovery = recovery_advice(permissions.state, &broker.routes().members());
+    let recovery = recovery.as_deref().filter(|_| permissions.sees(AccessTarget::Store));
+    let mut problems = partition_problems(broker, permissions, recovery);
     if no_majority.is_none() {
         problems.extend(queues::queue_problems(broker, permissions, &mut not_checked).await);
     }
@@ -87,11 +88,8 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
     problems.extend(limits::series_problems(&observed, permissions));
     let problems_of = |member: &ObservedMember| member_problems(member, no_majority.is_some());
     let mut members: Vec<Problem> = observed.iter().flat_map(problems_of).collect();
-    members.extend(
-        observed
-            .iter()
-            .filter_map(|member| silence_problem(member, permissions)),
-    );
+    let silence_of = |member| silence_problem(member, permissions, &broker.routes().members(), recovery);
+    members.extend(observed.iter().filter_map(silence_of));
     members.extend(readiness::readiness_problems(&observed, &broker.routes().members()));
     members.extend(flag_problems(&observed));
     members.extend(limits::eviction_problem(&observed));
@@ -106,7 +104,8 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
     members.extend(failures::failure_problems(&observed, broker.forward().liveness()));
     // A range of other tenants does not degrade the caller's part of the store.
     if permissions.sees(AccessTarget::Store) {
-        members.extend(lost_ranges::range_problems(permissions.state, &broker.routes().table()));
+        let routes = broker.routes().table();
+        members.extend(lost_ranges::range_problems(permissions.state, &routes, recovery));
     }
     members.extend(stuck::stuck_problems(&broker.routes().members()));
     let backup = if no_majority.is_none() {
@@ -139,7 +138,7 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
             let what = format!("there is no majority, so nothing can be stored: {missing}");
             let advice = "Start the missing members, or repair the network between them. If their data is lost, \
                           continue without them with `tessaridb unsafe-recover`.";
-            problems.push(Problem::new(CRITICAL, "store", what, advice));
+            problems.push(Problem::new(CRITICAL, "store", what, recovery.unwrap_or(advice)));
         }
         // Problems of consumer groups are added only after the store's overall state (ok, degraded or down) is decided,
         // because a lagging consumer does not degrade the store.
@@ -152,7 +151,7 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
     problems.sort_by_key(|problem| problem.severity != CRITICAL);
     let problems = problems.into_iter().map(|problem| {
         Value::object([
-            ("advice", problem.advice.into_owned().into()),
+            ("advice", problem.advice.into()),
             ("severity", problem.severity.into()),
             ("subject", problem.subject.into()),
             ("what", problem.what.into()),
@@ -170,7 +169,8 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
     ])
 }
 
-fn partition_problems(broker: &Broker, permissions: &StatementPermissions<'_>) -> Vec<Problem> {
+/// `recovery` is the [`recovery_advice`].
+fn partition_problems(broker: &Broker, permissions: &StatementPermissions<'_>, recovery: Option<&str>) -> Vec<Problem> {
     let state = permissions.state;
     let routes = broker.routes().table();
     let mut leaderless = Vec::new();
@@ -189,7 +189,7 @@ fn partition_problems(broker: &Broker, permissions: &StatementPermissions<'_>) -
         let advice = "Start the members that do not respond. If their data is lost, continue with the remaining \
                       replicas: `tessaridb unsafe-recover`. If no replica remains, an owner of the store can give up \
                       their ranges.";
-        problems.push(Problem::new(CRITICAL, "partitions", what, advice));
+        problems.push(Problem::new(CRITICAL, "partitions", what, recovery.unwrap_or(advice)));
     }
     if let Some(partitions) = partitions(permissions, &incomplete) {
         let what = format!("{partitions} with a replica that is unreachable or behind");
@@ -304,20 +304,40 @@ fn member_problems(ObservedMember { member, observed, load }: &ObservedMember, n
     problems
 }
 
-/// Reports a member that does not respond, and what it holds. A member that has not joined yet is reported as such.
-fn silence_problem(member: &ObservedMember, permissions: &StatementPermissions<'_>) -> Option<Problem> {
+/// Reports a member that sends no status reports, and what it holds. A member that has not joined yet is reported as
+/// such. `recovery` is the [`recovery_advice`].
+fn silence_problem(
+    member: &ObservedMember,
+    permissions: &StatementPermissions<'_>,
+    members: &MemberStatus,
+    recovery: Option<&str>,
+) -> Option<Problem> {
     let observed = member.observed.as_ref().filter(|observed| !observed.is_alive)?;
     let name = member.member.label()?;
-    let (what, verb, advice) = match &observed.state {
-        MemberState::Joining(_) => return None,
-        MemberState::Unreachable(why) => (
+    let missing = member.member.node.and_then(|node| members.missing_data.get(&node));
+    let (what, verb, advice) = match (&observed.state, missing) {
+        (MemberState::Joining(_), _) => return None,
+        (MemberState::Unreachable(why), Some(missing)) => (
+            format!("{name} {missing}{}", because(why.as_deref())),
+            "had",
+            recovery.unwrap_or(
+                "It copies its data by itself once each of its ranges has a majority without it, unless it runs with \
+                 its old --node-id. If it had the only replica of a range, put its old files back if you can.",
+            ),
+        ),
+        (_, Some(missing)) => (
+            format!("{name} {missing}, and its removal has not finished"),
+            "may have had",
+            recovery.unwrap_or("Put its old files back if they still exist. Otherwise run DROP REPLICA again."),
+        ),
+        (MemberState::Unreachable(why), None) => (
             format!("{name} does not respond{}", because(why.as_deref())),
             "has",
             "Look at its log, then start it. If it is running, check that it gets CPU time, and check the links to it: \
              firewalls, MTU and certificates. If its data is lost, start it with an empty data directory and without \
              --node-id, or run DROP REPLICA.",
         ),
-        _ => (
+        (_, None) => (
             format!("{name} does not respond, and its removal has not finished"),
             "may still have",
             "Start it again. It hands over its replicas, and then exits. If its data is lost, run DROP REPLICA again. \

@@ -53,13 +53,13 @@ impl MemberDirectory {
 
     pub(super) fn info_node(&self, view: &CatalogState, routes: &Routes) -> Value {
         let members = self.observed_members(view);
-        let no_majority = routes.members().no_majority.is_some();
-        let members = members.iter().map(|member| describe(member, no_majority)).collect();
+        let status = routes.members();
+        let members = members.iter().map(|member| describe(member, &status)).collect();
         let broker = view.member(self.node).map(|member| i64::from(member.broker.0));
         Value::object([
             ("broker", broker.into()),
             ("members", Value::Array(members)),
-            ("moves", reassignments(view, &routes.members())),
+            ("moves", reassignments(view, &status)),
             ("node", self.node.to_string().into()),
             ("store_version", view.store_version().into()),
             (
@@ -93,7 +93,8 @@ fn reassignments(view: &CatalogState, members: &MemberStatus) -> Value {
     ])
 }
 
-fn describe(ObservedMember { member, observed, load }: &ObservedMember, no_majority: bool) -> Value {
+fn describe(ObservedMember { member, observed, load }: &ObservedMember, status: &MemberStatus) -> Value {
+    let no_majority = status.no_majority.is_some();
     let observed = observed.as_ref();
     let observed_state = observed.map(|observed| &observed.state);
     let (state, bytes_left, why) = match (observed_state, member.phase) {
@@ -107,7 +108,12 @@ fn describe(ObservedMember { member, observed, load }: &ObservedMember, no_major
         (Some(MemberState::Unreachable(why)), _) => ("unreachable", None, why.as_deref()),
         (Some(MemberState::Draining), _) | (None, MemberPhase::Leaving) => ("draining", None, None),
     };
-    let why = why.or_else(|| observed?.not_ready.as_deref());
+    let missing = member.node.and_then(|node| status.missing_data.get(&node));
+    let why = match (missing, why.or_else(|| observed?.not_ready.as_deref())) {
+        (Some(missing), Some(why)) => Some(format!("it {missing}: {why}")),
+        (Some(missing), None) => Some(format!("it {missing}")),
+        (None, why) => why.map(str::to_owned),
+    };
     let is_row = member.at.is_some() && member.phase == MemberPhase::Joined;
     let kafka = match &member.kafka {
         KafkaAddress::Hidden => Value::None,
@@ -208,6 +214,7 @@ fn named_listeners(member: &Member) -> Value {
 mod tests {
     use super::*;
     use cluster::catalog::CatalogCommand;
+    use cluster::routes::NoMajority;
 
     #[test]
     fn without_a_majority_no_member_is_catching_up() {
@@ -234,7 +241,15 @@ mod tests {
             load: None,
         };
         for (no_majority, state) in [(false, "catching up"), (true, "no majority")] {
-            let described = describe(&member, no_majority).to_string();
+            let missing = NoMajority {
+                missing: Vec::new(),
+                voters: 3,
+            };
+            let status = MemberStatus {
+                no_majority: no_majority.then_some(missing),
+                ..MemberStatus::default()
+            };
+            let described = describe(&member, &status).to_string();
             assert!(described.contains(&format!("state: '{state}'")), "{described}");
             assert_eq!(described.contains("bytes_left"), !no_majority, "{described}");
         }

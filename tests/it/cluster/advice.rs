@@ -1,6 +1,7 @@
 //! Health names the cause, and its advice works. Each case produces a problem, does what the advice says, and waits
 //! until the store is healthy again.
 
+mod missing_data;
 mod removal;
 mod stuck;
 

@@ -2,30 +2,36 @@
 
 use super::{CRITICAL, Problem, at_most};
 use cluster::catalog::{CatalogState, RangeRow};
-use cluster::routes::Table;
+use cluster::routes::{MemberStatus, Table};
 
 const MAX_RANGES: usize = 20;
 
-/// Lists no range while the store has no majority, because no range can be given up then.
-pub(super) fn range_problems(state: &CatalogState, routes: &Table) -> Vec<Problem> {
+/// Lists no range while the store has no majority, because no range can be given up then. `recovery` is the
+/// advice for members that run without their data.
+pub(super) fn range_problems(state: &CatalogState, routes: &Table, recovery: Option<&str>) -> Vec<Problem> {
     let has_majority = routes.members().no_majority.is_none();
     let leaderless = state
         .ranges()
         .filter(|row| has_majority && !row.is_empty() && routes.range(row.id).is_none());
-    let problems = leaderless.map(|row| problem(state, row));
+    let problems = leaderless.map(|row| problem(state, row, routes.members(), recovery));
     at_most(MAX_RANGES, problems, "range", "They have no leader either.")
 }
 
-fn problem(state: &CatalogState, row: &RangeRow) -> Problem {
+fn problem(state: &CatalogState, row: &RangeRow, members: &MemberStatus, recovery: Option<&str>) -> Problem {
     let subject = format!("range {}", row.id);
     let holders = row.holders().filter(|node| !state.is_excluded(*node));
-    let names = Vec::from_iter(holders.map(|node| state.member_name(node)));
+    let (without_data, others): (Vec<_>, Vec<_>) = holders.partition(|node| members.missing_data.contains_key(node));
+    let names = Vec::from_iter(others.into_iter().map(|node| state.member_name(node)));
     let give_up = format!(
         "accept the loss of its records and offsets: ALTER STORE GIVE UP RANGE {}",
         row.id
     );
-    let advice = if names.is_empty() {
+    let advice = if names.is_empty() && !without_data.is_empty() {
+        format!("Its members run without their data. Put their old files back if they still exist, or {give_up}")
+    } else if names.is_empty() {
         format!("All its replicas are lost. To continue without them, {give_up}")
+    } else if let Some(recovery) = recovery.filter(|_| !without_data.is_empty()) {
+        recovery.to_owned()
     } else {
         format!(
             "Its replicas may be on {}. Start these members, which loses nothing. If only some have their data, run \
@@ -37,6 +43,6 @@ fn problem(state: &CatalogState, row: &RangeRow) -> Problem {
         severity: CRITICAL,
         what: format!("{subject} has no leader"),
         subject,
-        advice: advice.into(),
+        advice,
     }
 }

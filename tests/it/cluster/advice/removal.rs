@@ -3,6 +3,7 @@
 use super::{recover, store};
 use crate::support::scripts::{until_advises, until_says};
 use harness::cluster::{Cluster, metadata};
+use harness::daemon::free_port;
 use harness::process::run;
 use harness::wait::until;
 use harness::wire::Wire;
@@ -121,4 +122,18 @@ fn the_advice_for_drops_that_wait_for_a_successor_works() {
     until_advises(&cluster.nodes[0], "has no successor", "FORCE");
     cluster.force_drop(0, 1);
     cluster.until_healthy(&[0]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_dropped_member_says_why_its_start_waits() {
+    let mut cluster = store(3);
+    cluster.anywhere(&[0], "ALTER STORE PAUSE MOVES");
+    cluster.force_drop(0, 2);
+    let dropped = &mut cluster.nodes[2];
+    dropped.terminate();
+    // It can call the catalog's leader, but gets no entries from it.
+    dropped.set_argument("--cluster-address", &format!("127.0.0.1:{}", free_port()));
+    dropped.begin();
+    dropped.until_refuses("its read barrier fails");
 }
