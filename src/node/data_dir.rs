@@ -97,7 +97,8 @@ pub(crate) fn is_store(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<boo
         return Ok(true);
     }
     match entries.iter().find(|entry| !BEFORE_NODE.contains(&&*entry.name)) {
-        None => Ok(false),
+        // The write-ahead log may have its own volume, which outlives the rest.
+        None => Ok(adoption::has_records(files, dir)),
         Some(other) => anyhow::bail!(
             "{} contains other files, such as {}, but no store: give a new or empty directory",
             dir.display(),
@@ -145,6 +146,13 @@ pub fn existing_node_id(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<No
 /// Returns the node's current id, and the id that was configured with `--node-id`. They differ if the node has rejoined
 /// its store under a new id. At a later start, `--node-id` may have either value.
 fn read_node(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<[NodeId; 2]> {
+    if !fs::exists(files, &dir.join(NODE))? && !fs::exists(files, &dir.join(META))? {
+        let why = format!(
+            "{} has only a write-ahead log. Mount the volume with the other files, or empty `wal` if they are lost",
+            dir.display()
+        );
+        return Err(damage(why).into());
+    }
     let ids = NodeFile::read(files, dir)?.ids;
     Wal::check_exists(files, &dir.join("wal"))?;
     Ok(ids)

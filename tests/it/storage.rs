@@ -13,6 +13,8 @@ mod files;
 pub(crate) mod full_disk;
 mod headroom;
 mod kill;
+#[cfg(target_os = "linux")]
+mod log_volume;
 mod newer_versions;
 #[cfg(target_os = "linux")]
 mod slow_disk;

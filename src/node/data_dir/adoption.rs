@@ -71,12 +71,16 @@ fn read(files: &dyn FileSystem, dir: &Path) -> io::Result<Option<(&'static str, 
 /// Whether the data directory contains a store, or the remains of one.
 pub(crate) fn has_begun(files: &dyn FileSystem, dir: &Path) -> anyhow::Result<bool> {
     let entries = files.list(dir).with_context(|| dir.display().to_string())?;
-    let has_files = |name| {
-        files
-            .list(&dir.join(name))
-            .is_ok_and(|found| found.iter().any(|entry| !entry.is_dir))
-    };
-    Ok(DATA.into_iter().any(has_files) || entries.iter().any(|entry| [META, META_ANCHOR].contains(&&*entry.name)))
+    Ok(has_records(files, dir) || entries.iter().any(|entry| [META, META_ANCHOR].contains(&&*entry.name)))
+}
+
+/// Whether the write-ahead log or the partition logs have files.
+pub(crate) fn has_records(files: &dyn FileSystem, dir: &Path) -> bool {
+    let mut entries = DATA
+        .iter()
+        .filter_map(|name| files.list(&dir.join(name)).ok())
+        .flatten();
+    entries.any(|entry| !entry.is_dir)
 }
 
 /// Empties a data directory, so that its node can join `store`. No process may have the data directory open.

@@ -27,6 +27,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// store try to connect to it. The time is enough for one connection attempt: members reconnect within 300 ms, and
 /// abandon an attempt after 2 s.
 const CLAIM_WAIT: Duration = Duration::from_millis(2500);
+/// Ends the reason why a node without its data is not ready. Only the members that have the catalog know more.
+pub(super) const WHERE_TO_ASK: &str = "`tessaridb status` at a member that has its data says what prevents it. If most \
+                                       members have lost their data, that needs `tessaridb unsafe-recover`";
 
 /// Decides whether a node with an empty data directory creates a store or joins an existing one. Returns once the
 /// directory may be opened. By then, the directory is either still empty (to create a store), or prepared for joining
@@ -62,7 +65,7 @@ pub(crate) async fn settle(
         store = claim => {
             reason.set(format!(
                 "store {store} has this node as a member, but the node's data directory is empty. It waits to join \
-                 the store"
+                 the store; {WHERE_TO_ASK}"
             ));
             Some(wait_for_store(waiting.membership.wanted()).await)
         }
@@ -110,7 +113,7 @@ fn obstacle(responses: &[(&str, Result<Greeting, PeerError>)]) -> Option<String>
                 let store = greeting.store.or(former).unwrap_or_default();
                 return Some(format!(
                     "{at} is a member of store {store}. This node has an empty data directory and waits to join the \
-                     store; INFO FOR NODE on a member says what prevents it"
+                     store; {WHERE_TO_ASK}"
                 ));
             }
             Err(PeerError::Dropped(why)) => {

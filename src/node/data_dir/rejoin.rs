@@ -11,7 +11,8 @@
 
 use crate::StoreSettings;
 use crate::data_dir::adoption::{self, CLUSTER};
-use crate::data_dir::{DataDir, META, former_node_id, replace_node_id};
+use crate::data_dir::bootstrap::WHERE_TO_ASK;
+use crate::data_dir::{DataDir, META, META_ANCHOR, former_node_id, replace_node_id};
 use crate::peering::{PeerPort, wait_for_store};
 use broker::read_chunk;
 use cluster::catalog::CatalogMachine;
@@ -32,7 +33,7 @@ use uuid::Uuid;
 /// accepted the new id, and the data directory is emptied. Writes nothing until the store has accepted the id.
 ///
 /// # Errors
-/// Returns the error `damage` if the data directory does not show that it belongs to a store with other members.
+/// Returns the error `damage` if the data directory belongs to a single node.
 pub(crate) async fn rejoin(
     data_dir: &DataDir,
     settings: &StoreSettings,
@@ -45,7 +46,7 @@ pub(crate) async fn rejoin(
     };
     let waits = format!(
         "{damage:#}. The node waits until the other members confirm that they have all its data, and then copies it \
-         from them. INFO FOR NODE on a member says what prevents it"
+         from them. {WHERE_TO_ASK}"
     );
     tracing::error!("{waits}");
     reason.set(waits);
@@ -74,7 +75,7 @@ pub(crate) async fn rejoin(
 }
 
 /// Reads the store id and the node id from a damaged data directory. Each id is stored twice: in a small file and in
-/// the checkpoint. Returns `None` if nothing in the directory shows that the store has other members.
+/// the checkpoint. Returns `None` if the directory belongs to a single node.
 fn former_ids(DataDir { files, dir, .. }: &DataDir) -> anyhow::Result<Option<FormerIds>> {
     let view = Arc::new(Overlay::new(files.clone()));
     let meta = MetaStore::open(view, &dir.join(META)).ok().map(Arc::new);
@@ -85,7 +86,9 @@ fn former_ids(DataDir { files, dir, .. }: &DataDir) -> anyhow::Result<Option<For
         node: former_node_id(&**files, dir, meta.as_deref()),
     };
     let is_member = fs::exists(&**files, &dir.join(CLUSTER))? || state.members().count() > 1;
-    Ok(is_member.then_some(ids))
+    // If only the volume of the write-ahead log is left, nothing shows whether the store has other members.
+    let has_checkpoint = fs::exists(&**files, &dir.join(META))? || fs::exists(&**files, &dir.join(META_ANCHOR))?;
+    Ok((is_member || !has_checkpoint).then_some(ids))
 }
 
 /// Opens the partition logs of a damaged data directory on a copy-on-write overlay, so that no file is changed.
