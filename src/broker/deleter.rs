@@ -93,7 +93,8 @@ impl Deleter {
     /// their partitions to offset 0, where these will continue. The readers would otherwise skip new records.
     ///
     /// # Errors
-    /// One of the ranges works, the readers can't be moved, or the store version is below 3.
+    /// One of the ranges works or has a running replica, the readers can't be moved, or the store version is
+    /// below 3.
     pub async fn give_up_command(&self, ranges: &[RangeId]) -> Result<CatalogCommand, CatalogError> {
         if !self.catalog.view().has_recovery_commands() {
             let why = "GIVE UP RANGE needs store version 3. Upgrade or drop all members, and release the version";
@@ -104,6 +105,18 @@ impl Deleter {
         if let Some((range, _)) = ranges.iter().zip(probes).find(|(_, probe)| probe.is_ok()) {
             let why = format!("range {range} has a leader, so it is not lost. Nothing was given up");
             return Err(CatalogError::InvalidValue(why));
+        }
+        let catalog = self.catalog.view();
+        let members = self.ranges.routes.members();
+        for row in ranges.iter().filter_map(|range| catalog.range(*range)) {
+            if let Some(node) = catalog.remaining_replica(row, |node| !members.unreachable.contains(&node)) {
+                return Err(CatalogError::InvalidValue(format!(
+                    "{} has a replica of range {}. To continue with it, run `tessaridb unsafe-recover` there. Nothing \
+                     was given up",
+                    catalog.member_name(node),
+                    row.id
+                )));
+            }
         }
         self.rewind_readers(ranges).await.map_err(|error| {
             CatalogError::InvalidValue(format!(

@@ -92,7 +92,7 @@ impl Hosting {
             }
             newest = newest.max(child);
             let partitions = catalog.partitions_in(row.id);
-            let is_replaced = row.ancestors.iter().any(|id| catalog.was_given_up(*id));
+            let is_replaced = row.ancestors.iter().any(|id| *id > range && catalog.was_given_up(*id));
             // This node has no replica of the child, because its replica of the parent has missed the split.
             let is_lost = row
                 .holders()

@@ -51,7 +51,7 @@ pub enum LeaderLocation {
 pub struct Ranges {
     pub(super) node: NodeId,
     pub(super) catalog: Catalog,
-    routes: Routes,
+    pub(super) routes: Routes,
     forward: Forward,
     /// How long a request waits for a range that is starting or electing a leader.
     pub(super) wait: Duration,

@@ -12,7 +12,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::sync::Arc;
-use storage::ids::{QueueId, TopicId};
+use storage::ids::{PartitionId, QueueId, TopicId};
 
 /// The most bytes that the declarations of all queues may take together.
 const MAX_QUEUE_BYTES: u64 = 64 << 20;
@@ -295,6 +295,17 @@ impl CatalogState {
             ))
         })?;
         Ok(())
+    }
+
+    /// Lets the queues of a partition start at offset 0, because its offsets do.
+    pub(super) fn rewind_queues(&mut self, partition: PartitionId) {
+        for mut queue in Vec::from_iter(self.queues_of(partition.topic).cloned()) {
+            self.queues.charges.remove(charge(&queue));
+            if let Some(start) = Arc::make_mut(&mut queue).starts.get_mut(partition.index as usize) {
+                *start = 0;
+            }
+            self.queues.insert(queue);
+        }
     }
 
     pub(super) fn alter_queues(

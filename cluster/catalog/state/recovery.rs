@@ -38,6 +38,15 @@ impl CatalogState {
         row.holders().all(is_gone)
     }
 
+    /// A member that `runs` and has a replica of a range without a leader, if `unsafe-recover` there could still
+    /// continue the range. During a move, the catalog can't tell who has the records.
+    pub fn remaining_replica(&self, row: &RangeRow, runs: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+        let is_settled = row.former_voters.as_ref().map_or(!row.moved, BTreeSet::is_empty);
+        let undeclared = row.holders().filter(|node| !self.is_excluded(*node));
+        let (running, silent): (Vec<_>, Vec<_>) = undeclared.partition(|node| runs(*node));
+        running.first().copied().filter(|_| is_settled && !silent.is_empty())
+    }
+
     /// Whether an operator has given up this range, so that its remaining replicas are to be deleted.
     pub fn was_given_up(&self, range: RangeId) -> bool {
         self.given_up.contains(&range)
@@ -88,6 +97,7 @@ impl CatalogState {
                 successor.min_term = min_term.max(row.min_term);
             });
             self.move_partitions(&partitions, successor);
+            partitions.iter().for_each(|partition| self.rewind_queues(*partition));
         }
         for mut namespace in Vec::from_iter(self.namespaces().filter(|row| row.coordinator == range).cloned()) {
             let changed = Arc::make_mut(&mut namespace);

@@ -99,8 +99,29 @@ async fn the_catalog_adopts_a_split_that_it_has_missed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_parent_that_has_missed_a_split_takes_the_partitions_of_a_lost_child_back() {
-    let (store, topic, range) = store().await;
+    let (store, topic, first) = store().await;
     let catalog = store.broker.catalog();
+    // An earlier disaster must not make the child count as given up.
+    let give_up = MemberCommand::GiveUpRange {
+        range: first,
+        min_term: 0,
+    };
+    change(&store, give_up).await;
+    store.host.stop(first).await.unwrap();
+    store.broker.hosting.give_up(first).unwrap();
+    store.broker.hosting.forget_range(first).unwrap();
+    store.serve().await;
+    let topic = catalog.view().topic_by_id(topic.id).unwrap().clone();
+    let range = topic.partitions[0];
+    let append = async || {
+        store
+            .broker
+            .appender
+            .append(vec![to(&topic, 2, batch_at(&[2]))])
+            .await
+            .await
+    };
+    assert_eq!(append().await[0].as_ref().unwrap().base_offset, Offset(0));
     let begin = MemberCommand::BeginSplit {
         range,
         voters: vec![NODE],
@@ -121,11 +142,5 @@ async fn a_parent_that_has_missed_a_split_takes_the_partitions_of_a_lost_child_b
         view.range(range).unwrap().split_index < index,
         "a new replica can get a snapshot"
     );
-    let appended = store
-        .broker
-        .appender
-        .append(vec![to(&topic, 2, batch_at(&[2]))])
-        .await
-        .await;
-    assert_eq!(appended[0].as_ref().unwrap().base_offset, Offset(1));
+    assert_eq!(append().await[0].as_ref().unwrap().base_offset, Offset(1));
 }

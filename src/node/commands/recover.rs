@@ -300,7 +300,7 @@ impl Recovery<'_> {
         if !lost.is_empty() && is_new && (is_last || alone.contains(&SYSTEM_RANGE)) {
             return Ok(report + &self.begin_incarnation(lost, &alone).await?);
         }
-        if !lost.is_empty() && !alone.is_empty() {
+        if !lost.is_empty() && (!alone.is_empty() || request.give_up_only_replicas) {
             if !request.give_up_only_replicas {
                 self.check_other_replicas(lost)?;
             }

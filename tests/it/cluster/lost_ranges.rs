@@ -154,6 +154,30 @@ fn a_member_that_returns_after_its_range_was_given_up_deletes_its_replica() {
 
 #[test]
 #[ignore = "slow"]
+fn a_range_with_a_running_replica_is_not_given_up() {
+    let mut cluster = Cluster::form(3);
+    cluster.anywhere(&[0], "DEFINE NAMESPACE IF NOT EXISTS shop REPLICATION FACTOR 2");
+    cluster.define_topic("late", 1);
+    cluster.until_whole();
+    cluster.anywhere(&[0], "ALTER STORE PAUSE MOVES");
+    let replicas = partition(&cluster.nodes[0]).replica_nodes;
+    let [dead, running] = [0, 1].map(|replica| replicas[replica].0 as usize - 1);
+    cluster.nodes[dead].kill();
+    let what = format!("[1 partition ({TOPIC})] has no leader");
+    until_advises(
+        &cluster.nodes[running],
+        &what,
+        &format!("unsafe-recover` on m{running}"),
+    );
+    let health = cluster.anywhere(&[running], "INFO FOR HEALTH");
+    let before = health.split(&what).next().expect("the problem");
+    let range = before.rsplit("range ").next().expect("a range");
+    let (status, refusal) = cluster.verdict(running, &format!("{GIVE_UP}{range}"));
+    assert!(status != 200 && refusal.contains("has a replica"), "{refusal}");
+}
+
+#[test]
+#[ignore = "slow"]
 fn two_surviving_voters_of_the_catalog_both_keep_their_records() {
     let mut cluster = Cluster::form(5);
     cluster.anywhere(&[0], "DEFINE NAMESPACE IF NOT EXISTS shop REPLICATION NONE");

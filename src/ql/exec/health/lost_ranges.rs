@@ -32,6 +32,11 @@ fn problem(state: &CatalogState, row: &RangeRow, members: &MemberStatus, recover
         format!("All its replicas are lost. To continue without them, {give_up}")
     } else if let Some(recovery) = recovery.filter(|_| !without_data.is_empty()) {
         recovery.to_owned()
+    } else if let Some(node) = state.remaining_replica(row, |node| !members.unreachable.contains(&node)) {
+        format!(
+            "Start its members that do not respond. If their data is lost, run `tessaridb unsafe-recover` on {}.",
+            state.member_name(node)
+        )
     } else {
         format!(
             "Its replicas may be on {}. Start these members, which loses nothing. If only some have their data, run \

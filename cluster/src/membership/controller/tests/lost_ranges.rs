@@ -1,6 +1,7 @@
 //! Ranges whose replicas are all on members that don't respond.
 
 use super::*;
+use crate::catalog::{Queue, QueueKind, Scope};
 
 fn give_up(cluster: &mut Cluster, range: RangeId) {
     let command = MemberCommand::GiveUpRange { range, min_term: 500 };
@@ -38,6 +39,16 @@ fn only_giving_a_range_up_takes_its_partitions_and_groups_away() {
     cluster.settle();
     let range = cluster.state.namespace("n").unwrap().coordinator;
     let partitions = cluster.state.partitions_in(range);
+    let topic = partitions[0].topic;
+    cluster.apply(CatalogCommand::DefineQueue(Box::new(Queue {
+        id: Default::default(),
+        topic,
+        group: "workers".into(),
+        kind: QueueKind::Share(Scope::Store),
+        starts: vec![5; 12],
+        stream_start: None,
+        account: Default::default(),
+    })));
     cluster.apply(CatalogCommand::Member(MemberCommand::MarkLost { range }));
     cluster.namespace("other", None);
     assert!(cluster.state.range(range).unwrap().coordinates_store);
@@ -46,6 +57,8 @@ fn only_giving_a_range_up_takes_its_partitions_and_groups_away() {
     let state = &cluster.state;
     assert!(state.was_removed(range) && state.ranges().any(|row| row.coordinates_store));
     assert!(state.range(state.namespace("n").unwrap().coordinator).is_some());
+    let starts = &state.queues_of(topic).next().unwrap().starts;
+    assert_eq!(starts.iter().filter(|start| **start == 0).count(), partitions.len());
     let successor = state.range(state.range_of(partitions[0]).unwrap()).unwrap();
     assert_eq!(
         (successor.partitions as usize, successor.min_term),
