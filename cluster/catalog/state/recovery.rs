@@ -127,6 +127,10 @@ impl CatalogState {
         let owners = BTreeSet::from_iter(ids.iter().filter_map(|id| self.range_of(*id)));
         for owner in owners.iter().filter(|owner| **owner != range) {
             self.end_split_of(*owner);
+            // The split's index is unknown, but it is higher. A parent that has missed the split notices that.
+            if *owner < range {
+                self.change_range(*owner, |row| row.split_index.0 += 1);
+            }
         }
         if self.range(range).is_none() {
             let parent = ids.iter().find_map(|id| self.range(self.range_of(*id)?));

@@ -88,6 +88,7 @@ async fn the_catalog_adopts_a_split_that_it_has_missed() {
     let view = catalog.view();
     assert_eq!(view.partitions_in(child), [moved]);
     assert_eq!(view.range(child).unwrap().ancestors, [parent]);
+    assert!(view.range(parent).unwrap().split_index > LogIndex(0));
     assert!(!view.predates(RangeId(41)), "the old catalog may have issued more ids");
 
     let hosting = &store.broker.hosting;

@@ -77,15 +77,13 @@ fn no_write_is_acknowledged_with_fewer_replicas_than_min_insync_replicas() {
 fn a_new_topic_avoids_ranges_that_lack_voters() {
     const OLD: &str = "old.orders.events";
     let (mut cluster, mut wire) = with_slow_reassignments();
-    // The groups of the store keep three replicas, so they get a range of another pool.
-    define_database(&cluster, "first", "REPLICATION FACTOR 3");
     define_database(&cluster, "old", "");
     // One partition in each range of the pool.
     cluster.anywhere(&[0], &format!("DEFINE TOPIC IF NOT EXISTS {OLD} PARTITIONS 6 BY id"));
     cluster.anywhere(&[0], "ALTER NAMESPACE old REPLICATION NONE");
-    until("each partition has one copy", || {
+    until("each partition has one copy, except in the range of the groups", || {
         let partitions = metadata(&mut wire, OLD).partitions;
-        partitions.iter().all(|partition| partition.replica_nodes.len() == 1)
+        partitions.iter().filter(|of| of.replica_nodes.len() == 1).count() == 5
     });
     // The former replicas are not deleted yet, and would catch up regardless of the reassignment rate.
     cluster.anywhere(&[0], "ALTER STORE PAUSE MOVES");

@@ -19,7 +19,8 @@ pub(super) fn range_problems(state: &CatalogState, routes: &Table, recovery: Opt
 
 fn problem(state: &CatalogState, row: &RangeRow, members: &MemberStatus, recovery: Option<&str>) -> Problem {
     let subject = format!("range {}", row.id);
-    let holders = row.holders().filter(|node| !state.is_excluded(*node));
+    let nodes = state.members().filter_map(|member| member.node);
+    let holders = nodes.filter(|node| row.may_have_replica(*node) && !state.is_excluded(*node));
     let (without_data, others): (Vec<_>, Vec<_>) = holders.partition(|node| members.missing_data.contains_key(node));
     let names = Vec::from_iter(others.into_iter().map(|node| state.member_name(node)));
     let give_up = format!(

@@ -2,6 +2,7 @@
 
 use super::programs;
 use crate::cluster::lost_ranges::{assert_is_usable, die_during_a_move, give_up_as_advised};
+use crate::support::scripts::until_advises;
 use harness::cluster::{Cluster, alone};
 
 #[test]
@@ -18,6 +19,7 @@ fn a_range_that_was_lost_before_the_upgrade_can_be_given_up_after_it() {
         cluster.nodes[*member].begin();
     }
     others.iter().for_each(|member| cluster.nodes[*member].until_ready());
+    until_advises(&cluster.nodes[target], "has no leader", &format!("m{dead}"));
     give_up_as_advised(&cluster, target);
     cluster.until_healthy(&others);
     assert_is_usable(&cluster.nodes[target]);
