@@ -160,8 +160,9 @@ fn a_range_with_a_running_replica_is_not_given_up() {
     cluster.define_topic("late", 1);
     cluster.until_whole();
     cluster.anywhere(&[0], "ALTER STORE PAUSE MOVES");
-    let replicas = partition(&cluster.nodes[0]).replica_nodes;
-    let [dead, running] = [0, 1].map(|replica| replicas[replica].0 as usize - 1);
+    let partition = partition(&cluster.nodes[0]);
+    let follower = partition.replica_nodes.iter().find(|id| **id != partition.leader_id);
+    let [dead, running] = [follower.expect("two replicas"), &partition.leader_id].map(|id| id.0 as usize - 1);
     cluster.nodes[dead].kill();
     let what = format!("[1 partition ({TOPIC})] has no leader");
     until_advises(

@@ -9,11 +9,17 @@ const MAX_RANGES: usize = 20;
 /// Lists no range while the store has no majority, because no range can be given up then. `recovery` is the
 /// advice for members that run without their data.
 pub(super) fn range_problems(state: &CatalogState, routes: &Table, recovery: Option<&str>) -> Vec<Problem> {
-    let has_majority = routes.members().no_majority.is_none();
+    let members = routes.members();
+    // A leader may keep its role after it has lost its majority, but it commits nothing.
+    let works = |row: &RangeRow| {
+        let voters = members.actual_voters(row.id, &row.voters);
+        let silent = voters.iter().filter(|node| members.unreachable.contains(node)).count();
+        routes.range(row.id).is_some() && 2 * silent < voters.len()
+    };
     let leaderless = state
         .ranges()
-        .filter(|row| has_majority && !row.is_empty() && routes.range(row.id).is_none());
-    let problems = leaderless.map(|row| problem(state, row, routes.members(), recovery));
+        .filter(|row| members.no_majority.is_none() && !row.is_empty() && !works(row));
+    let problems = leaderless.map(|row| problem(state, row, members, recovery));
     at_most(MAX_RANGES, problems, "range", "They have no leader either.")
 }
 
@@ -47,7 +53,7 @@ fn problem(state: &CatalogState, row: &RangeRow, members: &MemberStatus, recover
     };
     Problem {
         severity: CRITICAL,
-        what: format!("{subject} has no leader"),
+        what: format!("{subject} has no leader with a majority"),
         subject,
         advice,
     }
