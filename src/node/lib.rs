@@ -29,8 +29,8 @@ mod ranges;
 mod serve;
 mod settings;
 
-pub use commands::check::check;
-pub use commands::give_up::give_up;
+pub use commands::check::{check, check_in};
+pub use commands::give_up::{give_up, give_up_in};
 pub use commands::recover::{recover, recover_in};
 pub use commands::script::shell;
 pub use data_dir::DataDir;

@@ -20,20 +20,23 @@ use storage::ids::SYSTEM_RANGE;
 /// The data directory is in use, has no store or a newer store version, or can't be read.
 pub fn check(config: &Config, dir: &Path) -> anyhow::Result<Vec<String>> {
     let data_dir = DataDir::claim_existing(dir)?;
-    runtime()?.block_on(async {
-        let store_file = adoption::verify(&*data_dir.files, dir).map_err(|error| error.to_string());
-        let mut faults = Vec::from_iter(store_file.err());
-        match open_view(&data_dir, &settings::store(config, dir)).await {
-            Ok(storage) => {
-                let found = stored_faults(&storage);
-                storage.close().await;
-                faults.extend(found?);
-            }
-            Err(error) if error.is::<Damaged>() => faults.push(format!("{error:#}")),
-            Err(error) => return Err(error),
+    runtime()?.block_on(check_in(&data_dir, &settings::store(config, dir)))
+}
+
+/// Like [`check`], for a data directory on any file system.
+pub async fn check_in(data_dir: &DataDir, settings: &StoreSettings) -> anyhow::Result<Vec<String>> {
+    let store_file = adoption::verify(&*data_dir.files, &data_dir.dir).map_err(|error| error.to_string());
+    let mut faults = Vec::from_iter(store_file.err());
+    match open_view(data_dir, settings).await {
+        Ok(storage) => {
+            let found = stored_faults(&storage);
+            storage.close().await;
+            faults.extend(found?);
         }
-        Ok(faults)
-    })
+        Err(error) if error.is::<Damaged>() => faults.push(format!("{error:#}")),
+        Err(error) => return Err(error),
+    }
+    Ok(faults)
 }
 
 /// Whether the data directory has damage that would prevent a node from starting from it.

@@ -5,7 +5,7 @@ use crate::commands::check::{open_files, stored_catalog};
 use crate::config::{Config, GiveUp};
 use crate::data_dir::DataDir;
 use crate::data_dir::open::Storage;
-use crate::{runtime, settings};
+use crate::{StoreSettings, runtime, settings};
 use anyhow::{Context, bail, ensure};
 use backup::{SavedOffsets, find_saved, open_bucket};
 use partition_log::{Offset, PartitionLog, RepairStart};
@@ -25,25 +25,27 @@ use storage::ids::PartitionId;
 /// * One of the segments to rewrite also has damaged batches outside of the named offsets.
 pub fn give_up(config: &Config, what: &GiveUp) -> anyhow::Result<Vec<String>> {
     let data_dir = DataDir::claim_existing(&what.path)?;
-    runtime()?.block_on(async {
-        let mut report = Vec::new();
-        // Do a dry run on a copy-on-write overlay first, so that the data directory stays unchanged if the command
-        // fails.
-        let view: Arc<dyn storage::fs::FileSystem> = Arc::new(Overlay::new(data_dir.files.clone()));
-        for files in [view, data_dir.files.clone()] {
-            let storage = open_files(files, &data_dir.dir, &settings::store(config, &data_dir.dir)).await?;
-            let rewritten = give_up_in(&storage, what).await;
-            storage.close().await;
-            report = rewritten?;
-            ensure!(!report.is_empty(), "nothing is damaged at these offsets");
-        }
-        Ok(report)
-    })
+    runtime()?.block_on(give_up_in(&data_dir, &settings::store(config, &data_dir.dir), what))
+}
+
+/// Like [`give_up`], for a data directory on any file system.
+pub async fn give_up_in(data_dir: &DataDir, settings: &StoreSettings, what: &GiveUp) -> anyhow::Result<Vec<String>> {
+    let mut report = Vec::new();
+    // Do a dry run on a copy-on-write overlay first, so that the data directory stays unchanged if the command fails.
+    let view: Arc<dyn storage::fs::FileSystem> = Arc::new(Overlay::new(data_dir.files.clone()));
+    for files in [view, data_dir.files.clone()] {
+        let storage = open_files(files, &data_dir.dir, settings).await?;
+        let rewritten = remove_damaged(&storage, what).await;
+        storage.close().await;
+        report = rewritten?;
+        ensure!(!report.is_empty(), "nothing is damaged at these offsets");
+    }
+    Ok(report)
 }
 
 /// Removes the damaged batches within the offsets that `what` names, and checks whether the backup has their records.
 /// Returns the lines of the report.
-async fn give_up_in(storage: &Storage, what: &GiveUp) -> anyhow::Result<Vec<String>> {
+async fn remove_damaged(storage: &Storage, what: &GiveUp) -> anyhow::Result<Vec<String>> {
     let catalog = stored_catalog(storage)?;
     // Also look among the dropped topics that stay on disk until the backup has saved them. The backup can't save such
     // a topic until its damaged batches are removed.

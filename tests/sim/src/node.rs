@@ -289,19 +289,28 @@ impl Beginning {
     fn settings(&self) -> StoreSettings {
         StoreSettings {
             node_id: self.id,
-            host: host_config(&self.plan, self.timing),
-            log: log_config(),
             bucket: Some(self.bucket.clone()),
-            broker: BrokerConfig {
-                retention_interval: Duration::from_millis(400),
-                transfer_step_bytes: 3_000,
-                scrub: ScrubConfig {
-                    bytes_per_second: u64::MAX,
-                    pause: Duration::from_secs(if self.plan.damages() { 1 } else { 20 }),
-                },
-                ..BrokerConfig::default()
-            },
+            ..store_settings(&self.plan, self.timing)
         }
+    }
+}
+
+/// The settings of a node without a bucket.
+pub fn store_settings(plan: &Plan, timing: Timing) -> StoreSettings {
+    StoreSettings {
+        node_id: None,
+        host: host_config(plan, timing),
+        log: log_config(),
+        bucket: None,
+        broker: BrokerConfig {
+            retention_interval: Duration::from_millis(400),
+            transfer_step_bytes: 3_000,
+            scrub: ScrubConfig {
+                bytes_per_second: u64::MAX,
+                pause: Duration::from_secs(if plan.damages() { 1 } else { 20 }),
+            },
+            ..BrokerConfig::default()
+        },
     }
 }
 
@@ -319,7 +328,7 @@ fn load_source(store: &LocalStore, disk: ReportedDisk) -> LoadSource {
 }
 
 /// Small, so that all that happens once a log is long happens soon.
-pub fn host_config(plan: &Plan, timing: Timing) -> HostConfig {
+fn host_config(plan: &Plan, timing: Timing) -> HostConfig {
     HostConfig {
         lease: timing.lease(),
         wal: WalConfig {

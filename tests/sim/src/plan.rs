@@ -468,7 +468,9 @@ impl Plan {
 
     /// Whether files are damaged.
     pub fn damages(&self) -> bool {
+        let mut disasters = self.disasters.iter().flat_map(|disasters| &disasters.sequence);
         self.has(|fault| matches!(fault, Fault::Damage { .. }))
+            || disasters.any(|disaster| disaster.loss == disasters::Loss::Record)
     }
 
     /// Whether a topic moves in from Kafka. Only some seeds have that, which keeps the others short.

@@ -8,6 +8,7 @@ use super::{Checked, check};
 use crate::history::Violation;
 use cluster::catalog::{CatalogState, Topic};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use storage::ids::NodeId;
 
@@ -79,6 +80,12 @@ impl Survival {
         existing.map(|history| history.topic.clone()).collect()
     }
 
+    /// The serials of all acknowledged records.
+    pub fn serials(&self) -> Vec<i64> {
+        let written = self.topics.values().flat_map(|history| &history.written);
+        written.map(|written| written.record.serial).collect()
+    }
+
     pub fn history(&self, topic: &Topic) -> TopicHistory {
         self.topics[&topic.full_name()].clone()
     }
@@ -118,6 +125,18 @@ impl Survival {
 
     pub fn acknowledge_commit(&mut self, topic: &Topic, group: &str, serial: i64) {
         self.of(topic).commits.insert(group.to_owned(), serial);
+    }
+
+    /// The operator is about to give up these offsets of a partition.
+    pub fn give_up_records(&mut self, topic: &str, partition: u32, offsets: RangeInclusive<i64>) {
+        for written in self
+            .topics
+            .get_mut(topic)
+            .into_iter()
+            .flat_map(|history| &mut history.written)
+        {
+            written.may_be_lost |= written.partition == partition && offsets.contains(&written.offset);
+        }
     }
 
     /// Only what one of the `survivors` had must survive.

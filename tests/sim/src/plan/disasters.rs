@@ -57,6 +57,8 @@ pub enum Loss {
     SinceSnapshots,
     /// All but an earlier snapshot of one volume.
     AllButOneSnapshot,
+    /// One record, which is damaged in all replicas.
+    Record,
 }
 
 /// The ranges whose entries do not reach a member.
@@ -131,13 +133,14 @@ pub(super) fn draw(r: &mut StdRng, plan: Plan) -> Plan {
 fn disaster(r: &mut StdRng, nodes: usize) -> Disaster {
     use Change::{DropAny, DropVictim, TakeRoles};
     use Lag::{All, Catalog, DataRanges, EvenRanges, OddRanges};
-    let loss = match r.random_range(0..16) {
+    let loss = match r.random_range(0..17) {
         0..4 if nodes >= 5 => Loss::DroppedMembers,
         0..5 => Loss::Disk,
         5..7 => Loss::Nothing,
         7 => Loss::MajorityAndAnchor,
         8 => Loss::SinceSnapshots,
         9 => Loss::AllButOneSnapshot,
+        10 => Loss::Record,
         _ => Loss::Majority,
     };
     let episode = |r: &mut StdRng| {
@@ -157,7 +160,7 @@ fn disaster(r: &mut StdRng, nodes: usize) -> Disaster {
         loss,
         faults,
         lag: r.random_bool(0.7).then_some(lag),
-        change: (r.random_bool(0.4) && loss != Loss::DroppedMembers).then_some(change),
+        change: (r.random_bool(0.4) && !matches!(loss, Loss::DroppedMembers | Loss::Record)).then_some(change),
         approach_ms: r.random_range(200..3_000),
         is_interrupted: false,
     }

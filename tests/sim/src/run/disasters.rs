@@ -22,7 +22,7 @@ use crate::workload::{Clients, declare_members};
 use crate::world::World;
 use operator::{Done, Operator, name_of};
 use procedures::Source;
-use rand::seq::SliceRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
 
 pub fn simulate(world: &mut World, disasters: &Disasters, clients: &Clients) -> Done {
     let mut operator = Operator::new(world, clients);
@@ -91,6 +91,10 @@ fn survive(operator: &mut Operator, disaster: &Disaster, is_ordinary: bool) -> D
         Loss::MajorityAndAnchor => operator.recover_majority(Source::WithoutAnchor)?,
         Loss::SinceSnapshots => operator.restore_all_volumes(snapshots)?,
         Loss::AllButOneSnapshot => operator.restore_one_volume(snapshots)?,
+        Loss::Record => {
+            damage_all_replicas(operator)?;
+            operator.give_up_damaged_records()?;
+        }
     }
     if disaster.is_interrupted {
         operator.start_empty_members();
@@ -112,7 +116,7 @@ fn choose_victims(operator: &Operator, loss: Loss) -> (Vec<usize>, Vec<usize>) {
         Loss::DroppedMembers => nodes - 2,
         Loss::Majority if nodes > 3 => 1 + operator.clients.endpoints.any(2) as usize,
         Loss::Majority | Loss::MajorityAndAnchor | Loss::AllButOneSnapshot => 1,
-        Loss::SinceSnapshots => nodes,
+        Loss::SinceSnapshots | Loss::Record => nodes,
     };
     let survivors = victims.split_off(nodes - spared);
     (victims, survivors)
@@ -150,4 +154,17 @@ fn approach(operator: &mut Operator, disaster: &Disaster, victims: &[usize], sur
         });
     }
     operator.pass(disaster.approach_ms - before_change)
+}
+
+/// Damages a record in the segments of all members.
+fn damage_all_replicas(operator: &mut Operator) -> Done {
+    let serials = operator.clients.survival(|survival| survival.serials());
+    // Until a checkpoint covers a record, a start writes it again from the write-ahead log.
+    operator.pass(2 * operator.clients.plan.checkpoint + 2_000)?;
+    let serial = serials.choose(&mut rand::rng()).copied().unwrap_or_default();
+    for node in 0..operator.clients.plan.nodes {
+        operator.world.kill(node, false, false);
+        operator.world.damage_segments(node, &disasters::stored_value(serial));
+    }
+    operator.wait_until_all_serve()
 }

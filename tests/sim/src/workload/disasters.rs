@@ -95,6 +95,12 @@ pub async fn produce(client: &mut Client, topic: &Topic, partition: u32) -> Opti
     Some(epoch)
 }
 
+/// The bytes that only the record with this serial has: the length of its value as a varint, and the value.
+pub fn stored_value(serial: i64) -> Vec<u8> {
+    let value = format!("0 {serial}");
+    [&[2 * value.len() as u8], value.as_bytes()].concat()
+}
+
 /// Sends one commit once. Returns the offset if it is acknowledged.
 pub async fn commit(client: &mut Client, topic: &Topic, group: &str) -> Option<i64> {
     let clients = client.clients.clone();

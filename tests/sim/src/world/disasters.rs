@@ -2,11 +2,14 @@
 
 use super::operator_errors::copy_data_dir;
 use super::{STEP, World, runtime, step};
-use crate::node::{DATA, host_config};
-use node::config::UnsafeRecover;
-use node::recover_in;
-use std::path::Path;
-use storage::fs::{FileSystem, MemoryFs};
+use crate::node::{DATA, store_settings};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use node::config::{GiveUp, UnsafeRecover};
+use node::{DataDir, StoreSettings, check_in, give_up_in, recover_in};
+use std::fmt::Debug;
+use std::path::{Path, PathBuf};
+use storage::fs::{self, FileSystem, MemoryFs};
 use storage::ids::NodeId;
 
 /// A snapshot of a machine's volume.
@@ -52,23 +55,60 @@ impl World {
         self.machines[node].files.remove(&path).expect("the file exists");
     }
 
-    /// Runs `tessaridb unsafe-recover` on the machine of a stopped node. Returns its output, or its error message.
-    pub fn unsafe_recover(&mut self, node: usize, request: &UnsafeRecover) -> Result<String, String> {
-        self.history.note(format_args!("operator: on {node}, {request:?}"));
-        let files = self.machines[node].files.for_process();
-        let config = host_config(&self.plan, self.plan.timing(node));
-        let request = request.clone();
-        self.run_command(node, async move { Box::pin(recover_in(files, &request, config)).await })
+    /// Flips a bit wherever the segments of a stopped node contain `bytes`.
+    pub fn damage_segments(&self, node: usize, bytes: &[u8]) {
+        let files = &self.machines[node].files;
+        let dir = Path::new(DATA).join("topics");
+        for path in files
+            .list(&dir)
+            .expect("a directory")
+            .iter()
+            .map(|entry| dir.join(&entry.name))
+        {
+            let content = fs::read(files, &path, u64::MAX).unwrap_or_default();
+            if let Some(at) = content.windows(bytes.len()).position(|window| window == bytes) {
+                files.flip_bit(&path, at as u64 * 8).expect("the file was just read");
+            }
+        }
     }
 
-    /// Runs a process to its end, while the rest of the world goes on.
-    fn run_command(
+    /// Runs `tessaridb unsafe-recover`.
+    pub fn unsafe_recover(&mut self, node: usize, request: &UnsafeRecover) -> Result<String, String> {
+        self.history.note(format_args!("operator: on {node}, {request:?}"));
+        let request = request.clone();
+        self.run_command(node, |data_dir, settings| {
+            async move { recover_in(data_dir.files.clone(), &request, settings.host).await }.boxed()
+        })
+    }
+
+    /// Runs `tessaridb check`.
+    pub fn check_files(&mut self, node: usize) -> Result<Vec<String>, String> {
+        self.run_command(node, |data_dir, settings| {
+            async move { check_in(&data_dir, &settings).await }.boxed()
+        })
+    }
+
+    /// Runs `tessaridb give-up`.
+    pub fn give_up(&mut self, node: usize, request: GiveUp) -> Result<Vec<String>, String> {
+        self.history.note(format_args!("operator: on {node}, {request:?}"));
+        self.run_command(node, |data_dir, settings| {
+            async move { give_up_in(&data_dir, &settings, &request).await }.boxed()
+        })
+    }
+
+    /// Runs a command on the machine of a stopped node, while the rest of the world goes on. Returns its output, or its
+    /// error message.
+    fn run_command<T: Debug + Send + 'static>(
         &mut self,
         node: usize,
-        command: impl Future<Output = anyhow::Result<String>> + Send + 'static,
-    ) -> Result<String, String> {
+        command: impl FnOnce(DataDir, StoreSettings) -> BoxFuture<'static, anyhow::Result<T>>,
+    ) -> Result<T, String> {
+        let files = self.machines[node].files.for_process();
+        let dir = PathBuf::from(DATA);
+        let lock = files.lock(&dir.join("lock")).expect("the node is stopped");
+        let settings = store_settings(&self.plan, self.plan.timing(node));
         let runtime = runtime();
-        let task = runtime.spawn(command);
+        let task = runtime.spawn(command(DataDir { files, dir, lock }, settings));
         while !task.is_finished() {
             step(&runtime, STEP);
             self.step();

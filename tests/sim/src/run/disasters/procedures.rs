@@ -1,5 +1,6 @@
 //! The procedures of `disasters.md`, `volume-snapshots.md` and `damage.md`, step by step.
 
+mod damage;
 mod majority;
 mod members;
 
@@ -37,7 +38,7 @@ fn request(lost: Vec<String>) -> UnsafeRecover {
 
 /// The word that follows `marker` in the output of a command.
 fn word_after<'a>(output: &'a str, marker: &str) -> Option<&'a str> {
-    output.split_once(marker)?.1.split([' ', ',', '.', '\n']).next()
+    output.split_once(marker)?.1.split([' ', ',', '.', ':', '\n']).next()
 }
 
 impl Operator<'_> {
