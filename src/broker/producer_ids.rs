@@ -77,13 +77,14 @@ impl ProducerIds {
     /// written at `saved_ms` with `store_version`. Its store may have restarted since, and so skipped ahead.
     pub fn min_after_restore(&self, saved: &CatalogState, store_version: u32, saved_ms: i64) -> i64 {
         let mut next_id = saved.next_producer_id();
-        if saved.store() != self.catalog.view().store() {
-            if !skips_to_time(store_version, next_id, saved_ms.saturating_mul(1000)) {
-                next_id += UNSAVED_SKIPS * i64::from(u32::MAX);
-            }
-            next_id = next_id.max(self.clock.now_ms().saturating_mul(1000).min(MAX_TIME_MICROS));
+        if saved.store() == self.catalog.view().store() {
+            // A margin would put the ids ahead of the time, and a later return to an earlier state would repeat them.
+            return next_id;
         }
-        next_id + UNSAVED_IDS
+        if !skips_to_time(store_version, next_id, saved_ms.saturating_mul(1000)) {
+            next_id += UNSAVED_SKIPS * i64::from(u32::MAX);
+        }
+        next_id.max(self.clock.now_ms().saturating_mul(1000).min(MAX_TIME_MICROS)) + UNSAVED_IDS
     }
 
     async fn allocate_first(&self) -> Result<Range<i64>, ProposeError> {
