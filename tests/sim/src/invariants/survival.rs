@@ -8,7 +8,6 @@ use super::{Checked, check};
 use crate::history::Violation;
 use cluster::catalog::{CatalogState, Topic};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use storage::ids::NodeId;
 
@@ -80,9 +79,10 @@ impl Survival {
         existing.map(|history| history.topic.clone()).collect()
     }
 
-    /// The serials of all acknowledged records.
+    /// The serials of the acknowledged records in the topics that surely exist.
     pub fn serials(&self) -> Vec<i64> {
-        let written = self.topics.values().flat_map(|history| &history.written);
+        let existing = self.topics.values().filter(|history| history.exists == Some(true));
+        let written = existing.flat_map(|history| &history.written);
         written.map(|written| written.record.serial).collect()
     }
 
@@ -127,16 +127,21 @@ impl Survival {
         self.of(topic).commits.insert(group.to_owned(), serial);
     }
 
-    /// The operator is about to give up these offsets of a partition.
-    pub fn give_up_records(&mut self, topic: &str, partition: u32, offsets: RangeInclusive<i64>) {
+    /// The operator gives up the records of a topic that `is_named` selects by partition, offset and serial.
+    pub fn give_up_records(&mut self, topic: &str, is_named: impl Fn(u32, i64, i64) -> bool) {
         for written in self
             .topics
             .get_mut(topic)
             .into_iter()
             .flat_map(|history| &mut history.written)
         {
-            written.may_be_lost |= written.partition == partition && offsets.contains(&written.offset);
+            written.may_be_lost |= is_named(written.partition, written.offset, written.record.serial);
         }
+    }
+
+    /// The operator gives up the committed offset of a group.
+    pub fn give_up_commit(&mut self, topic: &Topic, group: &str) {
+        self.of(topic).commits.remove(group);
     }
 
     /// Only what one of the `survivors` had must survive.
@@ -154,11 +159,14 @@ impl Survival {
         }
     }
 
-    /// The store continues from `catalog`, or from a somewhat later one.
-    pub fn rewind_catalog(&mut self, catalog: &CatalogState) {
+    /// The store continues from the catalog of `chosen`, or from a somewhat later one. A topic that this catalog lacks
+    /// may be gone. But if `chosen` has records of it, the recovery must have `named` it.
+    pub fn rewind_catalog(&mut self, chosen: &Witness, named: &BTreeSet<String>) {
         for (name, history) in &mut self.topics {
-            let is_listed = catalog.topics().any(|topic| topic.full_name() == *name);
-            history.exists = history.exists.filter(|exists| *exists && is_listed);
+            let is_listed = chosen.catalog.topics().any(|topic| topic.full_name() == *name);
+            let has_records = chosen.records.iter().any(|(topic, _)| topic == name);
+            let must_stay = is_listed || has_records && !named.contains(name);
+            history.exists = history.exists.filter(|exists| *exists && must_stay);
         }
     }
 

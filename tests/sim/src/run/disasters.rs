@@ -96,9 +96,15 @@ fn survive(operator: &mut Operator, disaster: &Disaster, is_ordinary: bool) -> D
             operator.give_up_damaged_records()?;
         }
     }
-    if disaster.is_interrupted {
+    operator.drop_some_lost_members()?;
+    if operator.one_in(2) {
         operator.start_empty_members();
+    }
+    if disaster.is_interrupted {
         return operator.pass(clients.endpoints.any(2_000));
+    }
+    if !matches!(disaster.loss, Loss::Nothing | Loss::SinceSnapshots | Loss::Record) {
+        operator.give_up_lost_ranges()?;
     }
     operator.replace_lost_members()?;
     operator.check_ordinary()

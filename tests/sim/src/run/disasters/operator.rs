@@ -11,7 +11,9 @@ use crate::world::World;
 use cluster::catalog::{CatalogState, Topic};
 use futures::FutureExt;
 use ql::Value;
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use storage::ids::RangeId;
 
 /// Name of the invariant that each procedure ends, and leaves an ordinary store.
 const NAME: &str = "ordinary";
@@ -29,6 +31,8 @@ pub struct Operator<'a> {
     pub may_have_lost: bool,
     /// Whether the store has begun a new incarnation since the last `BACKUP STORE FORCE`.
     pub has_new_incarnation: bool,
+    /// The ranges whose loss the operator has confirmed with `--give-up-only-replicas`.
+    pub confirmed_ranges: BTreeSet<RangeId>,
 }
 
 /// The name of the member on a machine. Its successors get the same name and address.
@@ -47,6 +51,7 @@ impl<'a> Operator<'a> {
             clients: clients.clone(),
             may_have_lost: false,
             has_new_incarnation: false,
+            confirmed_ranges: BTreeSet::new(),
         }
     }
 
@@ -146,10 +151,13 @@ impl<'a> Operator<'a> {
             .collect()
     }
 
+    pub fn serving_nodes(&self) -> impl Iterator<Item = &Node> {
+        self.serving().into_iter().filter_map(|node| self.world.open(node))
+    }
+
     /// The newest catalog of a serving member, which stands for what `INFO FOR NODE` and `INFO FOR STORE` show.
     pub fn catalog(&self) -> Arc<CatalogState> {
-        let serving = self.serving().into_iter().filter_map(|node| self.world.open(node));
-        let catalogs = serving.map(|node| node.broker.catalog().view());
+        let catalogs = self.serving_nodes().map(|node| node.broker.catalog().view());
         catalogs.max_by_key(|catalog| catalog.version()).unwrap_or_default()
     }
 

@@ -1,6 +1,7 @@
 //! The procedures of `disasters.md`, `volume-snapshots.md` and `damage.md`, step by step.
 
 mod damage;
+mod lost_ranges;
 mod majority;
 mod members;
 
@@ -11,7 +12,6 @@ use super::witness::witness;
 use crate::invariants::survival::Witness;
 use crate::node::DATA;
 use node::config::UnsafeRecover;
-use std::collections::BTreeSet;
 use storage::ids::RangeId;
 
 /// Milliseconds until the operator notices a loss. The other members have then noticed it too.
@@ -41,6 +41,12 @@ fn word_after<'a>(output: &'a str, marker: &str) -> Option<&'a str> {
     output.split_once(marker)?.1.split([' ', ',', '.', ':', '\n']).next()
 }
 
+/// The numbers that follow each `marker` in the output of a command.
+fn numbers_after(output: &str, marker: &str) -> impl Iterator<Item = u64> {
+    let rests = output.split(marker).skip(1);
+    rests.filter_map(|rest| word_after(rest, "")?.parse().ok())
+}
+
 impl Operator<'_> {
     /// "Replace a dead disk".
     pub fn replace_dead_disk(&mut self, dead: usize) -> Done {
@@ -61,7 +67,7 @@ impl Operator<'_> {
         self.start(&[absent])
     }
 
-    /// "Dropped members were deleted too early".
+    /// Two dropped members were deleted before others had their replicas.
     pub fn continue_without_dropped(&mut self, dropped: &[usize]) -> Done {
         self.pass(NOTICE_MS)?;
         let witnesses = self.witnesses(&self.serving());
@@ -104,13 +110,8 @@ impl Operator<'_> {
     }
 
     fn has_leader(&self, range: RangeId) -> bool {
-        let replicas = self
-            .serving()
-            .into_iter()
-            .filter_map(|node| self.world.open(node)?.host.range(range));
-        replicas
-            .into_iter()
-            .any(|replica| replica.leadership().borrow().serves_here)
+        let mut replicas = self.serving_nodes().filter_map(|node| node.host.range(range));
+        replicas.any(|replica| replica.leadership().borrow().serves_here)
     }
 
     /// Runs the command, and corrects it as its error messages say.
@@ -127,58 +128,15 @@ impl Operator<'_> {
                 return Err(Refusal::OtherReplica(other.to_owned()));
             } else if why.contains("add --give-up-only-replicas") && !request.give_up_only_replicas {
                 request.give_up_only_replicas = true;
-            } else if request.lost.iter().any(is_unknown) {
+                let ranges = numbers_after(&why, "range ").map(|id| RangeId(id as u32));
+                self.confirmed_ranges.extend(ranges);
+            } else if request.lost.iter().chain(&request.keep).any(is_unknown) {
                 request.lost.retain(|name| !is_unknown(name));
+                request.keep.retain(|name| !is_unknown(name));
             } else {
                 return Err(Refusal::Other(why));
             }
         }
-    }
-
-    /// "When all replicas of a topic are lost".
-    fn give_up_lost_ranges(&mut self) -> Done {
-        if self.ranges_without_replica().is_empty() {
-            return Ok(());
-        }
-        self.pass(NOTICE_MS)?;
-        let lost = self.ranges_without_replica();
-        let catalog = self.catalog();
-        for node in 0..self.clients.plan.nodes {
-            let member = catalog.member_named(&name_of(node));
-            if !lost.is_empty() && member.is_some_and(|member| member.node.is_some_and(|id| id != self.world.id(node)))
-            {
-                self.try_drop(node, "")?;
-            }
-        }
-        self.pass(NOTICE_MS)?;
-        self.may_have_lost = true;
-        for namespace in catalog.namespaces() {
-            let has_lost_groups = lost.contains(&namespace.coordinator);
-            for topic in catalog.topics().filter(|topic| topic.namespace == namespace.id) {
-                if has_lost_groups || topic.partitions.iter().any(|range| lost.contains(range)) {
-                    self.drop_topic(topic)?;
-                }
-            }
-            if has_lost_groups {
-                let name = &namespace.name;
-                let _ = self.run(&format!("USE NAMESPACE {name}; DROP DATABASE orders"))?;
-                let _ = self.run(&format!("DROP NAMESPACE {name}"))?;
-            }
-        }
-        Ok(())
-    }
-
-    fn ranges_without_replica(&self) -> BTreeSet<RangeId> {
-        let nodes: Vec<_> = self
-            .serving()
-            .into_iter()
-            .filter_map(|node| self.world.open(node))
-            .collect();
-        let catalog = self.catalog();
-        let in_use = catalog.ranges().filter(|row| !row.is_empty()).map(|row| row.id);
-        in_use
-            .filter(|range| nodes.iter().all(|node| node.host.last(*range).is_none()))
-            .collect()
     }
 
     fn witnesses(&self, nodes: &[usize]) -> Vec<(usize, Witness)> {

@@ -21,8 +21,9 @@ impl Operator<'_> {
                     partition, from, to, ..
                 } = request;
                 if given_up.insert((request.topic.clone(), partition)) {
+                    let is_named = |index, offset, _| index == partition && (from..=to).contains(&offset);
                     self.clients
-                        .survival(|survival| survival.give_up_records(&request.topic, partition, from..=to));
+                        .survival(|survival| survival.give_up_records(&request.topic, is_named));
                     let output = self.world.give_up(node, request);
                     output.or_else(|why| fail(format!("give-up fails: {why}")))?;
                 }

@@ -1,11 +1,12 @@
 //! The procedures for which all members stop: after a lost majority, and from snapshots.
 
-use super::{Refusal, request, word_after};
+use super::{Refusal, numbers_after, request, word_after};
 use crate::invariants::survival::Witness;
 use crate::run::disasters::operator::{Done, Operator, fail, name_of};
 use crate::world::Volume;
 use node::config::UnsafeRecover;
 use std::collections::BTreeSet;
+use storage::ids::TopicId;
 
 /// Milliseconds in which a member writes what it has applied to its files.
 const WRITE_MS: u64 = 200;
@@ -17,6 +18,14 @@ pub struct Survivor {
     volume: Volume,
     /// What that copy has at least.
     witness: Witness,
+}
+
+/// Where the catalog of the recovered store comes from.
+struct Origin {
+    /// An index into the survivors.
+    survivor: usize,
+    /// What `unsafe-recover` has printed there.
+    output: String,
 }
 
 /// The state of the survivors' files.
@@ -56,10 +65,12 @@ impl Operator<'_> {
                 return fail(format!("unsafe-recover --from-snapshot fails: {why}"));
             }
         }
-        let newest = snapshots
-            .iter()
-            .max_by_key(|snapshot| snapshot.witness.catalog.version());
-        self.start_survivors(&snapshots, &newest.expect("a snapshot").witness, true)
+        let newest = (0..snapshots.len()).max_by_key(|index| snapshots[*index].witness.catalog.version());
+        let origin = Origin {
+            survivor: newest.expect("a snapshot"),
+            output: String::new(),
+        };
+        self.start_survivors(&snapshots, Some(origin))
     }
 
     /// "Restore only one such member, and recover from it".
@@ -95,47 +106,66 @@ impl Operator<'_> {
         };
         self.has_new_incarnation |= chosen.is_some();
         let has_lost_several = survivors.len() + 1 < self.clients.plan.nodes;
-        self.start_survivors(&survivors, &survivors[chosen.unwrap_or(0)].witness, has_lost_several)
+        if has_lost_several && chosen.is_none() {
+            self.accept_loss(&Vec::from_iter(survivors.iter().map(|survivor| &survivor.witness)));
+        }
+        self.start_survivors(&survivors, chosen)
     }
 
-    /// Runs the command on fresh copies of all survivors. Returns the index of the one that begins a new incarnation.
-    fn recover_copies(&mut self, survivors: &[Survivor], request: &UnsafeRecover) -> Result<Option<usize>, Refusal> {
-        for Survivor { node, volume, .. } in survivors {
-            self.world.restore_volume(*node, volume);
-            if request.accept_files {
-                let anchor = self.clients.endpoints.pick(&["wal.anchor", "meta.anchor"]);
-                self.world.remove_file(*node, anchor);
-            }
-        }
+    /// Runs the command on fresh copies of the survivors, until one begins a new incarnation, which the others join.
+    /// If the catalog still has a majority, none does.
+    fn recover_copies(&mut self, survivors: &[Survivor], request: &UnsafeRecover) -> Result<Option<Origin>, Refusal> {
         for (index, chosen) in survivors.iter().enumerate() {
-            let mut request = request.clone();
-            let output = self.unsafe_recover(chosen.node, &mut request)?;
-            if let Some(id) = word_after(&output, "begins incarnation ") {
-                request.incarnation = Some(id.parse().expect("an incarnation"));
-                for other in survivors.iter().filter(|other| other.node != chosen.node) {
-                    self.unsafe_recover(other.node, &mut request.clone())?;
-                }
-                return Ok(Some(index));
+            let others = survivors.iter().filter(|other| other.node != chosen.node);
+            let mut first = request.clone();
+            first.keep = others.clone().map(|other| name_of(other.node)).collect();
+            let output = self.recover_copy(chosen, first)?;
+            let Some(id) = word_after(&output, "begins incarnation ") else {
+                continue;
+            };
+            for other in others {
+                let mut further = request.clone();
+                further.incarnation = Some(id.parse().expect("an incarnation"));
+                self.recover_copy(other, further)?;
             }
+            return Ok(Some(Origin {
+                survivor: index,
+                output,
+            }));
         }
         Ok(None)
     }
 
-    /// Starts the survivors, whose catalog is at least that of `chosen`, and empties all other machines.
-    fn start_survivors(&mut self, survivors: &[Survivor], chosen: &Witness, may_lose: bool) -> Done {
+    fn recover_copy(&mut self, survivor: &Survivor, mut request: UnsafeRecover) -> Result<String, Refusal> {
+        self.world.restore_volume(survivor.node, &survivor.volume);
+        if request.accept_files {
+            let anchor = self.clients.endpoints.pick(&["wal.anchor", "meta.anchor"]);
+            self.world.remove_file(survivor.node, anchor);
+        }
+        self.unsafe_recover(survivor.node, &mut request)
+    }
+
+    /// Starts the survivors, and empties all other machines. Without an `origin`, the catalog has lost nothing.
+    fn start_survivors(&mut self, survivors: &[Survivor], origin: Option<Origin>) -> Done {
         let nodes: Vec<usize> = survivors.iter().map(|survivor| survivor.node).collect();
         for lost in (0..self.clients.plan.nodes).filter(|node| !nodes.contains(node)) {
             self.world.wipe(lost);
         }
         // The last responses of the old store reach their clients.
         self.pass(WRITE_MS)?;
-        self.may_have_lost = true;
-        if may_lose {
-            self.accept_loss(&Vec::from_iter(survivors.iter().map(|survivor| &survivor.witness)));
-            self.clients
-                .survival(|survival| survival.rewind_catalog(&chosen.catalog));
+        if let Some(Origin { survivor, output }) = origin {
+            self.may_have_lost = true;
+            // If only one member is lost, each range with two replicas still has all its records.
+            if nodes.len() + 1 != self.clients.plan.nodes {
+                self.accept_loss(&Vec::from_iter(survivors.iter().map(|survivor| &survivor.witness)));
+            }
+            self.world.history.record(|i| {
+                let named = numbers_after(&output, "the topic with id ").filter_map(|id| i.ids.topic_name(TopicId(id)));
+                i.survival
+                    .rewind_catalog(&survivors[survivor].witness, &named.cloned().collect());
+                i.rewind_catalog();
+            });
         }
-        self.world.history.record(|i| i.rewind_catalog());
         self.start(&nodes)
     }
 

@@ -10,16 +10,19 @@ impl Operator<'_> {
         (0..self.clients.plan.nodes).for_each(|node| self.world.start(node));
     }
 
-    /// Drops some of the lost members, gives up what only they had, and waits until each machine has a member again.
-    pub fn replace_lost_members(&mut self) -> Done {
-        let machines = 0..self.clients.plan.nodes;
-        for node in machines.clone() {
+    /// Drops some of the members that are down.
+    pub fn drop_some_lost_members(&mut self) -> Done {
+        for node in 0..self.clients.plan.nodes {
             if !self.world.is_up(node) && self.one_in(2) {
                 self.try_drop(node, "")?;
             }
         }
-        self.start_empty_members();
-        self.give_up_lost_ranges()?;
+        Ok(())
+    }
+
+    /// Waits until each machine has a member again.
+    pub fn replace_lost_members(&mut self) -> Done {
+        let machines = 0..self.clients.plan.nodes;
         self.wait(|operator| {
             let obstacles: Done<Vec<_>> = machines.clone().map(|node| operator.advance_member(node)).collect();
             Ok(obstacles?
