@@ -20,8 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use storage::clock::next_tick;
 use storage::fs::{FileSystem, WriteTimer};
@@ -103,6 +103,8 @@ pub(super) struct Inner {
     running: Mutex<BTreeMap<RangeId, Running>>,
     liveness: Liveness,
     pub write_timers: Mutex<Vec<Arc<WriteTimer>>>,
+    /// The highest term of all ranges, before this process first forced a recovery.
+    pub(super) term_before_recovery: OnceLock<u64>,
     _watcher: JoinSet<()>,
 }
 
@@ -185,6 +187,7 @@ impl RangeHost {
                 fatal,
                 running: Mutex::default(),
                 write_timers: Mutex::default(),
+                term_before_recovery: OnceLock::new(),
                 _watcher: watcher,
             }),
         })

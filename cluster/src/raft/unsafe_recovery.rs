@@ -16,9 +16,9 @@ use storage::ids::{NodeId, RangeId};
 use storage::machine::{EntryPosition, LogIndex, Machine, Payload};
 use storage::wal::{self, GroupLog};
 
-/// A forced recovery raises the range's term by this much. Lost members may have led in terms that this node never saw,
-/// and reusing such a term would give it two leaders.
-const SKIPPED_TERMS: u64 = 1000;
+/// A forced recovery raises terms by at least this much. Lost members may have led in terms that this node never saw,
+/// and reusing such a term would give it two leaders. Each restore that the node has missed has added 1,000.
+const SKIPPED_TERMS: u64 = 20_000;
 /// The start of 2026, in milliseconds since 1970. Terms that are derived from the time count the seconds since then.
 const TERM_EPOCH_MS: i64 = 1_767_225_600_000;
 /// Leader epochs have 31 bits. A clock that is far ahead must leave half of them for later elections.
@@ -122,7 +122,9 @@ impl RangeHost {
         let last = newest(&group, marker)?.last_log_id.map(from_raft);
         let node = self.inner.node;
         let voted = group.state().vote.map_or(0, |vote| vote.term);
-        let term = voted.max(last.map_or(0, |last| last.term)) + SKIPPED_TERMS;
+        // A restore or an earlier recovery that this replica has missed may show in the terms of other ranges.
+        let highest = *self.inner.term_before_recovery.get_or_init(|| self.highest_term());
+        let term = highest.max(voted).max(last.map_or(0, |last| last.term)) + SKIPPED_TERMS;
         self.vote_for_self(&group, term).await?;
         // If the node crashed just after installing a snapshot, its checkpoint may be ahead of the end of its log.
         // Purge the log up to the checkpoint, so that the next entry follows without a gap.
@@ -172,17 +174,24 @@ impl RangeHost {
     /// # Errors
     /// The log can't be written. The call may be repeated.
     pub async fn skip_terms(&self, now_ms: i64) -> Result<(), HostError> {
-        let groups = self.ranges_in_log().into_iter().map(|range| self.group(range));
-        let terms: Vec<_> = groups
-            .filter_map(|group| Some((group.state().vote?.term, group)))
-            .collect();
-        let highest = terms.iter().map(|(term, _)| *term).max().unwrap_or(0);
         let seconds = ((now_ms - TERM_EPOCH_MS) / 1000).clamp(0, MAX_TERM_BY_TIME) as u64;
-        let skipped = seconds.saturating_sub(highest).max(SKIPPED_TERMS);
-        for (term, group) in terms {
+        let skipped = seconds.saturating_sub(self.highest_term()).max(SKIPPED_TERMS);
+        for (term, group) in self.terms() {
             self.vote_for_self(&group, term + skipped).await?;
         }
         Ok(())
+    }
+
+    /// The log of each range, with the term of its vote.
+    fn terms(&self) -> Vec<(u64, GroupLog)> {
+        let groups = self.ranges_in_log().into_iter().map(|range| self.group(range));
+        groups
+            .filter_map(|group| Some((group.state().vote?.term, group)))
+            .collect()
+    }
+
+    fn highest_term(&self) -> u64 {
+        self.terms().iter().map(|(term, _)| *term).max().unwrap_or(0)
     }
 
     async fn vote_for_self(&self, group: &GroupLog, term: u64) -> io::Result<()> {
