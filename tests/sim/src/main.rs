@@ -26,6 +26,7 @@
 //!   cargo test --test sim -- --seeds 1000 [--from 1] [--nodes 5]
 //!   cargo test --test sim -- --seeds 192 --from 1000000       all patterns of broken links, for each kind of loss
 //!   cargo test --test sim -- --seed 2000000                   age a store for six weeks
+//!   cargo test --test sim -- --seeds 100 --from 3000000       disasters, and an operator who recovers the store
 //!   cargo test --test sim -- --seed 17 --nodes 3 [--plant RepeatsStored] [--only INVARIANT] [--trace]
 //!   cargo test --test sim -- --plant KeepsTenure [--only INVARIANT[:WORDS]]     find a seed that notices it
 //!   cargo test --test sim -- --twice 17
