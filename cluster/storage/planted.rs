@@ -61,6 +61,10 @@ pub enum Bug {
     SplitKeepsAppending,
     /// A forced recovery of the catalog starts no new incarnation, so the members that it left out can come back.
     KeepsIncarnation,
+    /// A recovered catalog issues the ids of the ranges and members that it has missed again.
+    ReusesIds,
+    /// A forced recovery does not complete the drops that its catalog has missed.
+    MissesDrops,
     /// A node with a damaged data directory rejoins as a member, without the check that the directory belongs to this
     /// store and to that member.
     AdoptsAnyDataDir,

@@ -14,8 +14,9 @@ use std::sync::Arc;
 use storage::ids::{PartitionId, RangeId};
 
 /// The successor of a range that was given up begins this many terms above all known ones. Nobody knows the last term
-/// of the lost range, and clients ignore a leader whose epoch is below one that they have seen.
-const SKIPPED_TERMS: u64 = 10_000;
+/// of the lost range, to which a forced recovery may have added 20,000. Clients ignore a leader whose epoch is below
+/// one that they have seen.
+const SKIPPED_TERMS: u64 = 100_000;
 
 /// Deletes records and topics, whichever members lead them.
 pub struct Deleter {

@@ -9,6 +9,7 @@ use crate::model::{RangeRow, Topic};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use storage::ids::{NodeId, PartitionId, RangeId};
+use storage::planted::{self, Bug};
 
 /// The store version that has the commands of this module, and records the former voters of ranges.
 pub(crate) const RECOVERY_VERSION: u32 = 3;
@@ -60,7 +61,7 @@ impl CatalogState {
         self.queues.skip_ids(SKIPPED_IDS);
         self.next.namespace = self.next.namespace.saturating_add(SKIPPED_SCOPE_IDS);
         self.next.database = self.next.database.saturating_add(SKIPPED_SCOPE_IDS);
-        if self.has_recovery_commands() {
+        if self.has_recovery_commands() && !planted::has(Bug::ReusesIds) {
             self.next.range += SKIPPED_RANGE_IDS;
             self.next.broker += SKIPPED_BROKER_IDS;
         }

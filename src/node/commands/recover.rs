@@ -100,6 +100,7 @@ pub async fn recover_in(
         }
         if what.from_snapshot {
             host.skip_terms(own_ms()).await?;
+            pending::set_restored(&meta)?;
             report += "leader epochs continue above all that were used since the snapshot\n";
         }
         Ok(report)

@@ -2,12 +2,13 @@
 
 use broker::{Broker, Survey};
 use cluster::catalog::identifier::Identifier;
-use cluster::catalog::{CatalogCommand, CatalogFailure};
+use cluster::catalog::{CatalogCommand, CatalogFailure, MemberCommand};
 use cluster::failures::Work;
 use cluster::raft::{ProposeError, RangeHost};
 use http_api::NotReadyReason;
 use std::time::Duration;
 use storage::ids::TopicId;
+use storage::planted::{self, Bug};
 use tokio::time::sleep;
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -15,8 +16,26 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The reconciliation at the first start after `unsafe-recover`, before any data range serves. Also completes the
 /// missed `drops` that this command has named. Waits until the catalog has a majority, as any start does.
 pub(crate) async fn after_recovery(broker: &Broker, survey: &Survey, drops: &[TopicId], reason: &NotReadyReason) {
+    before_start(reason, || propose_all(broker, survey, drops)).await;
+}
+
+/// Makes the catalog skip the ids that it has forgotten with the restore of a snapshot. That needs store version 3.
+pub(crate) async fn skip_ids(broker: &Broker, reason: &NotReadyReason) {
+    let catalog = broker.catalog();
+    let skip = || async {
+        catalog.read_barrier().await?;
+        if catalog.view().has_recovery_commands() {
+            catalog.propose(CatalogCommand::Member(MemberCommand::SkipIds)).await?;
+        }
+        Ok(())
+    };
+    before_start(reason, skip).await;
+}
+
+/// Repeats `change` until the catalog has applied or refused it.
+async fn before_start<F: Future<Output = Result<(), CatalogFailure>>>(reason: &NotReadyReason, change: impl Fn() -> F) {
     loop {
-        match propose_all(broker, survey, drops).await {
+        match change().await {
             Ok(()) => return,
             // The node must start, so that the operator can remove the cause. Health reports what is left.
             Err(CatalogFailure::Refused(_) | CatalogFailure::Range(ProposeError::NoSpace)) => return,
@@ -68,7 +87,7 @@ async fn propose_all(broker: &Broker, survey: &Survey, drops: &[TopicId]) -> Res
     loop {
         catalog.read_barrier().await?;
         let view = catalog.view();
-        let drop = survey.next_drop(&view, drops);
+        let drop = survey.next_drop(&view, drops).filter(|_| !planted::has(Bug::MissesDrops));
         let claim = || {
             survey
                 .next_claim(&view, broker.node())

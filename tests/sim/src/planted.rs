@@ -4,6 +4,7 @@ use crate::campaign::{self, Job, Ran};
 use crate::damage::How;
 use crate::invariants::{factor, growth, hiccups};
 use crate::plan::backups::{BucketFault, Deletion, LastingFault};
+use crate::plan::disasters::{Lag, Loss};
 use crate::plan::{Fault, OperatorError, Plan, ageing, disasters, links, pairs};
 use parking_lot::Mutex;
 use storage::planted::Bug;
@@ -48,6 +49,8 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::NeverReady => "liveness",
         Bug::OldIdReturns | Bug::ForgetsQuietly | Bug::StartsOutdated => "promises",
         Bug::KeepsIncarnation | Bug::AdoptsAnyDataDir => "identity",
+        Bug::ReusesIds => "ids",
+        Bug::MissesDrops => "ordinary",
         Bug::IgnoresRemainingReplicas => "majority",
         Bug::LeavesWithoutSuccessor => factor::NAME,
         Bug::NeverRelays => crate::run::links::NAME,
@@ -83,6 +86,10 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
     let stops_for_damage = plan.has(|fault| matches!(fault, Fault::Damage { damage, .. } if damage.stops));
     match bug {
         Bug::NeverJoinsSpans => plan.ages,
+        Bug::ReusesIds | Bug::MissesDrops => plan.disasters.as_ref().is_some_and(|disasters| {
+            let first = &disasters.sequence[0];
+            first.loss == Loss::Majority && first.lag == Some(Lag::Catalog)
+        }),
         Bug::IgnoresSlowLink => plan.slow_uplinks.is_some_and(|slow| !slow.is_everywhere) && plan.extra_lease() > 0,
         // Seeds with a long lease take longer, and no other bug needs one.
         _ if plan.extra_lease() > 0 => false,
@@ -191,6 +198,7 @@ pub fn is_noticed(bug: Bug, only: Option<&str>) -> anyhow::Result<bool> {
     let seeds = match bug {
         Bug::NeverRelays => links::FIRST_SEED..ageing::FIRST_SEED,
         Bug::NeverJoinsSpans => ageing::FIRST_SEED..disasters::FIRST_SEED,
+        Bug::ReusesIds | Bug::MissesDrops => disasters::FIRST_SEED..u64::MAX,
         _ => 1..links::FIRST_SEED,
     };
     let seeds = seeds.filter(|seed| may_show(bug, &Plan::new(*seed, 3)));

@@ -28,6 +28,8 @@ const LOST: &str = "lost";
 /// The key of a row of that table, which exists from `unsafe-recover` until the next start has completed the recovery.
 /// It lists the topics whose missed drops the command has named, as ids of 8 bytes each.
 const PENDING: &str = "pending";
+/// The key of a row that exists from `--from-snapshot` until the catalog has skipped the ids that it has forgotten.
+const RESTORED: &str = "restored";
 /// The pause between attempts while the catalog has no leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -37,6 +39,11 @@ pub(super) fn set(meta: &MetaStore, lost: &BTreeSet<NodeId>, drops: &[TopicId]) 
     let ids: Vec<u8> = lost.iter().flat_map(|node| node.0.to_be_bytes()).collect();
     let drops: Vec<u8> = drops.iter().flat_map(|topic| topic.0.to_be_bytes()).collect();
     meta.write(vec![Change::put(LOST, LOST, ids), Change::put(LOST, PENDING, drops)])
+}
+
+/// Makes the next start skip the ids that the store may have issued after the snapshot.
+pub(super) fn set_restored(meta: &MetaStore) -> Result<(), MetaError> {
+    meta.write(vec![Change::put(LOST, RESTORED, [])])
 }
 
 /// Completes the forced recovery that `unsafe-recover` has prepared, if any, or cancels it if a supposedly lost node
@@ -51,6 +58,10 @@ pub(crate) async fn finish_pending(
     store: Option<&StoreHandles>,
     reason: &NotReadyReason,
 ) -> anyhow::Result<Option<Survey>> {
+    if meta.get(LOST, RESTORED.as_bytes())?.is_some() {
+        reconcile::skip_ids(broker, reason).await;
+        meta.write(vec![Change::delete(LOST, RESTORED)])?;
+    }
     let ids = meta.get(LOST, LOST.as_bytes())?.unwrap_or_default();
     let drops = meta.get(LOST, PENDING.as_bytes())?;
     let is_pending = !ids.is_empty() || drops.is_some();

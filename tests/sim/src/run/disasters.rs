@@ -85,7 +85,13 @@ fn survive(operator: &mut Operator, disaster: &Disaster, is_ordinary: bool) -> D
     operator.world.net.free_all();
     match disaster.loss {
         Loss::Disk => operator.replace_dead_disk(victims[0])?,
-        Loss::Nothing => operator.drop_and_bring_back(victims[0])?,
+        Loss::Nothing => {
+            // Without a change of members, the ranges with three replicas still have a majority.
+            if disaster.change.is_none() {
+                operator.check_drop_during_absence()?;
+            }
+            operator.drop_and_bring_back(victims[0])?;
+        }
         Loss::DroppedMembers => operator.continue_without_dropped(&victims)?,
         Loss::Majority => operator.recover_majority(Source::Intact)?,
         Loss::MajorityAndAnchor => operator.recover_majority(Source::WithoutAnchor)?,

@@ -49,6 +49,20 @@ impl Operator<'_> {
         topics.iter().try_for_each(|topic| self.check_replicas(topic))
     }
 
+    /// A dropped topic goes, although a member is down on which only the topics of other namespaces depend.
+    pub fn check_drop_during_absence(&mut self) -> Done {
+        let topics = self.clients.survival(|survival| survival.topics());
+        let Some(topic) = topics.iter().find(|topic| topic.namespace_name == "shop") else {
+            return Ok(());
+        };
+        self.drop_topic(topic)?;
+        self.wait(|operator| {
+            let catalog = operator.catalog();
+            let is_kept = catalog.kept_topics().any(|kept| kept.topic.name == topic.name);
+            Ok(is_kept.then(|| format!("the dropped topic {} stays while a member is down", topic.name)))
+        })
+    }
+
     /// The topic takes records and commits, and has all that must survive.
     fn check_topic(&mut self, topic: &Arc<Topic>) -> Done {
         let name = topic.full_name();
