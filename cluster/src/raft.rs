@@ -48,7 +48,7 @@ pub use range::{Applied, Leadership, MAX_COMMAND, ProposeError, Range};
 pub use split::child_marker;
 pub use state_machine::StateDigest;
 pub(crate) use state_machine::marker_index;
-pub use unsafe_recovery::SurvivingReplica;
+pub use unsafe_recovery::{LastEntries, SurvivingReplica, last_entries};
 
 use bytes::Bytes;
 use openraft::impls::{BoxedErrorSource, InlineBatch, leader_id_std};

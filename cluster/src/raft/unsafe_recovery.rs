@@ -9,12 +9,16 @@ use super::host::{HostError, RangeHost};
 use super::state_machine::{decode_marker, encode_marker, quorum};
 use super::store::{decode, durable, encode};
 use super::{Entry, SnapshotMeta, StoredMembership, from_raft, to_raft};
+use crate::peer::{Class, PeerError, Peers};
 use openraft::{EntryPayload, Membership};
-use std::collections::BTreeSet;
+use proto::raft_client::RaftClient;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use storage::ids::{NodeId, RangeId};
 use storage::machine::{EntryPosition, LogIndex, Machine, Payload};
 use storage::wal::{self, GroupLog};
+use tokio::time::timeout;
+use tonic::Code;
 
 /// A forced recovery raises terms by at least this much. Lost members may have led in terms that this node never saw,
 /// and reusing such a term would give it two leaders. Each restore that the node has missed has added 1,000.
@@ -48,6 +52,29 @@ impl SurvivingReplica {
         let lives = |voters: &BTreeSet<NodeId>| voters.difference(lost).count() * 2 > voters.len();
         self.voters.iter().all(lives)
     }
+}
+
+/// The term and index of the last entry of each range whose log is not empty.
+pub type LastEntries = BTreeMap<RangeId, (u64, u64)>;
+
+/// Asks another member where its logs end. It responds even while it is starting. A release that lacks this call counts
+/// as having no logs.
+///
+/// # Errors
+/// The member can't be reached, or does not respond in time.
+pub async fn last_entries(peers: &Peers, node: NodeId) -> Result<LastEntries, PeerError> {
+    let mut client = RaftClient::new(peers.channel(node, Class::Urgent)?);
+    let call = client.last_entries(proto::LastEntriesRequest {});
+    let ranges = match timeout(peers.timing().response(), call).await {
+        Ok(Ok(response)) => response.into_inner().ranges,
+        Ok(Err(status)) if status.code() == Code::Unimplemented => return Ok(LastEntries::new()),
+        Ok(Err(status)) => return Err(status.into()),
+        Err(_) => return Err(PeerError::Unreachable("no response".into())),
+    };
+    let entries = ranges
+        .into_iter()
+        .map(|(range, last)| (RangeId(range), (last.term, last.index)));
+    Ok(entries.collect())
 }
 
 impl RangeHost {

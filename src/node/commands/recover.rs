@@ -16,6 +16,7 @@
 //! * Otherwise the catalog's majority must ban the lost members first. The next start does that: see [`pending`].
 
 mod pending;
+mod survivors;
 
 pub(crate) use pending::finish_pending;
 
@@ -26,7 +27,7 @@ use crate::runtime;
 use anyhow::{Context, bail, ensure};
 use broker::{Survey, range_marker, recover_child};
 use cluster::catalog::{CatalogCommand, CatalogMachine, CatalogState, KafkaAddress, MemberCommand, RangeRow};
-use cluster::raft::{HostConfig, RangeHost, SurvivingReplica};
+use cluster::raft::{HostConfig, LastEntries, RangeHost, SurvivingReplica};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::path::Path;
@@ -299,9 +300,17 @@ impl Recovery<'_> {
             return Ok(report);
         }
         if !lost.is_empty() && is_new && (is_last || alone.contains(&SYSTEM_RANGE)) {
-            return Ok(report + &self.begin_incarnation(lost, &alone).await?);
+            // Another survivor may have a newer replica, which only the next start can find out.
+            let forced = if is_last || request.accept_files {
+                alone
+            } else {
+                BTreeSet::new()
+            };
+            return Ok(report + &self.begin_incarnation(lost, &forced).await?);
         }
-        if !lost.is_empty() && (!alone.is_empty() || request.give_up_only_replicas) {
+        // A replica without a vote may be the newest one.
+        let lacks_quorum = ranges.iter().any(|range| !range.has_quorum_without(lost));
+        if !lost.is_empty() && (lacks_quorum || request.give_up_only_replicas) {
             if !request.give_up_only_replicas {
                 self.check_other_replicas(lost)?;
             }
@@ -357,7 +366,7 @@ impl Recovery<'_> {
         let state = self.catalog.state();
         if planted::has(Bug::KeepsIncarnation) {
             self.host.force_sole_voter(SYSTEM_RANGE, self.marker.as_deref()).await?;
-            force_data_ranges(self.host, self.meta, state, &self.survey, ranges).await?;
+            force_data_ranges(self.host, self.meta, state, &self.survey, ranges, &[]).await?;
             return Ok(String::new());
         }
         let id = Uuid::new_v4();
@@ -365,7 +374,7 @@ impl Recovery<'_> {
         // members of the old incarnation.
         adoption::record(self.files, self.dir, id)?;
         self.leave_to_next_start(&BTreeSet::new())?;
-        force_data_ranges(self.host, self.meta, state, &self.survey, ranges).await?;
+        force_data_ranges(self.host, self.meta, state, &self.survey, ranges, &[]).await?;
         self.host.force_sole_voter(SYSTEM_RANGE, self.marker.as_deref()).await?;
         let nodes = lost.iter().copied().collect();
         for command in [
@@ -427,19 +436,22 @@ fn surviving_replicas(host: &RangeHost, meta: &MetaStore, survey: &Survey) -> an
 }
 
 /// Makes this node the only voter of the data ranges among `ranges`, and of the children that they are splitting off.
+/// Leaves out the children that already exist on one of the `others`.
 async fn force_data_ranges(
     host: &RangeHost,
     meta: &MetaStore,
     state: &CatalogState,
     survey: &Survey,
     ranges: &BTreeSet<RangeId>,
+    others: &[(NodeId, LastEntries)],
 ) -> anyhow::Result<()> {
     let mut parents = BTreeMap::from_iter(survey.ranges());
     for row in state.ranges().filter(|row| state.awaits_split(row)) {
         parents.entry(row.id).or_insert_with(|| row.ancestors.last().copied());
     }
     for (child, parent) in parents {
-        if parent.is_some_and(|parent| ranges.contains(&parent)) {
+        let is_elsewhere = others.iter().any(|(_, entries)| entries.contains_key(&child));
+        if !is_elsewhere && parent.is_some_and(|parent| ranges.contains(&parent)) {
             recover_child(meta, child)?;
         }
     }

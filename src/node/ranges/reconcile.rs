@@ -87,7 +87,9 @@ async fn propose_all(broker: &Broker, survey: &Survey, drops: &[TopicId]) -> Res
     loop {
         catalog.read_barrier().await?;
         let view = catalog.view();
-        let drop = survey.next_drop(&view, drops).filter(|_| !planted::has(Bug::MissesDrops));
+        let drop = survey
+            .next_drop(&view, drops)
+            .filter(|_| !planted::has(Bug::MissesDrops));
         let claim = || {
             survey
                 .next_claim(&view, broker.node())

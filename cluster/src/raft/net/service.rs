@@ -308,6 +308,18 @@ impl RaftRpc for Service {
         Ok(Response::new(response))
     }
 
+    async fn last_entries(
+        &self,
+        _: Request<proto::LastEntriesRequest>,
+    ) -> Result<Response<proto::LastEntriesResponse>, Status> {
+        let last = |range: RangeId| {
+            let (term, index) = self.host.last(range)?;
+            Some((range.0, proto::LogId { term, index }))
+        };
+        let ranges = self.host.ranges_in_log().into_iter().filter_map(last).collect();
+        Ok(Response::new(proto::LastEntriesResponse { ranges }))
+    }
+
     async fn transfer_leader(
         &self,
         request: Request<proto::TransferRequest>,

@@ -3,19 +3,19 @@
 //! 1. The command `unsafe-recover` notes the recovery in the checkpoint, with the lost nodes that are not banned yet.
 //! 2. At its next start, the node gets the catalog from the catalog's leader.
 //! 3. If none of the lost nodes responds, the catalog bans them.
-//! 4. The ranges that have no majority without the banned nodes continue with only this node's replica.
+//! 4. The ranges that have no majority without the banned nodes continue with their [newest replica](survivors).
 //! 5. The node [reconciles](crate::ranges::reconcile) the catalog with its ranges.
 //!
 //! The catalog's leader sends its entries only to the member's declared address. So a node that runs on a copy of the
 //! data directory, at another address, never gets the catalog and never completes the recovery.
 
-use super::{Fate, fate, force_data_ranges, surviving_replicas};
+use super::{force_data_ranges, surviving_replicas, survivors};
 use crate::ranges::reconcile;
 use broker::{Broker, Survey};
 use cluster::catalog::{CatalogCommand, CatalogFailure, MemberCommand};
 use cluster::membership::StoreHandles;
 use cluster::peer::DataDirState;
-use cluster::raft::{RangeHost, SurvivingReplica};
+use cluster::raft::RangeHost;
 use http_api::NotReadyReason;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -103,21 +103,12 @@ async fn continue_without(
         tracing::error!("the forced recovery is cancelled: {name} is not lost");
         return Ok(());
     }
-    let me = store.peers.node();
-    let is_gone = |node: NodeId| state.is_excluded(node) || state.member(node).is_none();
-    let continues_alone = |replica: &&SurvivingReplica| {
-        let gone = replica.voters.iter().flatten().copied().filter(|node| is_gone(*node));
-        // This replica may have missed that the range has moved to other members.
-        let row = state.range(replica.range);
-        let has_moved = row.is_some_and(|row| !row.may_have_replica(me) && row.has_majority(|node| !is_gone(node)));
-        !has_moved && fate(me, replica, &gone.collect()) == Fate::Alone
-    };
     let replicas = surviving_replicas(&store.host, meta, survey)?;
-    let ranges = BTreeSet::from_iter(replicas.iter().filter(continues_alone).map(|replica| replica.range));
+    let (ranges, others) = survivors::choose(store, &state, replicas, reason).await;
     if !ranges.is_empty() {
         tracing::warn!(?ranges, "a forced recovery continues these ranges with this node alone");
     }
-    force_data_ranges(&store.host, meta, &state, survey, &ranges).await
+    force_data_ranges(&store.host, meta, &state, survey, &ranges, &others).await
 }
 
 /// Bans the lost nodes. If one of them still responds, returns that node and bans none.

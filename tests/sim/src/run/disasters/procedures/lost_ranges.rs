@@ -1,6 +1,6 @@
 //! The procedure for ranges of which no replica is left.
 
-use super::NOTICE_MS;
+use super::{NOTICE_MS, numbers_after};
 use crate::node::Node;
 use crate::run::disasters::operator::{Done, Operator, fail};
 use crate::run::disasters::witness::witness;
@@ -43,7 +43,7 @@ impl Operator<'_> {
                 .map(|problem| problem.field("advice"));
             let is_advised = advice
                 .filter_map(Value::as_str)
-                .any(|advice| advice.ends_with(&statement));
+                .any(|advice| numbers_after(advice, "GIVE UP RANGE ").any(|id| id == u64::from(row.id.0)));
             Ok((!is_advised && !is_gone(operator)).then(|| format!("health does not advise {statement}")))
         })?;
         self.accept_loss_of(row);
@@ -82,10 +82,12 @@ impl Operator<'_> {
                 survival.give_up_records(&name, |partition, _, serial| {
                     topic.partitions[partition as usize] == row.id && is_lost(serial)
                 });
-                if row.coordinates_store {
+                // Groups move to the new start of a partition that is given up.
+                let has_new_start = topic.partitions[0] == row.id;
+                if has_new_start || row.coordinates_store {
                     survival.give_up_commit(topic, &store_group);
                 }
-                if namespace.coordinator == row.id {
+                if has_new_start || namespace.coordinator == row.id {
                     survival.give_up_commit(topic, &own_group);
                 }
             });
