@@ -124,6 +124,10 @@ impl Appender {
         let mut results: Vec<Option<AppendResult>> = vec![None; count];
         let mut pending = SmallVec::<[_; 2]>::new();
         for group in self.group(batches, &mut results) {
+            if self.ranges.awaits_term(group.range) {
+                refuse(&mut results, &group.slots, &not_leader(group.range, None));
+                continue;
+            }
             let command = Payload::new(RangeCommand::Append(group.append).encode(), group.parts);
             match self.ranges.submit(group.range, command).await {
                 Ok(response) => pending.push((group.range, group.slots, response)),

@@ -218,6 +218,21 @@ impl Ranges {
         self.get(range).is_some_and(|replica| replica.leadership().serves_here)
     }
 
+    /// Whether a range that replaces a lost one is still in its first terms. A record of such a term would reuse an
+    /// offset in a lower leader epoch, and consumers would not notice the loss.
+    pub(super) fn awaits_term(&self, range: RangeId) -> bool {
+        let catalog = self.catalog.view();
+        catalog.range(range).is_some_and(|row| {
+            let replaces_lost = row.ancestors.last().is_some_and(|lost| catalog.was_given_up(*lost));
+            replaces_lost
+                && self
+                    .routes
+                    .table()
+                    .range(range)
+                    .is_none_or(|leader| leader.epoch <= row.min_term)
+        })
+    }
+
     pub(super) fn has_leader(&self, range: RangeId) -> bool {
         self.routes.table().range(range).is_some()
     }
