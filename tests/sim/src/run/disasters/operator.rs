@@ -31,6 +31,8 @@ pub struct Operator<'a> {
     pub may_have_lost: bool,
     /// Whether the store has begun a new incarnation since the last `BACKUP STORE FORCE`.
     pub has_new_incarnation: bool,
+    /// The topics that took new records after a recovery had undone their drop. The backup lists both of their drops.
+    pub revived: BTreeSet<String>,
     /// The ranges whose loss the operator has confirmed with `--give-up-only-replicas`.
     pub confirmed_ranges: BTreeSet<RangeId>,
 }
@@ -51,6 +53,7 @@ impl<'a> Operator<'a> {
             clients: clients.clone(),
             may_have_lost: false,
             has_new_incarnation: false,
+            revived: BTreeSet::new(),
             confirmed_ranges: BTreeSet::new(),
         }
     }

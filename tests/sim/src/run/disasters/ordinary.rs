@@ -22,13 +22,19 @@ impl Operator<'_> {
         })?;
         let catalog = self.catalog();
         let undropped = self.clients.survival(|survival| survival.list(&catalog))?;
+        // "Repeat the missing drops". The other topics live on, and must be as usable as any.
+        let (dropped, revived): (Vec<_>, Vec<_>) = undropped.into_iter().partition(|_| self.one_in(2));
+        dropped
+            .iter()
+            .for_each(|topic| self.clients.survival(|survival| survival.begin_drop(topic)));
+        dropped.iter().try_for_each(|topic| self.drop_topic(topic))?;
+        self.revived.extend(revived.iter().map(|topic| topic.full_name()));
         let disasters = self.clients.plan.disasters.clone().expect("disasters");
         self.declare_topics(&disasters)?;
         for topic in self.clients.survival(|survival| survival.topics()) {
             self.check_topic(&topic)?;
         }
-        // "Repeat the lost drops".
-        undropped.iter().try_for_each(|topic| self.drop_topic(topic))?;
+        revived.iter().try_for_each(|topic| self.drop_topic(topic))?;
         for scratch in catalog
             .namespaces()
             .filter(|namespace| namespace.name.starts_with(SCRATCH))
@@ -156,7 +162,7 @@ impl Operator<'_> {
             .map(|dropped| dropped.field("topic"));
         let mut names = BTreeSet::new();
         let mut listed = dropped.chain(info.field("topics").items()).filter_map(Value::as_str);
-        match listed.find(|name| !names.insert(*name)) {
+        match listed.find(|name| !names.insert(*name) && !self.revived.contains(*name)) {
             Some(name) => fail(format!("the backup lists {name} twice: {info}")),
             None => Ok(()),
         }

@@ -11,6 +11,7 @@ use super::operator::{Done, Operator, fail, name_of};
 use super::witness::witness;
 use crate::invariants::survival::Witness;
 use crate::node::DATA;
+use cluster::catalog::RangeRow;
 use node::config::UnsafeRecover;
 use storage::ids::RangeId;
 
@@ -76,7 +77,7 @@ impl Operator<'_> {
         self.continue_with_remaining_replicas(dropped)
     }
 
-    /// "Continue with the remaining replica", if health says that this is needed.
+    /// "Continue with the remaining replica", unless each range has three replicas of which only one is lost.
     fn continue_with_remaining_replicas(&mut self, dead: &[usize]) -> Done {
         let catalog = self.catalog();
         let is_lost = |name: &String| {
@@ -88,8 +89,9 @@ impl Operator<'_> {
         if health.field("state").as_str() == Some("down") {
             return self.recover_majority(Source::Intact);
         }
-        let has_leaderless = catalog.ranges().any(|row| !row.is_empty() && !self.has_leader(row.id));
-        if lost.is_empty() || !has_leaderless {
+        let is_safe = |row: &RangeRow| row.voters.len() >= 3 && row.holders().count() == row.voters.len();
+        let is_safe = catalog.ranges().all(|row| row.is_empty() || is_safe(row));
+        if lost.is_empty() || is_safe && dead.len() == 1 {
             return Ok(());
         }
         for node in self.serving() {
@@ -107,11 +109,6 @@ impl Operator<'_> {
             }
         }
         Ok(())
-    }
-
-    fn has_leader(&self, range: RangeId) -> bool {
-        let mut replicas = self.serving_nodes().filter_map(|node| node.host.range(range));
-        replicas.any(|replica| replica.leadership().borrow().serves_here)
     }
 
     /// Runs the command, and corrects it as its error messages say.
