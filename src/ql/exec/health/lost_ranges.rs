@@ -14,7 +14,9 @@ pub(super) fn range_problems(state: &CatalogState, routes: &Table, recovery: Opt
     let works = |row: &RangeRow| {
         let voters = members.actual_voters(row.id, &row.voters);
         let silent = voters.iter().filter(|node| members.unreachable.contains(node)).count();
-        routes.range(row.id).is_some() && 2 * silent < voters.len()
+        // A replica that is still empty never campaigns, and so keeps naming a leader that has died.
+        let leader = routes.range(row.id);
+        leader.is_some_and(|leader| !members.unreachable.contains(&leader.node)) && 2 * silent < voters.len()
     };
     let leaderless = state
         .ranges()
