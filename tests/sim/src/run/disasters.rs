@@ -66,6 +66,7 @@ fn survive(operator: &mut Operator, disaster: &Disaster, is_ordinary: bool) -> D
     let (victims, survivors) = choose_victims(operator, disaster.loss);
     let history = &clients.endpoints.history;
     history.note(format_args!("operator: {disaster:?} spares {survivors:?}"));
+    let ids = Vec::from_iter(victims.iter().map(|node| operator.world.id(*node)));
     approach(operator, disaster, &victims, &survivors)?;
     let mut snapshots = Vec::new();
     if let Loss::SinceSnapshots | Loss::AllButOneSnapshot = disaster.loss {
@@ -90,7 +91,7 @@ fn survive(operator: &mut Operator, disaster: &Disaster, is_ordinary: bool) -> D
             if disaster.change.is_none() {
                 operator.check_drop_during_absence()?;
             }
-            operator.drop_and_bring_back(victims[0])?;
+            operator.drop_and_bring_back(victims[0], ids[0])?;
         }
         Loss::DroppedMembers => operator.continue_without_dropped(&victims)?,
         Loss::Majority => operator.recover_majority(Source::Intact)?,

@@ -13,7 +13,7 @@ use crate::invariants::survival::Witness;
 use crate::node::DATA;
 use cluster::catalog::RangeRow;
 use node::config::UnsafeRecover;
-use storage::ids::RangeId;
+use storage::ids::{NodeId, RangeId};
 
 /// Milliseconds until the operator notices a loss. The other members have then noticed it too.
 const NOTICE_MS: u64 = 3_500;
@@ -58,13 +58,17 @@ impl Operator<'_> {
         self.continue_with_remaining_replicas(&[dead])
     }
 
-    /// The operator drops a member that seems dead. It then returns with its data.
-    pub fn drop_and_bring_back(&mut self, absent: usize) -> Done {
+    /// The operator drops a member that seems dead, and that had the node `id`. It then returns with its data.
+    pub fn drop_and_bring_back(&mut self, absent: usize, id: NodeId) -> Done {
         for _ in 0..1 + self.clients.endpoints.any(2) {
             self.pass(NOTICE_MS)?;
             self.try_drop(absent, "")?;
         }
         self.pass(self.clients.endpoints.any(NOTICE_MS))?;
+        // A member that was dropped earlier may have left before the disaster.
+        if self.world.id(absent) != id {
+            return Ok(());
+        }
         self.start(&[absent])
     }
 

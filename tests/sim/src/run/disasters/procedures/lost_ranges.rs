@@ -2,12 +2,12 @@
 
 use super::{NOTICE_MS, numbers_after};
 use crate::node::Node;
-use crate::run::disasters::operator::{Done, Operator, fail};
+use crate::run::disasters::operator::{Done, Operator};
 use crate::run::disasters::witness::witness;
 use crate::workload::disasters::{GROUP, group_ids};
 use cluster::catalog::RangeRow;
-use ql::Value;
 use std::sync::Arc;
+use storage::ids::RangeId;
 
 impl Operator<'_> {
     /// "Give up a lost range". A real operator could give up any range without a leader. This one keeps those of which
@@ -20,37 +20,34 @@ impl Operator<'_> {
             }
         }
         while !self.lost_ranges().is_empty() {
-            let lost = self.lost_ranges();
+            let earlier = self.lost_ranges();
             self.pass(NOTICE_MS)?;
-            for row in self.lost_ranges() {
-                if lost.iter().any(|earlier| earlier.id == row.id) {
-                    self.give_up(&row)?;
-                }
+            let mut lost = self.lost_ranges();
+            lost.retain(|row| earlier.iter().any(|earlier| earlier.id == row.id));
+            lost.iter().try_for_each(|row| self.wait_for_advice(row.id))?;
+            lost.retain(|row| self.is_in_use(row.id));
+            if !lost.is_empty() {
+                lost.iter().for_each(|row| self.accept_loss_of(row));
+                let ids = Vec::from_iter(lost.iter().map(|row| row.id.to_string()));
+                self.must(&format!("ALTER STORE GIVE UP RANGE {}", ids.join(", ")))?;
             }
         }
         Ok(())
     }
 
-    fn give_up(&mut self, row: &RangeRow) -> Done {
-        let statement = format!("ALTER STORE GIVE UP RANGE {}", row.id);
-        let is_gone = |operator: &Self| operator.catalog().range(row.id).is_none_or(|row| row.is_empty());
+    fn is_in_use(&self, range: RangeId) -> bool {
+        self.catalog().range(range).is_some_and(|row| !row.is_empty())
+    }
+
+    /// Health must print the statement.
+    fn wait_for_advice(&mut self, range: RangeId) -> Done {
         self.wait(|operator| {
-            let health = operator.must("INFO FOR HEALTH")?;
-            let advice = health
-                .field("problems")
-                .items()
-                .iter()
-                .map(|problem| problem.field("advice"));
-            let is_advised = advice
-                .filter_map(Value::as_str)
-                .any(|advice| numbers_after(advice, "GIVE UP RANGE ").any(|id| id == u64::from(row.id.0)));
-            Ok((!is_advised && !is_gone(operator)).then(|| format!("health does not advise {statement}")))
-        })?;
-        self.accept_loss_of(row);
-        match self.run(&statement)? {
-            Err(error) if !is_gone(self) => fail(format!("{statement} fails: {}", error.message)),
-            _ => Ok(()),
-        }
+            let health = operator.must("INFO FOR HEALTH")?.to_string();
+            let is_advised =
+                numbers_after(&health.replace('\'', " "), "GIVE UP RANGE ").any(|id| id == u64::from(range.0));
+            let is_missing = !is_advised && operator.is_in_use(range);
+            Ok(is_missing.then(|| format!("health does not advise to give up range {range}")))
+        })
     }
 
     /// The ranges in use of which no member has a replica. One that has moved away from a member does not count.
