@@ -312,7 +312,7 @@ impl Recovery<'_> {
         let lacks_quorum = ranges.iter().any(|range| !range.has_quorum_without(lost));
         if !lost.is_empty() && (lacks_quorum || request.give_up_only_replicas) {
             if !request.give_up_only_replicas {
-                self.check_other_replicas(lost)?;
+                self.check_other_replicas(lost, &ranges)?;
             }
             self.leave_to_next_start(lost)?;
             writeln!(
@@ -341,13 +341,18 @@ impl Recovery<'_> {
 
     /// Fails if a range has all its replicas on the `lost` members. Once these members are declared lost, the store
     /// refuses their data directories forever. That range's data could then never be brought back. A replica that has
-    /// moved away from this node does not count, because it may lack records.
-    fn check_other_replicas(&self, lost: &BTreeSet<NodeId>) -> anyhow::Result<()> {
+    /// moved away from this node, or has no vote yet, does not count, because it may lack records.
+    fn check_other_replicas(&self, lost: &BTreeSet<NodeId>, replicas: &[SurvivingReplica]) -> anyhow::Result<()> {
         let state = self.catalog.state();
+        let has_lost_all_voters = |row: &RangeRow| {
+            let own = replicas.iter().find(|replica| replica.range == row.id);
+            row.may_have_replica(self.node)
+                && own.is_some_and(|own| own.last.is_some() && own.survivors(lost).is_empty())
+        };
         let at_risk: Vec<String> = state
             .ranges()
             .filter(|row| !state.is_lost(row) && !row.is_empty())
-            .filter(|row| row.holders().all(|node| lost.contains(&node)))
+            .filter(|row| row.holders().all(|node| lost.contains(&node)) || has_lost_all_voters(row))
             .map(|row| title(row.id) + &contents(state, row))
             .collect();
         ensure!(
