@@ -40,7 +40,10 @@ impl Ids {
         let ids = ids_in(catalog);
         let before = self.newest.replace((version, ids.clone()));
         let new = before.map(|(_, before)| &ids - &before).unwrap_or_default();
-        let reused = &new & &self.issued;
+        let mut reused = &new & &self.issued;
+        // The catalog adopts a range that it has missed, with its partitions. The child of a new split has none yet.
+        let adopted = catalog.ranges().filter(|row| row.moved && row.partitions > 0);
+        adopted.for_each(|row| _ = reused.remove(&Id::Range(row.id)));
         self.issued.extend(ids);
         let names = catalog.topics().map(|topic| (topic.id, topic.full_name()));
         self.topic_names.extend(names);

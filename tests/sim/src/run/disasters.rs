@@ -103,6 +103,7 @@ fn survive(operator: &mut Operator, disaster: &Disaster, is_ordinary: bool) -> D
             operator.give_up_damaged_records()?;
         }
     }
+    operator.keep_a_survivor()?;
     operator.drop_some_lost_members()?;
     if operator.one_in(2) {
         operator.start_empty_members();

@@ -18,7 +18,7 @@ use storage::ids::RangeId;
 /// Name of the invariant that each procedure ends, and leaves an ordinary store.
 const NAME: &str = "ordinary";
 /// The longest time that the operator waits for anything, in milliseconds.
-const PATIENCE_MS: u64 = 45_000;
+pub const PATIENCE_MS: u64 = 45_000;
 /// Milliseconds between two looks of a waiting operator.
 const LOOK_MS: u64 = 250;
 
@@ -97,7 +97,7 @@ impl<'a> Operator<'a> {
     }
 
     /// Fails, and leaves the state of the store in the trace.
-    fn give_up_waiting<T>(&self, obstacle: &str) -> Done<T> {
+    pub fn give_up_waiting<T>(&self, obstacle: &str) -> Done<T> {
         let history = &self.world.history;
         let catalog = self.catalog();
         catalog

@@ -2,7 +2,7 @@
 
 use super::{NOTICE_MS, numbers_after};
 use crate::node::Node;
-use crate::run::disasters::operator::{Done, Operator};
+use crate::run::disasters::operator::{Done, Operator, PATIENCE_MS};
 use crate::run::disasters::witness::witness;
 use crate::workload::disasters::{GROUP, group_ids};
 use cluster::catalog::RangeRow;
@@ -19,7 +19,11 @@ impl Operator<'_> {
                 self.accept_loss_of(row);
             }
         }
+        let deadline = self.world.now + 2 * PATIENCE_MS;
         while !self.lost_ranges().is_empty() {
+            if self.world.now > deadline {
+                return self.give_up_waiting("ranges keep getting lost");
+            }
             let earlier = self.lost_ranges();
             self.pass(NOTICE_MS)?;
             let mut lost = self.lost_ranges();
@@ -29,7 +33,15 @@ impl Operator<'_> {
             if !lost.is_empty() {
                 lost.iter().for_each(|row| self.accept_loss_of(row));
                 let ids = Vec::from_iter(lost.iter().map(|row| row.id.to_string()));
+                let catalog = self.catalog();
                 self.must(&format!("ALTER STORE GIVE UP RANGE {}", ids.join(", ")))?;
+                // Groups move to the new start of a lost partition, and may have committed until just now.
+                let is_lost = |range| lost.iter().any(|row| row.id == range);
+                for topic in catalog.topics().filter(|topic| is_lost(topic.partitions[0])) {
+                    for group in group_ids(GROUP, topic) {
+                        self.clients.survival(|survival| survival.give_up_commit(topic, &group));
+                    }
+                }
             }
         }
         Ok(())
@@ -53,7 +65,7 @@ impl Operator<'_> {
     /// The ranges in use of which no member has a replica. One that has moved away from a member does not count.
     fn lost_ranges(&self) -> Vec<Arc<RangeRow>> {
         let is_lost = |row: &&Arc<RangeRow>| {
-            let holds = |node: &Node| row.may_have_replica(node.id) && node.host.last(row.id).is_some();
+            let holds = |node: &Node| row.may_have_replica(node.id) && has_log(node, row.id);
             !row.is_empty() && !self.serving_nodes().any(holds)
         };
         self.catalog().ranges().filter(is_lost).cloned().collect()
@@ -62,7 +74,7 @@ impl Operator<'_> {
     /// The records and committed offsets of a range need not survive, unless another range of a member has the records.
     fn accept_loss_of(&mut self, row: &RangeRow) {
         let catalog = self.catalog();
-        let others = self.serving_nodes().filter(|node| node.host.last(row.id).is_none());
+        let others = self.serving_nodes().filter(|node| !has_log(node, row.id));
         let others = Vec::from_iter(others.map(|node| witness(node, &self.world.history)));
         for topic in catalog.topics() {
             let name = topic.full_name();
@@ -79,16 +91,19 @@ impl Operator<'_> {
                 survival.give_up_records(&name, |partition, _, serial| {
                     topic.partitions[partition as usize] == row.id && is_lost(serial)
                 });
-                // Groups move to the new start of a partition that is given up.
-                let has_new_start = topic.partitions[0] == row.id;
-                if has_new_start || row.coordinates_store {
+                if row.coordinates_store {
                     survival.give_up_commit(topic, &store_group);
                 }
-                if has_new_start || namespace.coordinator == row.id {
+                if namespace.coordinator == row.id {
                     survival.give_up_commit(topic, &own_group);
                 }
             });
         }
         self.may_have_lost = true;
     }
+}
+
+fn has_log(node: &Node, range: RangeId) -> bool {
+    // `last` alone would create an empty log, and the node would then not found the range.
+    node.host.ranges_in_log().contains(&range) && node.host.last(range).is_some()
 }

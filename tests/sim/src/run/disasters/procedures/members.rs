@@ -1,13 +1,29 @@
 //! The end of each procedure: the lost members are replaced.
 
-use crate::node::address_of;
+use crate::node::{Node, address_of};
 use crate::run::disasters::operator::{Done, Operator, name_of};
 use cluster::catalog::{MemberPhase, Roles};
+
+const ALL_ROLES: &str = "ROLES serving, writable, coordinating";
 
 impl Operator<'_> {
     /// "Start the lost members with empty data directories".
     pub fn start_empty_members(&mut self) {
         (0..self.clients.plan.nodes).for_each(|node| self.world.start(node));
+    }
+
+    /// The store needs a member that stores records, so the operator keeps a survivor that was leaving.
+    pub fn keep_a_survivor(&mut self) -> Done {
+        let catalog = self.catalog();
+        let holds_data = |node: &Node| catalog.member(node.id).is_some_and(|member| member.holds_data());
+        if !self.serving_nodes().any(holds_data) {
+            for name in self.serving().into_iter().map(name_of) {
+                self.must(&format!(
+                    "ALTER REPLICA {name} CANCEL DROP; ALTER REPLICA {name} {ALL_ROLES}"
+                ))?;
+            }
+        }
+        Ok(())
     }
 
     /// Drops some of the members that are down.
@@ -60,7 +76,7 @@ impl Operator<'_> {
                 }
             }
             Some(member) if member.roles != Roles::ALL => {
-                self.must(&format!("ALTER REPLICA {name} ROLES serving, writable, coordinating"))?;
+                self.must(&format!("ALTER REPLICA {name} {ALL_ROLES}"))?;
                 "has no roles"
             }
             Some(_) if !is_own => "is not replaced by the empty node",
