@@ -216,8 +216,13 @@ impl Membership {
     pub fn may_delete(&self, state: &CatalogState, host: &RangeHost, range: RangeId) -> Result<(), String> {
         let seen = self.inner.gossip.seen();
         let in_use = state.ranges().filter(|row| !row.is_empty());
+        // The successor of a child that was given up needs none of its records, and waits until these files are gone.
+        let descends = |ancestors: &[RangeId]| {
+            let mut line = ancestors.iter().skip_while(|id| **id != range);
+            line.next().is_some() && !line.any(|id| state.was_given_up(*id))
+        };
         let mut affected =
-            in_use.filter(|row| row.id == range || row.ancestors.contains(&range) && host.range(row.id).is_none());
+            in_use.filter(|row| row.id == range || descends(&row.ancestors) && host.range(row.id).is_none());
         affected.try_for_each(|row| redundancy::check_range(state, &seen, row.id, self.me(), Loss::Files))
     }
 
