@@ -21,7 +21,7 @@
 //! process. `--twice` runs a seed twice and compares.
 //!
 //! ```text
-//!   cargo test --test sim                                     6 seeds; one twice
+//!   cargo test --test sim                                     7 seeds; one twice
 //!   cargo test --test sim -- --ignored                        more seeds, one of which ages; every planted bug
 //!   cargo test --test sim -- --seeds 1000 [--from 1] [--nodes 5]
 //!   cargo test --test sim -- --seeds 192 --from 1000000       all patterns of broken links, for each kind of loss
@@ -178,6 +178,8 @@ fn serve(requested: &Options) -> anyhow::Result<ExitCode> {
             job(13, 3),
             job(15, 3),
             job(22, 3),
+            // A lost majority, after which a second survivor has a split that the catalog lacks.
+            job(plan::disasters::FIRST_SEED + 118, 3),
         ])?;
         well &= hold && coverage.is_complete();
     }
@@ -192,7 +194,9 @@ fn serve(requested: &Options) -> anyhow::Result<ExitCode> {
         let links = [(3, 3), (64 + 3, 3), (128 + 20, 3), (1, 5), (30_196, 5)]
             .map(|(pattern, nodes)| job(plan::links::FIRST_SEED + pattern, nodes));
         let slowest = [job(plan::ageing::FIRST_SEED, 3), job(10, 5)];
-        well &= many(slowest.into_iter().chain(three).chain(links).collect())?.0;
+        // Snapshots of one volume and of all; a dead disk with only replicas; and two lost majorities in a row.
+        let disasters = [12, 16, 158, 176, 210].map(|number| job(plan::disasters::FIRST_SEED + number, 3));
+        well &= many(slowest.into_iter().chain(three).chain(links).chain(disasters).collect())?.0;
     }
     if requested.wants("planted") {
         well &= planted::all()?;

@@ -98,9 +98,10 @@ impl Operator<'_> {
         if lost.is_empty() || is_safe && dead.len() == 1 {
             return Ok(());
         }
-        for node in self.serving() {
-            let id = self.world.id(node);
+        let members = Vec::from_iter(self.serving().into_iter().map(|node| (node, self.world.id(node))));
+        for (node, id) in members {
             self.stop(&[node])?;
+            // A dropped member may have left meanwhile.
             if self.world.id(node) != id {
                 continue;
             }

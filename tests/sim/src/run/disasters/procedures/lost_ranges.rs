@@ -71,10 +71,14 @@ impl Operator<'_> {
         self.catalog().ranges().filter(is_lost).cloned().collect()
     }
 
-    /// The records and committed offsets of a range need not survive, unless another range of a member has the records.
+    /// The records and committed offsets of a range need not survive, unless a parent that has missed its split still
+    /// has the records.
     fn accept_loss_of(&mut self, row: &RangeRow) {
         let catalog = self.catalog();
-        let others = self.serving_nodes().filter(|node| !has_log(node, row.id));
+        let runs_parent = |node: &Node| row.ancestors.iter().any(|parent| node.host.range(*parent).is_some());
+        let others = self
+            .serving_nodes()
+            .filter(|node| !has_log(node, row.id) && runs_parent(node));
         let others = Vec::from_iter(others.map(|node| witness(node, &self.world.history)));
         for topic in catalog.topics() {
             let name = topic.full_name();
@@ -103,7 +107,8 @@ impl Operator<'_> {
     }
 }
 
+/// The entry at index 0, which each founder writes by itself, does not count.
 fn has_log(node: &Node, range: RangeId) -> bool {
     // `last` alone would create an empty log, and the node would then not found the range.
-    node.host.ranges_in_log().contains(&range) && node.host.last(range).is_some()
+    node.host.ranges_in_log().contains(&range) && node.host.last(range) > Some((0, 0))
 }
