@@ -146,11 +146,6 @@ pub trait File: Debug + Send + Sync + 'static {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Drops the file from the page cache. Returns `false` if pages stay because they are in use, such as by a socket.
-    fn evict(&self) -> bool {
-        true
-    }
-
     /// Hints to start writing back dirty pages of `offset .. offset + len`. Guarantees nothing.
     fn write_back(&self, offset: u64, len: u64) {
         let _ = (offset, len);
@@ -191,11 +186,6 @@ pub trait File: Debug + Send + Sync + 'static {
 
     /// Hints to turn off the kernel's read-ahead for this file handle.
     fn disable_read_ahead(&self) {}
-
-    /// The file descriptor of a real file, for example for `sendfile`.
-    fn descriptor(&self) -> Option<std::os::fd::BorrowedFd<'_>> {
-        None
-    }
 
     /// Fills `buf` with the bytes at `offset`. `UnexpectedEof` if the file ends before `buf` is full.
     fn read_exact_at(&self, mut buf: &mut [u8], mut offset: u64) -> io::Result<()> {

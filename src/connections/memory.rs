@@ -17,7 +17,7 @@ pub struct MemoryBudget {
     pub arriving: Arc<BytePool>,
     /// Memory for complete requests.
     pub memory: Arc<BytePool>,
-    /// Memory for responses. Records count only while they are held in memory.
+    /// Memory for responses. Records count only if they can't be read from a file again.
     pub responses: Arc<ResponsePool>,
 }
 

@@ -69,7 +69,7 @@ pub(crate) struct KafkaContext {
     /// The memory pool for request frames that are still being received.
     pub arriving: Arc<BytePool>,
     pub memory: Arc<BytePool>,
-    /// The memory pool for responses. Records that are sent directly from files take nothing from it.
+    /// The memory pool for responses. Records from files take nothing from it: their buffers have their own limit.
     pub responses: Arc<ResponsePool>,
     /// Limits the parallel validation of compressed batches to the number of cores.
     pub validators: Semaphore,

@@ -20,7 +20,7 @@ use super::frame::{FrameError, FrameReader};
 use super::guard::{Checked, Head, header_rest};
 use super::response::{KafkaResponse, RequestError};
 use super::table::Api;
-use super::write::{self, ResponseSink};
+use super::write;
 use auth::Subject;
 use bytes::{Bytes, BytesMut};
 use cluster::lease::Origin;
@@ -37,7 +37,7 @@ use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::AsyncRead;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 /// Responses that are ready are combined into one write to the socket, until it has at least this many bytes.
@@ -102,7 +102,7 @@ pub(crate) async fn serve<R, S>(
 ) -> KafkaEnd
 where
     R: AsyncRead + Unpin + Send,
-    S: ResponseSink,
+    S: AsyncWrite + Unpin + Send,
 {
     let (queue, arrivals) = mpsc::channel(shared.config.pipeline.max(1));
     let pipeline = ResponsePipeline {
@@ -365,7 +365,7 @@ struct ResponsePipeline<S> {
     waiting: Option<Box<Request>>,
 }
 
-impl<S: ResponseSink> ResponsePipeline<S> {
+impl<S: AsyncWrite + Unpin + Send> ResponsePipeline<S> {
     async fn run(mut self) -> Result<(), KafkaEnd> {
         let mut open = true;
         loop {
@@ -445,7 +445,7 @@ impl<S: ResponseSink> ResponsePipeline<S> {
                     self.peer
                         .meter
                         .count_sent(pieces.iter().map(|piece| piece.size()).sum());
-                    write::pieces(&mut self.sink, &pieces, &self.activity).await?;
+                    write::pieces(&mut self.sink, pieces, &self.activity).await?;
                     self.activity.request_completed();
                 }
                 KafkaResponse::Nothing => {

@@ -3,7 +3,7 @@
 //! ```text
 //!   socket -> frame -> header -> table -> guard -> codec -> dispatch -> handlers -> broker / groups / catalog
 //!     ^                                                                     |
-//!     +----------------- write (vectored, sendfile) <---- response <--------+
+//!     +----------------- write (vectored) <-------------- response <--------+
 //! ```
 //!
 //! Nothing is decoded before the guard has checked every count and length of the frame against the bytes received.

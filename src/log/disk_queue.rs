@@ -62,6 +62,17 @@ impl DiskQueue {
         self.appended.fetch_add(bytes, Relaxed);
     }
 
+    /// Fills `buffer` with the bytes of `file` at `position`, once the window has room for them. Blocks.
+    pub fn read(&self, file: &dyn File, buffer: &mut [u8], position: u64) -> io::Result<()> {
+        let cost = MIN_COST.max(buffer.len() as u64);
+        self.serve(&self.reads, cost, || file.read_exact_at(buffer, position))
+    }
+
+    /// Whether producers keep the disk so busy that a reader must queue several requests at once to get its share.
+    pub fn is_busy(&self) -> bool {
+        self.reads.state.lock().size() > MIN_WINDOW
+    }
+
     /// Loads `spans` into the page cache. Blocks. The read that follows reports any error.
     pub fn load(&self, spans: impl IntoIterator<Item = FileSpan>) {
         let _ = self.run(&self.reads, spans, <dyn File>::prefetch, |file, at, len| {
@@ -99,16 +110,23 @@ impl DiskQueue {
                 cost += request.len().max(MIN_COST);
                 taken.push(request);
             }
-            let _permit = window.enter(cost);
-            let before = self.appended.load(Relaxed);
-            for request in &taken {
-                start(&*request.file, request.bytes.start, request.len());
-            }
-            for request in &taken {
-                wait(&*request.file, request.bytes.start, request.len())?;
-            }
-            window.state.lock().appended_meanwhile = self.appended.load(Relaxed) - before;
+            self.serve(window, cost, || {
+                for request in &taken {
+                    start(&*request.file, request.bytes.start, request.len());
+                }
+                let mut started = taken.iter();
+                started.try_for_each(|request| wait(&*request.file, request.bytes.start, request.len()))
+            })?;
         }
+        Ok(())
+    }
+
+    /// Runs `requests` once `window` has room for their `cost`.
+    fn serve(&self, window: &Window, cost: u64, requests: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        let _permit = window.enter(cost);
+        let before = self.appended.load(Relaxed);
+        requests()?;
+        window.state.lock().appended_meanwhile = self.appended.load(Relaxed) - before;
         Ok(())
     }
 }

@@ -15,13 +15,10 @@ use crc_fast::{CrcAlgorithm, Digest};
 use record::HEADER_LEN;
 use std::io;
 use std::sync::Arc;
-use storage::fs::{DescriptorBudget, File};
+use storage::fs::File;
 use storage::wal::Extent;
 
 pub(super) const REFERENCE_LEN: usize = HEADER_LEN + 12;
-
-/// Bytes per read while an extent is verified. A read of this size fits into the processor's cache.
-const VERIFY_STEP: usize = 128 << 10;
 
 /// A batch's checksum covers everything from this byte on.
 const CHECKED_FROM: usize = 21;
@@ -63,15 +60,15 @@ impl PartitionLog {
     /// Opens the file that contains an extent. `None` if the file is not open yet and `disk` forbids blocking.
     pub(super) fn open_extent(&self, extent: Extent, disk: DiskAccess) -> Result<Option<Arc<dyn File>>, ReadError> {
         let file = match &self.shared.config.extents {
-            Some(extents) if disk == DiskAccess::Wait => extents.open(extent.segment).map(Some),
+            Some(extents) if disk != DiskAccess::Avoid => extents.open(extent.segment).map(Some),
             Some(extents) => Ok(extents.opened(extent.segment)),
             None => Err(io::ErrorKind::NotFound.into()),
         };
         file.map_err(|error| self.damaged_extent(extent, &error))
     }
 
-    /// Reads an extent, which brings it into the page cache, and verifies its checksum. Returns the batch's header and
-    /// its records. `None` if the read needs the disk and `disk` forbids blocking.
+    /// Reads an extent, and verifies its checksum. Returns the batch's header and its records. `None` if the read needs
+    /// the disk and `disk` forbids blocking.
     pub(super) fn read_extent(&self, reference: &Reference, disk: DiskAccess) -> Result<Option<[Piece; 2]>, ReadError> {
         let Some(file) = self.open_extent(reference.extent, disk)? else {
             return Ok(None);
@@ -83,27 +80,17 @@ impl PartitionLog {
             return Ok(None);
         }
         let verify = || {
+            let mut bytes = vec![0; len];
+            match disk {
+                DiskAccess::Wait | DiskAccess::Queue => file.read_exact_at(&mut bytes, position)?,
+                DiskAccess::Avoid if file.read_cached_at(&mut bytes, position)? => {}
+                DiskAccess::Avoid => return Ok(None),
+            }
             let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
             digest.update(&reference.head[CHECKED_FROM..]);
-            let must_copy = DescriptorBudget::get().are_files_exhausted();
-            let step_bytes = if must_copy { len.max(1) } else { VERIFY_STEP };
-            let mut bytes = vec![0; step_bytes.min(len)];
-            for done in (0..len).step_by(step_bytes) {
-                let step = &mut bytes[..step_bytes.min(len - done)];
-                let at = position + done as u64;
-                match disk {
-                    DiskAccess::Wait => file.read_exact_at(step, at)?,
-                    DiskAccess::Avoid if file.read_cached_at(step, at)? => {}
-                    DiskAccess::Avoid => return Ok(None),
-                }
-                digest.update(step);
-            }
+            digest.update(&bytes);
             compare_crc(&reference.head, digest.finalize() as u32).map_err(io::Error::other)?;
-            let records = if must_copy {
-                Piece::Memory(bytes.into())
-            } else {
-                Piece::File { file, position, len }
-            };
+            let records = Piece::checked(&file, position, len, self.shared.buffers.count(bytes));
             Ok(Some([Piece::Memory(Bytes::copy_from_slice(&reference.head)), records]))
         };
         verify().map_err(|error| self.damaged_extent(reference.extent, &error))

@@ -17,10 +17,12 @@
 //! lie together.
 
 mod append_clock;
+mod buffers;
 mod compaction;
 mod disk_queue;
 mod epochs;
 mod extent;
+mod file_piece;
 mod files;
 mod format;
 mod hold;
@@ -49,10 +51,11 @@ mod tests;
 
 pub use append_clock::AppendClock;
 pub use compaction::Compaction;
+pub use file_piece::{FilePiece, MAX_RELEASED_BYTES};
 pub use hold::LogHold;
 pub use logs::{COMPACTED_SEGMENT_BYTES, Logs};
 pub use partition::{ClientTraffic, PartitionLog};
-pub use piece::{DiskAccess, Piece, ReadLimit, Slice};
+pub use piece::{DiskAccess, Piece, ReadLimit, Slice, release_buffers};
 pub use prefetch::PlannedRead;
 pub use record::Offset;
 pub use repair::{Repair, RepairStart};
@@ -81,6 +84,9 @@ pub struct LogConfig {
     /// Limit on the bytes that are appended but not yet written to segment files, for all partitions together. Appends
     /// beyond it wait. Default 64 MiB.
     pub tail_bytes: usize,
+    /// Limit on the bytes that reads have taken from files and keep in memory, for all partitions together. Bytes
+    /// beyond it are read a second time when they are sent. Default 64 MiB.
+    pub read_buffer_bytes: usize,
     /// The extents of the write-ahead log. With `None`, all batches are copied into segment files.
     pub extents: Option<Arc<Extents>>,
 }

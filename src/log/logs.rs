@@ -215,6 +215,11 @@ impl Logs {
         (self.shared.unwritten(), self.shared.config.tail_bytes)
     }
 
+    /// The memory that holds checked bytes of files, and the limit above which reads give it back at once.
+    pub fn read_buffer_bytes(&self) -> (usize, usize) {
+        (self.shared.buffers.used(), self.shared.config.read_buffer_bytes)
+    }
+
     /// The space of the volume with the partition logs.
     pub fn volume_space(&self) -> io::Result<VolumeSpace> {
         self.shared.files.volume_space()

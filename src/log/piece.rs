@@ -1,35 +1,40 @@
-//! The results of reading a partition's log. They refer to the stored bytes, in memory or in files.
+//! The results of reading a partition's log.
 
-use super::{Offset, StampedBatch, UNKNOWN_TIME};
-use bytes::Bytes;
+use super::{FilePiece, Offset, StampedBatch, UNKNOWN_TIME};
+use bytes::{Buf, Bytes};
 use std::io;
 use std::sync::Arc;
-use storage::fs::File;
+use storage::fs::{DescriptorBudget, File};
 
-/// Maximum number of buffers and file ranges that one read returns, so that the log's lock is held only briefly.
+/// Maximum number of pieces that one read returns, so that the log's lock is held only briefly.
 const MAX_PIECES: usize = 2048;
 
 /// A consecutive part of the bytes that a read returns. Together, the pieces of a read form whole batches, as their
 /// producers sent them.
 #[derive(Clone)]
 pub enum Piece {
-    /// Bytes in memory, for which the reader must reserve response memory.
+    /// Bytes that can't be read again, and for which the reader must therefore reserve response memory.
     Memory(Bytes),
-    /// A part of a file. The kernel can send it directly.
-    File {
-        /// The file stays readable while this handle is held, even after retention has deleted it.
-        file: Arc<dyn File>,
-        position: u64,
-        len: usize,
-    },
+    /// Checked bytes of a file. Their buffer counts against [`LogConfig::read_buffer_bytes`](super::LogConfig).
+    File(FilePiece),
 }
 
 impl Piece {
+    /// The `len` checked bytes at the start of `buffer`, which has the bytes of `file` from `position` on. The piece
+    /// keeps the file open, unless the node is short of descriptors.
+    pub(super) fn checked(file: &Arc<dyn File>, position: u64, len: usize, buffer: Bytes) -> Self {
+        if DescriptorBudget::get().are_files_exhausted() {
+            Self::Memory(Bytes::copy_from_slice(&buffer[..len]))
+        } else {
+            Self::File(FilePiece::new(file.clone(), position, len, buffer))
+        }
+    }
+
     /// The size of the piece in bytes.
     pub fn size(&self) -> usize {
         match self {
             Self::Memory(bytes) => bytes.len(),
-            Self::File { len, .. } => *len,
+            Self::File(piece) => piece.size(),
         }
     }
 
@@ -37,25 +42,59 @@ impl Piece {
     pub fn memory(&self) -> usize {
         match self {
             Self::Memory(bytes) => bytes.len(),
-            Self::File { .. } => 0,
+            Self::File(_) => 0,
         }
     }
 
-    /// Appends the piece's bytes to `out`. May block on the disk.
+    /// The piece's bytes. `None` if it has [given its buffer back](release_buffers).
+    pub fn buffered(&self) -> Option<&[u8]> {
+        match self {
+            Self::Memory(bytes) => Some(bytes),
+            Self::File(piece) => piece.buffered(),
+        }
+    }
+
+    /// Removes the first `count` bytes.
+    ///
+    /// # Panics
+    /// If [`Self::buffered`] has fewer bytes, or none.
+    pub fn advance(&mut self, count: usize) {
+        match self {
+            Self::Memory(bytes) => bytes.advance(count),
+            Self::File(piece) => piece.advance(count),
+        }
+    }
+
+    /// Returns the piece's bytes. Blocks on the disk if it has given its buffer back.
     ///
     /// # Errors
-    /// I/O errors.
-    pub fn load_into(&self, out: &mut Vec<u8>) -> io::Result<()> {
+    /// I/O errors. `InvalidData` if the file no longer has the bytes that were checked.
+    pub fn load(&self) -> io::Result<Bytes> {
         match self {
-            Self::Memory(bytes) => out.extend_from_slice(bytes),
-            Self::File { file, position, len } => {
-                let from = out.len();
-                out.resize(from + len, 0);
-                file.read_exact_at(&mut out[from..], *position)?;
-            }
+            Self::Memory(bytes) => Ok(bytes.clone()),
+            Self::File(piece) => piece.load(),
         }
-        Ok(())
     }
+
+    /// Like [`Self::load`], but keeps the bytes in the piece.
+    pub fn reload(&mut self) -> io::Result<()> {
+        match self {
+            Self::Memory(_) => Ok(()),
+            Self::File(piece) => piece.reload(),
+        }
+    }
+}
+
+/// Returns the same bytes as `pieces`, but without the buffers that can be read from a file again.
+pub fn release_buffers(pieces: impl IntoIterator<Item = Piece>) -> Vec<Piece> {
+    let mut released = Vec::new();
+    for piece in pieces {
+        match piece {
+            Piece::Memory(_) => released.push(piece),
+            Piece::File(piece) => released.extend(piece.released().into_iter().map(Piece::File)),
+        }
+    }
+    released
 }
 
 /// How much a read may return.
@@ -68,6 +107,12 @@ pub struct ReadLimit {
 }
 
 impl ReadLimit {
+    /// Allows no batch.
+    pub const NOTHING: Self = Self {
+        max_bytes: 0,
+        first_whole: false,
+    };
+
     /// A limit of `max_bytes` that still allows one batch of any size.
     pub fn at_least_one(max_bytes: usize) -> Self {
         let first_whole = true;
@@ -78,9 +123,11 @@ impl ReadLimit {
 /// Whether a read may block on the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskAccess {
-    /// The read may block. Use this on a blocking thread, or right after
-    /// [`PartitionLog::warm`](crate::PartitionLog::warm).
+    /// The read may block. Use this on a blocking thread.
     Wait,
+    /// Like `Wait`, for a consumer's data that is not in memory. The read takes turns with other such reads, so that
+    /// they leave room for the syncs of the write-ahead log.
+    Queue,
     /// The read must not block. Use this on an async worker.
     Avoid,
 }
@@ -97,8 +144,8 @@ pub struct Slice {
     pub next: Offset,
     /// Whether the read has skipped a filler after its last batch of records. Not set for a read at another member.
     pub ends_in_gap: bool,
-    /// Whether the caller should now load the following batches into the page cache (prefetch). True if the next batch
-    /// is not cached, or if the reader has reached the batches of the last prefetch.
+    /// Whether the caller should now [prefetch](crate::Logs::prefetch) the following batches. True if the next batch is
+    /// not cached, or if the reader has reached the batches of the last prefetch.
     pub is_next_cold: bool,
 }
 
@@ -124,34 +171,42 @@ impl Slice {
         fits && self.pieces.len() < MAX_PIECES
     }
 
-    /// Adds a piece. Joins adjacent parts of a file.
+    /// Whether any of the bytes come from a file.
+    pub fn is_from_files(&self) -> bool {
+        self.pieces.iter().any(|piece| matches!(piece, Piece::File(_)))
+    }
+
+    /// Adds a piece. Joins adjacent parts of a buffer.
     pub(super) fn push(&mut self, piece: Piece) {
         self.bytes += piece.size();
-        if let Piece::File { file, position, len } = &piece
-            && let Some(Piece::File {
-                file: before,
-                position: start,
-                len: so_far,
-            }) = self.pieces.last_mut()
-            && Arc::ptr_eq(before, file)
-            && *start + *so_far as u64 == *position
+        if let (Some(Piece::File(last)), Piece::File(next)) = (self.pieces.last_mut(), &piece)
+            && last.try_extend(next)
         {
-            *so_far += len;
             return;
         }
         self.pieces.push(piece);
     }
 
-    /// Loads all pieces into one buffer. May block on the disk.
+    /// Gives back the buffers of the first `count` pieces.
+    pub(super) fn release_first(&mut self, count: usize) {
+        let later = self.pieces.split_off(count);
+        let last_released = self.pieces.iter().rposition(|piece| piece.buffered().is_none());
+        let buffered = self.pieces.split_off(last_released.map_or(0, |last| last + 1));
+        self.pieces.extend(release_buffers(buffered).into_iter().chain(later));
+    }
+
+    /// Returns all pieces in one buffer, which counts against no limit. May block on the disk.
     ///
     /// # Errors
-    /// See [`Piece::load_into`].
+    /// See [`Piece::load`].
     pub fn load(&self) -> io::Result<Bytes> {
         if let [Piece::Memory(bytes)] = &self.pieces[..] {
             return Ok(bytes.clone());
         }
         let mut all = Vec::with_capacity(self.bytes);
-        self.pieces.iter().try_for_each(|piece| piece.load_into(&mut all))?;
+        for piece in &self.pieces {
+            all.extend_from_slice(&piece.load()?);
+        }
         Ok(all.into())
     }
 }

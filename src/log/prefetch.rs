@@ -1,14 +1,14 @@
-//! Brings batches into the page cache before they are read, within the bounds of the [disk queue](super::disk_queue).
+//! Reads a consumer's backlog from the disk, within the bounds of the [disk queue](super::disk_queue).
 //!
-//! The kernel's read-ahead knows no such bounds. It also can't follow a partition's extents, which lie between the
-//! extents of other partitions: only the references in the segment show which extent comes next.
+//! The kernel reads ahead in a segment file, which costs the least. It can't follow a partition's extents, which lie
+//! between the extents of other partitions: only the references in the segment show which extent comes next.
 
 use super::disk_queue::FileSpan;
 use super::format::FileKind;
 use super::partition::PartitionLog;
 use super::reader::SegmentView;
 use super::scan::BatchScanner;
-use super::{DiskAccess, Logs, Offset};
+use super::{DiskAccess, Logs, Offset, ReadLimit, Slice};
 use std::ops::Range;
 use storage::ids::PartitionId;
 use storage::wal::Extent;
@@ -66,12 +66,13 @@ impl Prefetched {
 }
 
 impl Logs {
-    /// Reads ahead for those of `reads` that continue an earlier read. Stops at the end of a segment or at damaged
-    /// data, and leaves it to the read to report the damage. Blocks on the disk.
+    /// Loads the next extents for those of `reads` that continue an earlier read. Stops at the end of a segment or at
+    /// damaged data, and leaves it to the read to report the damage. Blocks on the disk.
     pub fn prefetch(&self, reads: &[PlannedRead]) {
         let begin = |read: &PlannedRead| {
             let log = self.get(read.partition)?;
-            log.file_view(read.offset).filter(|view| view.continues_read)?;
+            log.file_view(read.offset)
+                .filter(|view| view.continues_read && view.is_mostly_extents)?;
             let first = log.state.lock().prefetched.get_or_insert_default().begin(read.offset)?;
             Some((log, first, read.max_bytes.saturating_mul(READS_AHEAD)))
         };
@@ -85,41 +86,27 @@ impl Logs {
             }
         }
     }
-
-    /// Calls [`PartitionLog::warm`] for each of `reads`.
-    pub fn warm(&self, reads: &[PlannedRead]) {
-        for read in reads {
-            if let Some(log) = self.get(read.partition) {
-                log.warm(read.offset, read.max_bytes);
-            }
-        }
-    }
 }
 
 impl PartitionLog {
-    /// Loads the data of a read into the page cache, so that the read succeeds with [`DiskAccess::Avoid`]. Blocks on
-    /// the disk.
-    pub fn warm(&self, from: Offset, max_bytes: usize) {
-        let Some(view) = self.file_view(from) else { return };
-        self.load_file(&view, FileKind::Segment, self.segment_range(&view, max_bytes));
-        // This loads the extents, and any further segment. An error is ignored: the caller's next read reports it.
-        let _ = self.read(from, max_bytes);
-        // That read has taken the cursor, so the caller's read needs the index.
-        if let Some(view) = self.file_view(from)
-            && let Some(range) = view.index_range()
-        {
-            self.load_file(&view, FileKind::Index, range);
+    /// Makes a read for which [`DiskAccess::Avoid`] has found nothing. Blocks on the disk. `None` after an error, which
+    /// the caller's next read reports.
+    pub fn read_cold(&self, from: Offset, limit: ReadLimit) -> Option<Slice> {
+        if let Some(view) = self.file_view(from) {
+            if let Some(range) = view.index_range() {
+                self.load_file(&view, FileKind::Index, range);
+            }
+            // The kernel keeps too few requests in flight to compete with bulk load.
+            if self.shared.disk.is_busy() {
+                self.load_file(&view, FileKind::Segment, self.segment_range(&view, limit.max_bytes));
+            }
         }
+        self.read_within(from, limit, DiskAccess::Queue).ok()?
     }
 
     /// Loads about `bytes` bytes of batches from the offset `from` on. Returns the offset after them.
     fn load_batches(&self, from: Offset, bytes: usize) -> Offset {
         let Some(view) = self.file_view(from) else { return from };
-        self.load_file(
-            &view,
-            FileKind::Segment,
-            self.segment_range(&view, bytes.min(MAX_BYTES)),
-        );
         self.load_extents(&view, self.seek(&view), bytes)
     }
 

@@ -2,7 +2,8 @@
 //! file access.
 //!
 //! Each read of a file verifies the checksums of the batches that it returns, because many clients do not. An earlier
-//! check is not enough: the operating system may since have evicted the pages and loaded them from the disk again.
+//! check is not enough: the operating system may since have evicted the pages and loaded them from the disk again. For
+//! the same reason, a read returns the buffers that it has checked.
 
 use super::epochs::Epochs;
 use super::format::{ENTRY_LEN, FILE_HEADER, FileKind, IndexEntry, SegmentId};
@@ -11,10 +12,14 @@ use super::partition::{Cursor, PartitionLog, PartitionLogState};
 use super::scan::{BatchLocation, BatchScanner, ScanError, WINDOW};
 use super::{DiskAccess, Offset, Piece, ReadError, ReadLimit, Slice};
 use std::sync::Arc;
-use storage::fs::{DescriptorBudget, File, is_shortage};
+use storage::fs::{File, is_shortage};
 
 /// The maximum number of batches that one read takes from a file. It keeps a read short even if the batches are tiny.
 const MAX_BATCHES: usize = 10_000;
+
+/// After a read from the disk, so many further bytes of its file count as not cached, without a test. A test loads a
+/// single page, and the kernel must then split its read-ahead around that page.
+const COLD_BYTES: u64 = 16 << 20;
 
 /// A copy of a segment's in-memory state, taken for one read, so that the read can access files without the log's lock.
 pub(super) struct SegmentView {
@@ -27,6 +32,11 @@ pub(super) struct SegmentView {
     pub continues_read: bool,
     /// The end of the batches in the file: the file position, and the offset after the last batch.
     pub end: (u64, Offset),
+    /// Whether a consumer has just read the preceding bytes from the disk, so that these are probably not cached
+    /// either.
+    is_cold: bool,
+    /// Whether most bytes of the segment's batches are in extents.
+    pub is_mostly_extents: bool,
     /// Whether the segment takes no more batches.
     pub is_closed: bool,
     /// Number of entries in the index file. The entries that are not written yet are in `pending`.
@@ -60,6 +70,8 @@ impl PartitionLogState {
             id: segment.id(),
             start: if at == segment.base { Some(FILE_HEADER) } else { cursor },
             continues_read: cursor.is_some(),
+            is_cold: cursor.is_some_and(|position| segment.cold.contains(&position)),
+            is_mostly_extents: segment.extent_bytes > segment.len,
             end: (segment.written, end),
             is_closed: segment.closed,
             indexed: if segment.index_damaged { 0 } else { segment.indexed },
@@ -127,6 +139,11 @@ impl PartitionLog {
             if let Ok(Some(slice)) = &mut read {
                 slice.is_next_cold |= state.prefetched.as_ref().is_some_and(|ahead| ahead.is_due(slice.next));
             }
+        }
+        if let Ok(Some(slice)) = &mut read
+            && self.shared.buffers.is_above_limit()
+        {
+            slice.release_first(slice.pieces.len());
         }
         read.map_err(|(offset, error)| {
             if let ReadError::Storage { .. } = error
@@ -203,6 +220,8 @@ impl PartitionLog {
         let start = self.seek(view);
         let mut scanner = BatchScanner::new(&*file, start, view.end);
         scanner.read_ahead_to(view.reach(start.0, limit.max_bytes.saturating_sub(slice.bytes)));
+        scanner.buffers = Some(&self.shared.buffers);
+        scanner.queue = (disk == DiskAccess::Queue).then_some(&self.shared.disk);
         let mut added = 0;
         let mut end = 0;
         let mut prefetched = start.1;
@@ -224,6 +243,7 @@ impl PartitionLog {
                 if added >= MAX_BATCHES && slice.bytes > 0 || !slice.admits(batch.size, limit) {
                     break Stop::Full;
                 }
+                let earlier_pieces = slice.pieces.len();
                 if !self.try_add_batch(view, &file, &mut scanner, &batch, slice, DiskAccess::Avoid)? {
                     if disk == DiskAccess::Avoid {
                         break Stop::Cold;
@@ -233,6 +253,10 @@ impl PartitionLog {
                         prefetched = self.load_extents(view, (batch.position, batch.base), left);
                     }
                     self.try_add_batch(view, &file, &mut scanner, &batch, slice, disk)?;
+                }
+                // The last piece keeps its buffer for now, so that the next batch can still join it.
+                if slice.pieces.len() > earlier_pieces && self.shared.buffers.is_above_limit() {
+                    slice.release_first(earlier_pieces);
                 }
             }
             slice.next = batch.last + 1;
@@ -246,7 +270,19 @@ impl PartitionLog {
                 segment: view.id,
                 position: end,
             };
-            self.state.lock().set_cursor(view.at, cursor);
+            let mut state = self.state.lock();
+            state.set_cursor(view.at, cursor);
+            if disk == DiskAccess::Queue
+                && !view.is_mostly_extents
+                && let Some(segment) = state.segment(view.id)
+            {
+                let until = if view.is_cold {
+                    segment.cold.end
+                } else {
+                    end + COLD_BYTES
+                };
+                segment.cold = end..until.min(view.end.0);
+            }
         }
         Ok(stop)
     }
@@ -276,25 +312,17 @@ impl PartitionLog {
             pieces.into_iter().for_each(|piece| slice.push(piece));
             return Ok(true);
         }
-        scanner.verify(batch).map_err(damaged)?;
-        // Copy the small batches of a compacted segment into memory. Fillers, which are not sent, lie between these
-        // batches. Sending from the file would therefore take one system call for each batch.
-        let is_scattered = view.id.rewrite.is_some() && batch.size < WINDOW;
-        slice.push(if is_scattered || DescriptorBudget::get().are_files_exhausted() {
-            Piece::Memory(scanner.load(batch).map_err(damaged)?)
-        } else {
-            Piece::File {
-                file: file.clone(),
-                position: batch.position,
-                len: batch.size,
-            }
-        });
+        let buffer = scanner.verified(batch).map_err(damaged)?;
+        slice.push(Piece::checked(file, batch.position, batch.size, buffer));
         Ok(true)
     }
 
     /// Whether a read of `bytes` bytes from a segment is likely to be served from the page cache. The read begins at
     /// the offset that `view` was created for.
     fn is_warm(&self, view: &SegmentView, bytes: usize) -> bool {
+        if view.is_cold {
+            return false;
+        }
         let is_cached = |kind, (from, to): (u64, u64)| {
             let file = self.shared.files.opened(self.file(view.id, kind));
             file.is_some_and(|file| file.is_cached(from, to.saturating_sub(from)))

@@ -1,5 +1,7 @@
 //! Scans a segment file by batch headers, and verifies checksums.
 
+use super::buffers::ReadBuffers;
+use super::disk_queue::DiskQueue;
 use super::extent::{REFERENCE_LEN, Reference};
 use super::{Offset, ReadError};
 use bytes::{Buf, Bytes};
@@ -97,12 +99,16 @@ pub(super) struct BatchScanner<'a> {
     file: &'a dyn File,
     at: (u64, Offset),
     end: (u64, Offset),
-    window: Vec<u8>,
+    window: Bytes,
     window_at: u64,
     /// The number of bytes that the scanner will read ahead in its next read of the file.
     ahead: usize,
     /// The scanner does not read ahead beyond this file position.
     ahead_to: u64,
+    /// Set if the scanner's buffers outlive it, and so must be counted.
+    pub buffers: Option<&'a ReadBuffers>,
+    /// Set if the reads of the file must take turns with others.
+    pub queue: Option<&'a DiskQueue>,
 }
 
 impl<'a> BatchScanner<'a> {
@@ -113,10 +119,12 @@ impl<'a> BatchScanner<'a> {
             file,
             at: from,
             end,
-            window: Vec::new(),
+            window: Bytes::new(),
             window_at: 0,
             ahead: WINDOW,
             ahead_to: end.0,
+            buffers: None,
+            queue: None,
         }
     }
 
@@ -186,38 +194,47 @@ impl<'a> BatchScanner<'a> {
         check_crc(&self.read(position, len)?[..len]).map_err(|why| ScanError::damage(position, why))
     }
 
-    /// Returns an in-memory copy of `batch`, which must come from [`Self::next`]. The batch's records must be in the
-    /// segment file, not in an extent.
-    pub fn load(&mut self, batch: &BatchLocation) -> Result<Bytes, ScanError> {
-        let position = batch.position;
-        let len = batch.len as usize;
-        Ok(Bytes::copy_from_slice(&self.read(position, len)?[..len]))
+    /// Like [`Self::verify`], but returns the buffer that was checked, from the batch's first byte on. The buffer may
+    /// go on after the batch.
+    pub fn verified(&mut self, batch: &BatchLocation) -> Result<Bytes, ScanError> {
+        self.verify(batch)?;
+        Ok(self.window.slice((batch.position - self.window_at) as usize..))
     }
 
-    /// Returns at least `need` bytes of the file from `position` on. Reads the file only if they are not in the
-    /// scanner's buffer.
+    /// Returns at least `need` bytes of the file from `position` on. Reads only the bytes that are not in the scanner's
+    /// buffer, so a header that was checked is never replaced by a second read.
     fn read(&mut self, position: u64, need: usize) -> Result<&[u8], ScanError> {
-        let window = self.window_at..=self.window_at + self.window.len() as u64;
-        if !window.contains(&position) || !window.contains(&(position + need as u64)) {
+        let skipped = position.checked_sub(self.window_at);
+        let known = skipped.and_then(|skipped| self.window.get(usize::try_from(skipped).ok()?..));
+        let known = known.unwrap_or_default();
+        if known.len() < need {
             let ahead = (self.ahead as u64).min(self.ahead_to.saturating_sub(position));
-            let len = ahead.max(need as u64).min(self.end.0 - position);
-            if self.window.len() < len as usize {
-                self.window = vec![0; len as usize];
-            }
-            self.window.truncate(len as usize);
-            self.window_at = position;
-            let mut read = self.file.read_exact_at(&mut self.window, position);
-            if read.is_err() && need < self.window.len() {
+            let len = ahead.max(need as u64).min(self.end.0 - position) as usize;
+            let mut read = self.extend(known, position, len);
+            if read.is_err() && need < len {
                 // Retry with only the needed bytes, because the I/O error may concern just the bytes that were read
                 // ahead.
-                self.window.truncate(need);
-                read = self.file.read_exact_at(&mut self.window, position);
+                read = self.extend(known, position, need);
             }
-            if let Err(error) = read {
-                self.window.clear();
-                return Err(ScanError::io(position, &error));
-            }
+            self.window = read.map_err(|error| ScanError::io(position, &error))?;
+            self.window_at = position;
         }
         Ok(&self.window[(position - self.window_at) as usize..])
+    }
+
+    /// Returns a new buffer with `len` bytes of the file from `position` on, of which the first are `known`.
+    fn extend(&self, known: &[u8], position: u64, len: usize) -> io::Result<Bytes> {
+        let mut buffer = vec![0; len];
+        let (start, missing) = buffer.split_at_mut(known.len());
+        start.copy_from_slice(known);
+        let position = position + known.len() as u64;
+        match self.queue {
+            Some(queue) => queue.read(self.file, missing, position)?,
+            None => self.file.read_exact_at(missing, position)?,
+        }
+        Ok(match self.buffers {
+            Some(buffers) => buffers.count(buffer),
+            None => buffer.into(),
+        })
     }
 }

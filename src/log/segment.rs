@@ -5,6 +5,7 @@
 
 use super::format::{CompactionMarks, FILE_HEADER, IndexEntry, Rewrite, SegmentId};
 use super::{Offset, StampedBatch};
+use std::ops::Range;
 use std::time::Instant;
 
 #[derive(Default)]
@@ -49,6 +50,8 @@ pub(super) struct Segment {
     pub index_dirty: bool,
     /// The byte position up to which the file's dirty pages have been written back to the disk.
     pub write_back_to: u64,
+    /// The bytes of the file that are probably not cached, because they follow a consumer's last read from the disk.
+    pub cold: Range<u64>,
 }
 
 /// A segment's newest append time and largest timestamp.

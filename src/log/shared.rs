@@ -1,6 +1,7 @@
 //! State that all partition logs of a node share: files, the limit on unwritten bytes, and the queues of the background
 //! threads.
 
+use super::buffers::ReadBuffers;
 use super::disk_queue::DiskQueue;
 use super::files::FileCache;
 use super::format::SegmentId;
@@ -51,6 +52,7 @@ pub(super) struct LogContext {
     pub config: LogConfig,
     pub files: FileCache,
     pub disk: DiskQueue,
+    pub buffers: ReadBuffers,
     pub health: watch::Sender<LogHealth>,
     /// Known damage: the first unreadable offset of each damaged segment, by partition and the segment's base offset.
     pub damaged: Mutex<BTreeMap<(PartitionId, Offset), Offset>>,
@@ -116,6 +118,7 @@ impl LogContext {
     pub fn new(config: LogConfig, files: FileCache) -> Self {
         Self {
             round_bytes: AtomicUsize::new(round_bytes(0, &config)),
+            buffers: ReadBuffers::new(config.read_buffer_bytes),
             config,
             files,
             disk: DiskQueue::default(),

@@ -31,6 +31,7 @@ fn config(dir: impl Into<PathBuf>) -> LogConfig {
         segment_bytes: 4096,
         index_interval: 300,
         tail_bytes: 1 << 20,
+        read_buffer_bytes: 1 << 20,
         extents: None,
     }
 }

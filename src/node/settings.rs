@@ -67,6 +67,7 @@ fn log(config: &Config, dir: &Path) -> LogConfig {
         segment_bytes: config.storage.segment_bytes,
         index_interval: 4096,
         tail_bytes: 64 << 20,
+        read_buffer_bytes: config.limits.max_inflight_bytes as usize / 4,
         extents: None,
     }
 }

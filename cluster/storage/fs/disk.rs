@@ -9,7 +9,6 @@ use std::fs;
 use std::io::{self, IoSlice};
 #[cfg(target_os = "linux")]
 use std::os::fd::AsRawFd;
-use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -253,24 +252,6 @@ impl File for DiskFile {
     }
 
     #[cfg(target_os = "linux")]
-    #[allow(unsafe_code)]
-    fn evict(&self) -> bool {
-        // On tmpfs there is nothing to evict: its files exist only in the page cache.
-        if rustix::fs::fstatfs(&self.file).is_ok_and(|stat| stat.f_type == libc::TMPFS_MAGIC) {
-            return true;
-        }
-        let _ = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed);
-        // SAFETY: the mapping is never accessed.
-        let Ok(mapping) = (unsafe { memmap2::Mmap::map(&self.file) }) else {
-            return true;
-        };
-        let mut cached = vec![0u8; mapping.len().div_ceil(super::PAGE)];
-        // SAFETY: `cached` has a byte for each page of the mapping.
-        unsafe { libc::mincore(mapping.as_ptr().cast_mut().cast(), mapping.len(), cached.as_mut_ptr()) };
-        cached.iter().all(|page| page & 1 == 0)
-    }
-
-    #[cfg(target_os = "linux")]
     fn write_back(&self, offset: u64, len: u64) {
         // An error only means that the hint was not taken.
         let _ = self.sync_range(offset, len, libc::SYNC_FILE_RANGE_WRITE);
@@ -335,10 +316,6 @@ impl File for DiskFile {
     #[cfg(target_os = "linux")]
     fn disable_read_ahead(&self) {
         let _ = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::Random);
-    }
-
-    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
-        Some(self.file.as_fd())
     }
 }
 

@@ -23,7 +23,6 @@ use proto::{
     WokenPartitions,
 };
 use std::collections::BTreeSet;
-use std::io;
 use std::sync::Arc;
 use storage::ids::{PartitionId, TopicId};
 use storage::machine::LogIndex;
@@ -260,7 +259,7 @@ impl MemberServer {
         Ok(())
     }
 
-    /// Reads all partitions of the fetch. Data that is not in memory is first loaded on a blocking thread.
+    /// Reads all partitions of the fetch. Data that is not in memory is read on a blocking thread.
     async fn read_pass(&self, requested: &RemoteFetchRequest) -> PassResults {
         let limit = ReadLimit {
             max_bytes: requested.max_bytes,
@@ -321,17 +320,14 @@ async fn send_records(partition: u32, pieces: Vec<Piece>, sender: &ResponseSende
         }
     };
     let mut small = BytesMut::new();
-    for mut piece in pieces {
-        while piece.size() > 0 {
-            let part;
-            (part, piece) = match piece {
-                Piece::Memory(_) => (next_part(&mut piece), piece),
-                // Reading a file may block on the disk.
-                _ => storage::threads::blocking(move || (next_part(&mut piece), piece))
-                    .await
-                    .map_err(failed)?,
-            };
-            let part = part.map_err(failed)?;
+    for piece in pieces {
+        let loaded = match piece.buffered() {
+            Some(_) => piece.load(),
+            None => storage::threads::blocking(move || piece.load()).await.map_err(failed)?,
+        };
+        let mut bytes = loaded.map_err(failed)?;
+        while !bytes.is_empty() {
+            let part = bytes.split_to(MAX_PART_BYTES.min(bytes.len()));
             if part.len() >= MIN_UNCOMBINED_BYTES || small.len() + part.len() > MAX_PART_BYTES {
                 send(small.split().freeze()).await;
             }
@@ -344,21 +340,6 @@ async fn send_records(partition: u32, pieces: Vec<Piece>, sender: &ResponseSende
     }
     send(small.freeze()).await;
     Ok(())
-}
-
-/// Removes and returns the first bytes of `piece`, at most `MAX_PART_BYTES`. If `piece` refers to a file, reads them
-/// from that file.
-fn next_part(piece: &mut Piece) -> io::Result<Bytes> {
-    match piece {
-        Piece::Memory(bytes) => Ok(bytes.split_to(MAX_PART_BYTES.min(bytes.len()))),
-        Piece::File { file, position, len } => {
-            let mut bytes = vec![0; MAX_PART_BYTES.min(*len)];
-            file.read_exact_at(&mut bytes, *position)?;
-            *position += bytes.len() as u64;
-            *len -= bytes.len();
-            Ok(bytes.into())
-        }
-    }
 }
 
 fn failed(error: impl std::fmt::Display) -> HandlerError {

@@ -65,7 +65,7 @@ async fn remote_reads_equal_local_reads() {
     assert!(matches!(here.local.offsets(&topic, index), Err(AccessError::NotLeader)));
 
     let (offsets, slice) = there.local.read_for_test(&topic, index, Offset(7), 1 << 20).unwrap();
-    let files = |piece: &Piece| matches!(piece, Piece::File { .. });
+    let files = |piece: &Piece| matches!(piece, Piece::File(_));
     assert!(slice.bytes > 3000, "over several segments");
     let fetched = first(&trio, 1, NodeId(2), requested(&topic, index, Offset(7), 0, 1))
         .await

@@ -179,6 +179,7 @@ pub fn log_config() -> LogConfig {
         segment_bytes: 4000,
         index_interval: 300,
         tail_bytes: 1 << 20,
+        read_buffer_bytes: 1 << 20,
         extents: None,
     }
 }

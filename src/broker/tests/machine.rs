@@ -128,6 +128,7 @@ impl Node {
             segment_bytes: 2000,
             index_interval: 300,
             tail_bytes: 1 << 20,
+            read_buffer_bytes: 1 << 20,
             extents: None,
         };
         let logs = Logs::open(shared, config, log_checkpoints(&meta).unwrap()).unwrap();

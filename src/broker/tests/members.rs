@@ -43,6 +43,7 @@ async fn member(id: u128, files: MemoryFs, how: Start, addresses: &Addresses, st
         segment_bytes: 200_000,
         index_interval: 300,
         tail_bytes: 1 << 20,
+        read_buffer_bytes: 1 << 20,
         extents: None,
     };
     let logs = Logs::open(shared.clone(), config, log_checkpoints(&meta).unwrap()).unwrap();

@@ -54,7 +54,7 @@ fn written(version: i16, committed: bool) -> (FetchResponse, Bytes) {
     let pieces = write(&head, &topics, partitions).unwrap();
     let mut whole = Vec::new();
     for piece in pieces {
-        piece.load_into(&mut whole).unwrap();
+        whole.extend_from_slice(&piece.load().unwrap());
     }
     let mut bytes = Bytes::from(whole);
     assert_eq!(bytes.get_i32() as usize, bytes.len());

@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 use partition_log::Offset;
-use partition_log::{LogCheckpoint, LogConfig, Logs, Piece, StampedBatch};
+use partition_log::{LogCheckpoint, LogConfig, Logs, StampedBatch};
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -120,6 +120,7 @@ fn logs(dir: &Path, total: usize, size: usize, partitions: usize) {
         segment_bytes: 512 * MIB as u64,
         index_interval: 4096,
         tail_bytes: 64 * MIB,
+        read_buffer_bytes: 64 * MIB,
         extents: None,
     };
     let name = |what: &str| format!("{what}, batches of {size}, {partitions} partitions");
@@ -166,14 +167,8 @@ fn logs(dir: &Path, total: usize, size: usize, partitions: usize) {
         );
     }
     for max in [64 * 1024, MIB] {
-        measure(&name(&format!("find {max} at a time")), total, || {
-            consume(&each, max, &mut [])
-        });
+        measure(&name(&format!("read {max} at a time")), total, || consume(&each, max));
     }
-    let mut buf = vec![0; 2 * MIB];
-    measure(&name("find and read 1 MiB at a time"), total, || {
-        consume(&each, MIB, &mut buf)
-    });
     drop(each);
     logs.close();
     drop(logs);
@@ -182,7 +177,7 @@ fn logs(dir: &Path, total: usize, size: usize, partitions: usize) {
         let logs = Logs::open(fs.clone(), config.clone(), checkpoints.clone()).expect("open");
         println!("    open, {kind}: {:.1} ms", began.elapsed().as_secs_f64() * 1e3);
         let each: Vec<_> = ids.iter().map(|id| logs.partition(*id)).collect();
-        measure(&name("first read after open"), total, || consume(&each, MIB, &mut []));
+        measure(&name("first read after open"), total, || consume(&each, MIB));
         checkpoints = checkpoint(&logs, &ids);
         for n in 0..MIB.max(partitions * size) / size {
             let p = n % partitions;
@@ -241,18 +236,12 @@ fn checkpoint(logs: &Logs, ids: &[PartitionId]) -> Vec<(PartitionId, LogCheckpoi
     at
 }
 
-/// Reads all partitions from start to end, `max` bytes at a time; into `buf` unless that is empty.
-fn consume(logs: &[Arc<partition_log::PartitionLog>], max: usize, buf: &mut [u8]) {
+/// Reads all partitions from start to end, `max` bytes at a time.
+fn consume(logs: &[Arc<partition_log::PartitionLog>], max: usize) {
     for log in logs {
         let mut at = log.log_start();
         while at < log.log_end() {
-            let slice = log.read(at, max).expect("read");
-            at = slice.next;
-            for piece in &slice.pieces {
-                if let (Piece::File { file, position, len }, false) = (piece, buf.is_empty()) {
-                    file.read_exact_at(&mut buf[..*len], *position).expect("read");
-                }
-            }
+            at = log.read(at, max).expect("read").next;
         }
     }
 }

@@ -96,11 +96,7 @@ fn batches_of_this_process_are_verified_when_read_back_from_the_disk() {
             .unwrap()
             .is_none()
     );
-    log.warm(Offset(10), 1 << 20);
-    assert!(matches!(
-        log.read_within(Offset(10), ReadLimit::at_least_one(1 << 20), DiskAccess::Avoid),
-        Err(ReadError::Storage { .. })
-    ));
+    assert!(log.read_cold(Offset(10), ReadLimit::at_least_one(1 << 20)).is_none());
     assert!(matches!(log.read(Offset(10), 1 << 20), Err(ReadError::Storage { .. })));
 }
 

@@ -153,7 +153,7 @@ fn a_damaged_or_missing_extent_is_reported_and_never_served() {
 }
 
 #[test]
-fn a_cold_extent_is_served_from_memory_once_it_was_warmed() {
+fn only_a_cold_read_waits_for_an_extent() {
     let (memory, mut store) = Store::in_memory(6, 16 << 20);
     fill(&mut store);
     release(&store);
@@ -169,10 +169,10 @@ fn a_cold_extent_is_served_from_memory_once_it_was_warmed() {
                 .is_none()
         );
         assert!(!memory.waited().contains(&std::thread::current().id()));
-        log.warm(Offset(from), 11 * SIZE);
-        let slice = log
-            .read_within(Offset(from), ReadLimit::at_least_one(11 * SIZE), DiskAccess::Avoid)
-            .unwrap();
+        let slice = std::thread::scope(|scope| {
+            let read = || log.read_cold(Offset(from), ReadLimit::at_least_one(11 * SIZE));
+            scope.spawn(read).join().unwrap()
+        });
         assert_eq!(slice.map(|slice| slice.next), Some(Offset(from + 10)));
     }
 }

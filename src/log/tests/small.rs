@@ -19,7 +19,7 @@ fn fill(log: &Arc<PartitionLog>, count: i64, size: usize) {
 }
 
 #[test]
-fn one_file_is_returned_as_one_piece() {
+fn the_batches_of_one_buffer_are_one_piece() {
     let fs = memory();
     let large = LogConfig {
         segment_bytes: 1 << 20,
@@ -31,12 +31,41 @@ fn one_file_is_returned_as_one_piece() {
         fill(&log, 20, 500);
         checkpoint(&logs, &[id(0)]).unwrap();
         let slice = log.read(Offset(0), 1 << 20).unwrap();
+        // The first batches are in the buffer with which the scan began.
         assert!(
-            matches!(&slice.pieces[..], [Piece::File { .. }]),
-            "{} pieces",
+            slice.is_from_files() && slice.pieces.len() <= 2,
+            "{}",
             slice.pieces.len()
         );
         assert_eq!(slice.next, log.log_end());
+    }
+}
+
+#[test]
+fn a_read_returns_what_it_has_checked_or_nothing() {
+    for (read_buffer_bytes, keeps_buffers) in [(1 << 20, true), (0, false)] {
+        let memory = MemoryFs::new(1);
+        let fs: Arc<dyn FileSystem> = Arc::new(memory.clone());
+        let config = LogConfig {
+            segment_bytes: 1 << 20,
+            read_buffer_bytes,
+            ..config("/logs")
+        };
+        let logs = open(&fs, &config, &[]);
+        let log = logs.partition(id(0));
+        fill(&log, 20, 30_000);
+        checkpoint(&logs, &[id(0)]).unwrap();
+        let slice = log.read(Offset(0), 1 << 20).unwrap();
+        let checked = slice.load().unwrap();
+        assert_eq!(logs.read_buffer_bytes().0 > 0, keeps_buffers);
+        // This bit is in the first batch's offset, which the batch's checksum does not cover.
+        let files = fs.list("/logs".as_ref()).unwrap();
+        let segment = files.iter().find(|file| file.name.ends_with(".log")).unwrap();
+        let path = PathBuf::from("/logs").join(&segment.name);
+        memory.flip_bit(&path, crate::format::FILE_HEADER * 8).unwrap();
+        assert_eq!(slice.load().ok(), keeps_buffers.then_some(checked));
+        drop(slice);
+        assert_eq!(logs.read_buffer_bytes().0, 0);
     }
 }
 

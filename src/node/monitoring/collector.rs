@@ -59,6 +59,7 @@ impl Node {
                 ("requests", requests),
                 ("responses", responses),
                 ("unwritten_records", logs.unwritten_bytes()),
+                ("read_buffers", logs.read_buffer_bytes()),
                 ("groups", groups.memory()),
             ] {
                 let label = [("budget", name)];

@@ -95,6 +95,7 @@ impl Store {
             segment_bytes: 1 << 20,
             index_interval: 4096,
             tail_bytes: 1 << 20,
+            read_buffer_bytes: 1 << 20,
             extents: None,
         };
         let logs = Logs::open(dyn_files, config, log_checkpoints(&meta).unwrap()).unwrap();

@@ -2,6 +2,7 @@
 
 mod operator_errors;
 mod pairs;
+mod stalled_consumers;
 pub(super) mod store;
 mod sweep;
 

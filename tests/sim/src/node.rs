@@ -359,6 +359,8 @@ fn log_config() -> LogConfig {
         segment_bytes: 4_000,
         index_interval: 300,
         tail_bytes: 64 << 20,
+        // So little that some responses keep their buffers, and others are read a second time.
+        read_buffer_bytes: 6_000,
         extents: None,
     }
 }

@@ -195,9 +195,10 @@ impl Sweeper<'_> {
                 needed.pop();
             }
             needed.sort_by_key(|claim: &Claim| claim.position);
-            match needed.len() {
-                0 => Ok(self.delete(seq)?),
-                count => self.punch(seq, &needed, count < claims.len()),
+            if needed.is_empty() {
+                Ok(self.delete(seq)?)
+            } else {
+                self.punch(seq, &needed)
             }
         });
         let file = extents.moved_path(seq);
@@ -232,8 +233,7 @@ impl Sweeper<'_> {
     }
 
     /// Punches holes in the WAL file with the sequence number `seq`, to free the pages between the `needed` extents.
-    /// `was_served` says whether clients may have read from these pages.
-    fn punch(&mut self, seq: u64, needed: &[Claim], was_served: bool) -> Result<(), ExtentError> {
+    fn punch(&mut self, seq: u64, needed: &[Claim]) -> Result<(), ExtentError> {
         let path = self.extents.moved_path(seq);
         let file = self.extents.fs.open(&path).map_err(|e| ExtentError::of(&path, e))?;
         let len = file.len()?.next_multiple_of(PAGE);
@@ -250,9 +250,8 @@ impl Sweeper<'_> {
             state.open.retain(|(open, _)| *open != seq);
             state.files.get(&seq).is_some_and(|file| file.handle().is_some())
         };
-        // Postpone the holes while the file is being read, or while its pages can't be evicted from the page cache. A
-        // socket may still refer to pages that `sendfile` gave it, and a hole could zero them before they are sent.
-        if has_readers || was_served && !file.evict() {
+        // Postpone the holes while the file is being read, or while a response may have to read it again.
+        if has_readers {
             self.unswept.insert(seq);
             return Ok(());
         }

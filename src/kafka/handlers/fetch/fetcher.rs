@@ -241,8 +241,7 @@ impl<'c> Fetcher<'c> {
         let fetch = |mut limit: ReadLimit, disk| {
             // A client that is redirected to another replica gets the offsets, but no records.
             if preferred_replica.is_some() {
-                limit.max_bytes = 0;
-                limit.first_whole = false;
+                limit = ReadLimit::NOTHING;
             }
             let Some(range) = followed else {
                 return broker.local.fetch(topic, index, &wanted.from, limit, disk);

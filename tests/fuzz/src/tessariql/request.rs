@@ -141,6 +141,7 @@ async fn start(files: &MemoryFs) -> (LocalStore, Engine) {
         // A simulated store can't make an append wait for the disk.
         log: LogConfig {
             tail_bytes: 1 << 30,
+            read_buffer_bytes: 1 << 30,
             segment_bytes: 1 << 20,
             ..log_config()
         },
