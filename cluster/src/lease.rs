@@ -25,7 +25,7 @@ mod granted;
 mod origin;
 mod tenure;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub use acquired::renew_tickets_until;
 pub(crate) use acquired::{Ticket, TicketRefusal};

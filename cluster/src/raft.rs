@@ -26,6 +26,7 @@ mod host;
 mod leadership;
 mod net;
 mod prefetch;
+mod proposer;
 mod range;
 mod split;
 mod state_machine;
@@ -76,7 +77,7 @@ impl RaftTypeConfig for Types {
     type Entry = openraft::Entry<<Self::LeaderId as RaftLeaderId>::Committed, Self::Payload>;
     type AsyncRuntime = TokioRuntime;
     type Responder<T>
-        = range::ReplySender<T>
+        = proposer::EntryCallback<T>
     where
         T: OptionalSend + 'static;
     type Batch<T>

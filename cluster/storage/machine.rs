@@ -116,6 +116,19 @@ impl SpaceNeed {
 /// `Machine::apply`.
 pub type SpaceEstimator = Box<dyn Fn(&Payload) -> SpaceNeed + Send + Sync>;
 
+/// Combines commands with records, so that they share one entry of the log. It may be called concurrently with
+/// `Machine::apply`.
+pub trait CommandMerger: Send + Sync + 'static {
+    /// Whether all members can apply a merged command.
+    fn is_supported(&self) -> bool;
+
+    /// Returns a command with the same effect as `commands` in this order.
+    fn merge(&self, commands: &[Payload]) -> Payload;
+
+    /// Divides the response to a merged command into the responses to its commands.
+    fn split(&self, response: Bytes) -> Vec<Bytes>;
+}
+
 /// The number of an entry in a range's Raft log. It has nothing to do with the offsets of records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogIndex(pub u64);
@@ -158,6 +171,11 @@ pub trait Machine: Send + 'static {
     fn deletes(&self, command: &Payload) -> bool {
         let _ = command;
         false
+    }
+
+    /// The merger for this machine's commands. `None` if each command needs its own entry.
+    fn merger(&self) -> Option<Arc<dyn CommandMerger>> {
+        None
     }
 
     /// The space estimator for this machine's commands. The estimator is called only while a disk is full.

@@ -44,7 +44,7 @@ pub use extents::{Claim, Extent, Extents, Pinned};
 pub use group::GroupLog;
 pub use recover::{reset_anchor, salvage_extents};
 pub use reservation::SpaceReservation;
-pub use schedule::{WritePermit, WriteScheduler};
+pub use schedule::{SMALL_BYTES, WritePermit, WriteScheduler, is_small};
 pub use segment::Space;
 
 use crate::anchor::{Anchor, AnchorPoint};
@@ -69,6 +69,9 @@ use writer::Writer;
 
 /// The longest entry, in bytes.
 pub const MAX_RECORD: u64 = 1 << 30;
+
+/// The limit of [`Wal::wait_for_small_write`].
+const MAX_WAIT_FOR_WRITE: Duration = Duration::from_millis(2);
 
 /// The position of an entry in a group's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -356,6 +359,15 @@ impl Wal {
     /// The scheduler that decides when large commands may be proposed.
     pub fn scheduler(&self) -> &WriteScheduler {
         &self.shared.scheduler
+    }
+
+    /// Waits for the end of the write in progress, if it is a short one. An entry that is appended now could not join it.
+    /// The wait has a limit, because a range commits without a leader whose disk hangs.
+    pub async fn wait_for_small_write(&self) {
+        let synced = self.shared.synced.notified();
+        if self.shared.scheduler.is_in_short_write() {
+            let _ = tokio::time::timeout(MAX_WAIT_FOR_WRITE, synced).await;
+        }
     }
 
     /// The free space of the disk.

@@ -11,7 +11,7 @@ use prost::Message;
 use proto::batch_verdict::Outcome;
 use proto::range_command::Kind;
 use proto::reader_change::Kind as ChangeKind;
-use proto::{PartitionOffset, RangeCommandHead, ReaderChanges, Trims, node_bytes, node_id};
+use proto::{MergedCommands, PartitionOffset, RangeCommandHead, ReaderChanges, Trims, node_bytes, node_id};
 use std::collections::BTreeSet;
 use storage::ids::{DatabaseId, NodeId, PartitionId, RangeId, TopicId};
 use storage::ids::{NamespaceId, UserId};
@@ -21,11 +21,15 @@ pub(super) use proto::{Append, AppendItem, OffsetChangeResult, RestoreBatches};
 
 /// The store version from which a split may discard its partitions.
 const DISCARD_VERSION: u32 = 3;
+/// The store version from which appends may share an entry.
+pub(super) const MERGE_VERSION: u32 = 3;
 
 /// A command of a data range.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum RangeCommand {
     Append(Append),
+    /// Several commands with records: see `machine/merged.rs`.
+    Merged(MergedCommands),
     /// Deletes old records: raises the log start of each listed partition to the given offset.
     TrimLogStart(Vec<(PartitionId, Offset)>),
     /// Changes one reader's committed offsets, all or none.
@@ -90,6 +94,7 @@ impl RangeCommand {
             | Self::Restore(_)
             | Self::Window(_) => FIRST_STORE_VERSION,
             Self::DropSpans(_) => SPANS_VERSION,
+            Self::Merged(_) => MERGE_VERSION,
         }
     }
 
@@ -102,6 +107,7 @@ impl RangeCommand {
         let store_version = self.store_version();
         let kind = Some(match self {
             Self::Append(append) => Kind::Append(append),
+            Self::Merged(merged) => Kind::Merged(merged),
             Self::TrimLogStart(trims) => Kind::Trims(Trims {
                 trims: trims.into_iter().map(trim).collect(),
             }),
@@ -155,6 +161,7 @@ impl RangeCommand {
                 .kind?
             {
                 Kind::Append(append) => Self::Append(append),
+                Kind::Merged(merged) => Self::Merged(merged),
                 Kind::Trims(Trims { trims }) => Self::TrimLogStart(trims.into_iter().map(trim).collect()),
                 Kind::ChangeOffsets(change) => Self::ChangeOffsets {
                     scope: ScopeKey(change.database),

@@ -418,6 +418,10 @@ impl Broker {
                 let catalog = catalog.clone();
                 move |topic| catalog.view().is_deleted(topic)
             }),
+            store_version: Arc::new({
+                let catalog = catalog.clone();
+                move || catalog.view().store_version()
+            }),
             transfer_step_bytes: parts.config.transfer_step_bytes,
         };
         let ranges = Arc::new(Ranges::new(&parts));

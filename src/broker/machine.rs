@@ -17,6 +17,7 @@ mod append;
 mod drops;
 mod fetched;
 mod install;
+mod merged;
 mod restore;
 mod space_use;
 mod split;
@@ -48,7 +49,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Release};
 use std::sync::{Arc, OnceLock};
 use storage::ids::{NodeId, PartitionId, RangeId, TopicId};
 use storage::machine::{
-    BulkFetcher, BulkSource, CheckpointJob, EntryPosition, LogIndex, Machine, NewerVersion, Payload, SpaceEstimator,
+    BulkFetcher, BulkSource, CheckpointJob, CommandMerger, EntryPosition, LogIndex, Machine, NewerVersion, Payload,
+    SpaceEstimator,
 };
 use storage::meta::{MetaError, MetaStore};
 use tokio::sync::watch;
@@ -115,6 +117,8 @@ pub(super) struct MachineParts {
     /// Whether the catalog lists a topic as deleted. `apply` must not use this, because members learn of a deletion at
     /// different times.
     pub(super) was_dropped: Arc<dyn Fn(TopicId) -> bool + Send + Sync>,
+    /// The store version in the catalog. `apply` must not use this either.
+    pub(super) store_version: Arc<dyn Fn() -> u32 + Send + Sync>,
     /// See [`BrokerConfig::transfer_step_bytes`](super::BrokerConfig::transfer_step_bytes).
     pub(super) transfer_step_bytes: usize,
 }
@@ -283,6 +287,7 @@ impl Machine for PartitionMachine {
         }
         match decoded {
             Some(RangeCommand::Append(append)) => response.verdicts = self.append(at, &append, &command),
+            Some(RangeCommand::Merged(merged)) => return self.apply_merged(at, merged, &command.parts),
             Some(RangeCommand::TrimLogStart(trims)) => response.log_starts = self.trim(&trims),
             Some(RangeCommand::ChangeOffsets { term: Some(term), .. }) if term != at.term => {
                 response.committed_offsets = Some(OffsetChangeResult::Conflict);
@@ -323,7 +328,12 @@ impl Machine for PartitionMachine {
     }
 
     fn deletes(&self, command: &Payload) -> bool {
-        RangeCommand::is_trim(&command.head)
+        !command.has_records() && RangeCommand::is_trim(&command.head)
+    }
+
+    fn merger(&self) -> Option<Arc<dyn CommandMerger>> {
+        let store_version = self.parts.store_version.clone();
+        Some(Arc::new(merged::Merger { store_version }))
     }
 
     fn space_estimator(&self) -> SpaceEstimator {

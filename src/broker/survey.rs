@@ -143,6 +143,11 @@ impl Contents {
                 let written = append.items.iter().map(|item| PartitionId::new(item.topic, item.index));
                 self.partitions.extend(written);
             }
+            RangeCommand::Merged(merged) => {
+                for append in merged.heads.iter().filter_map(|head| RangeCommand::decode(head)) {
+                    self.add(range, append);
+                }
+            }
             RangeCommand::DropTopic(topic) => drop(self.dropped.insert(topic..=topic)),
             RangeCommand::DropSpans(spans) => spans.into_iter().for_each(|span| drop(self.dropped.insert(span))),
             RangeCommand::CloseTopic(topic) => drop(self.closed.insert(topic)),

@@ -6,6 +6,7 @@ mod committed_offsets;
 mod follower_reads;
 mod machine;
 mod members;
+mod merging;
 mod producer_bound;
 mod producers;
 mod recovery;

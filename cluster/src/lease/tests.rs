@@ -17,6 +17,15 @@ struct Pair {
     tenures: Tenures,
 }
 
+/// A client of a member of a cluster. Its requests become late if it disconnects after a long wait.
+pub(crate) fn abandonable_client() -> Origin {
+    let tenures = Tenures::default();
+    let mut keeper = tenure::TenureKeeper::new(tenures.clone(), 3600 * LEASE);
+    keeper.voters = vec![SENDER];
+    keeper.update(|_| Some(Instant::now()));
+    Origin::client(tenures.current())
+}
+
 impl Pair {
     fn new() -> Self {
         let tenures = Tenures::default();

@@ -4,6 +4,7 @@ use super::checkpoint::{self, NodeLog, ReplicaState};
 use super::election_reasons::{ElectionReason, ElectionWatch};
 use super::headroom::Headroom;
 use super::net::{FetchThrottle, Fetcher, HeartbeatStreams, Network};
+use super::proposer::Proposer;
 use super::state_machine::{StateMachine, decode_marker};
 use super::store::{LogStore, durable};
 use super::{HostConfig, Raft, heartbeats, leadership, range::Range, succession};
@@ -29,7 +30,7 @@ use storage::ids::{NodeId, RangeId};
 use storage::machine::{BulkSource, Machine};
 use storage::tasks;
 use storage::wal::{self, GroupLog, Wal};
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -331,6 +332,7 @@ impl RangeHost {
         ));
         let bulk = machine.bulk();
         let estimator = machine.space_estimator();
+        let merger = machine.merger();
         let fetcher = Fetcher {
             range: id,
             peers: inner.peers.clone(),
@@ -356,9 +358,15 @@ impl RangeHost {
         state.started.store(true, Ordering::Release);
         let alone = bootstrap(&raft, how).await.map_err(|error| failed(&error))?;
 
+        let proposer = Proposer {
+            range: id,
+            raft: raft.clone(),
+            merger,
+        };
+        let (queue, queued) = mpsc::unbounded_channel();
         let range = Range::new(
-            id,
-            raft.clone(),
+            proposer.clone(),
+            queue,
             inner.log.clone(),
             state.clone(),
             estimator,
@@ -366,6 +374,7 @@ impl RangeHost {
         );
         let elections = ElectionWatch::new(inner.elections.clone());
         let mut tasks = JoinSet::new();
+        tasks::spawn_in(&mut tasks, "proposer", proposer.run(queued, inner.log.wal.clone()));
         tasks::spawn_in(
             &mut tasks,
             "leadership",

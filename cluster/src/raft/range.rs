@@ -1,18 +1,17 @@
 //! The handle of one Raft group: submits commands in order and publishes leadership.
 
+use super::Raft;
 use super::checkpoint::{NodeLog, ReplicaState};
+use super::proposer::{Proposal, Proposer, Reply};
 use super::state_machine::StateDigest;
 use super::synthetic::skip_to_term;
-use super::{Raft, Types};
 use crate::lease::Origin;
 use crate::liveness::Liveness;
 use crate::timing::Timing;
 use bytes::Bytes;
+use openraft::ReadPolicy;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
-use openraft::raft::ClientWriteResult;
-use openraft::raft::responder::Responder;
-use openraft::{OptionalSend, ReadPolicy};
+use openraft::errors::{LinearizableReadError, RaftError};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -22,9 +21,9 @@ use std::time::Duration;
 use storage::ids::{NodeId, RangeId};
 use storage::machine::{LogIndex, Payload, SpaceEstimator, SpaceNeed, SpaceUse};
 use storage::tasks;
-use storage::wal::{Space, WritePermit};
+use storage::wal::Space;
 use tokio::sync::futures::OwnedNotified;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -88,21 +87,6 @@ pub struct Applied {
     pub response: Bytes,
 }
 
-/// Delivers the result of a command to its proposer, and then frees the capacity that the command held while in flight.
-/// If the sender is dropped unused, the proposer gets an unknown outcome.
-pub(super) struct ReplySender<T> {
-    to: oneshot::Sender<T>,
-    _bytes: OwnedSemaphorePermit,
-    _permit: Option<WritePermit>,
-}
-
-impl<T: OptionalSend + 'static> Responder<Types, T> for ReplySender<T> {
-    fn on_complete(self, result: T) {
-        // Sending fails if the proposer has stopped waiting. That is harmless, and does not cancel the command.
-        let _ = self.to.send(result);
-    }
-}
-
 /// A handle to one Raft group of this node. Cheap to clone.
 #[derive(Clone)]
 pub struct Range {
@@ -112,12 +96,15 @@ pub struct Range {
 struct Inner {
     id: RangeId,
     raft: Raft,
+    proposer: Proposer,
+    /// The commands that wait for [`Proposer::run`].
+    queue: mpsc::UnboundedSender<Proposal>,
     log: Arc<NodeLog>,
     estimator: SpaceEstimator,
     liveness: Liveness,
     state: Arc<ReplicaState>,
     leadership: watch::Sender<Leadership>,
-    /// Limits the bytes of commands in flight. Each command's `ReplySender` holds its permits.
+    /// Limits the bytes of commands in flight. Each command's `Reply` holds its permits.
     free_capacity: Arc<Semaphore>,
     capacity: usize,
     /// The index of the next entry to apply when the range was last found stalled, that is, applying nothing while
@@ -141,8 +128,8 @@ struct Inner {
 
 impl Range {
     pub(super) fn new(
-        id: RangeId,
-        raft: Raft,
+        proposer: Proposer,
+        queue: mpsc::UnboundedSender<Proposal>,
         log: Arc<NodeLog>,
         state: Arc<ReplicaState>,
         estimator: SpaceEstimator,
@@ -151,8 +138,10 @@ impl Range {
         let capacity = log.config.in_flight_bytes.clamp(1, u32::MAX as usize);
         Self {
             inner: Arc::new(Inner {
-                id,
-                raft,
+                id: proposer.range,
+                raft: proposer.raft.clone(),
+                proposer,
+                queue,
                 log,
                 estimator,
                 liveness,
@@ -307,27 +296,27 @@ impl Range {
         }
         let bytes = inner.acquire_capacity(size).await?;
         let permit = inner.log.wal.scheduler().acquire(&command).await;
-        // Refuse the command if its client may have given up and continued at another member. Otherwise the command
-        // could enter the log behind a newer request of that client. This check must come after all waits, because the
-        // client may give up during any of them.
-        if Origin::current().is_late() {
+        // The proposer checks this again. Refusing here also keeps a forwarding stream from submitting further
+        // commands.
+        let origin = Origin::current();
+        if origin.is_late() {
             return Err(ProposeError::Late);
         }
+        // Queued commands hold capacity, so a command that is alone in flight overtakes none.
+        let is_alone = inner.free_capacity.available_permits() + bytes.num_permits() == inner.capacity;
         let (to, result) = oneshot::channel();
-        let reply = ReplySender {
+        let reply = Reply {
             to,
             _bytes: bytes,
             _permit: permit,
         };
-        if let Err(fatal) = inner.raft.client_write_ff(command, Some(reply)).await {
-            // This call fails only if openraft has stopped, so the error is fatal. The command has not entered the log.
-            return Err(ProposeError::Fatal(fatal.to_string()));
+        let proposal = Proposal { command, origin, reply };
+        if is_alone {
+            inner.proposer.propose([proposal]).await;
+        } else if inner.queue.send(proposal).is_err() {
+            return Err(ProposeError::Fatal("the range is stopping".into()));
         }
-        Ok(wait(
-            self.inner.clone(),
-            result,
-            inner.abandoned.clone().notified_owned(),
-        ))
+        Ok(wait(result, inner.abandoned.clone().notified_owned()))
     }
 
     /// Submits a command and waits for the state machine's response.
@@ -534,24 +523,12 @@ impl Inner {
 }
 
 async fn wait(
-    inner: Arc<Inner>,
-    result: oneshot::Receiver<ClientWriteResult<Types>>,
+    result: oneshot::Receiver<Result<Applied, ProposeError>>,
     abandoned: OwnedNotified,
 ) -> Result<Applied, ProposeError> {
-    let result = tokio::select! {
+    tokio::select! {
         biased;
-        result = result => result,
-        () = abandoned => return Err(ProposeError::Unknown("this node is cut off, or its disk or link is too slow")),
-    };
-    match result {
-        Ok(Ok(written)) => Ok(Applied {
-            index: LogIndex(written.log_id.index),
-            response: written.data,
-        }),
-        // openraft refused the command without appending it to the log, so a retry at the leader is safe.
-        Ok(Err(ClientWriteError::ForwardToLeader(to))) => Err(inner.not_leader(to.leader_id)),
-        Ok(Err(ClientWriteError::LogEntryDiscarded(_))) => Err(ProposeError::Unknown("leadership was lost")),
-        Ok(Err(_)) => Err(ProposeError::Unknown("unexpected response from Raft")),
-        Err(_) => Err(ProposeError::Unknown("this node stopped writing or leading")),
+        result = result => result.unwrap_or(Err(ProposeError::Unknown("this node stopped writing or leading"))),
+        () = abandoned => Err(ProposeError::Unknown("this node is cut off, or its disk or link is too slow")),
     }
 }

@@ -4,6 +4,7 @@ pub(crate) mod cluster;
 mod commits;
 mod journal;
 mod log_store;
+mod merging;
 mod prefetch;
 mod replicated;
 

@@ -21,12 +21,13 @@ use crate::threads;
 use in_flight::InFlightLimit;
 use parking_lot::Mutex;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 /// A command with records is small if it has fewer bytes than this. While small commands arrive, the scheduler limits
 /// the large commands in flight, to keep the latency of the small ones low. The threshold is low, so that a bulk
 /// producer's last, partly filled batch rarely counts as small.
-const SMALL_BYTES: usize = 12 << 10;
+pub const SMALL_BYTES: usize = 12 << 10;
 /// After a small command with records, the scheduler limits the large commands in flight for this long. That keeps the
 /// latency of small commands low.
 const APPLIES_FOR: Duration = Duration::from_secs(1);
@@ -36,6 +37,8 @@ const MIN_IN_FLIGHT_BYTES: usize = 1_100_000;
 /// The large commands in flight may take this many times as long to write as the quickest recent write, including that
 /// write's sync. A higher ratio wastes less of the disk's time on syncs, but lets small commands wait longer.
 const SYNC_RATIO: usize = 3;
+/// A disk is slow if no write with its sync takes less than this.
+const SLOW_WRITE: Duration = Duration::from_micros(500);
 /// A [`RecentMinimum`] forgets old samples one period at a time. A period lasts at least this long.
 const MIN_PERIOD: Duration = Duration::from_secs(1);
 /// The minimum number of samples in one period of a [`RecentMinimum`], which forgets old samples a whole period at a
@@ -53,10 +56,12 @@ pub struct WriteScheduler {
     large_bytes: usize,
     in_flight: Arc<InFlightLimit>,
     measured: Mutex<Measured>,
+    is_in_short_write: AtomicBool,
 }
 
 struct Measured {
     last_small: Option<Instant>,
+    last_large: Option<Instant>,
     /// The fixed cost of a write and its sync: the shortest duration that was measured recently.
     least_write: RecentMinimum,
     /// The moving average of the duration of large writes.
@@ -69,6 +74,7 @@ impl WriteScheduler {
     pub(super) fn new(large_bytes: usize) -> Self {
         let measured = Measured {
             last_small: None,
+            last_large: None,
             least_write: RecentMinimum::new(),
             large_write: Duration::from_millis(2),
             large_write_bytes: 1_000_000,
@@ -77,6 +83,7 @@ impl WriteScheduler {
             large_bytes,
             in_flight: Arc::default(),
             measured: Mutex::new(measured),
+            is_in_short_write: AtomicBool::new(false),
         }
     }
 
@@ -96,17 +103,31 @@ impl WriteScheduler {
     /// to the front, to be written and synced before the other jobs.
     pub(super) fn order(&self, jobs: &mut Vec<Job>) -> usize {
         let mut measured = self.measured.lock();
-        if jobs.iter().any(has_small_records) {
-            measured.last_small = Some(Instant::now());
+        let now = Instant::now();
+        if commands(jobs).any(is_small) {
+            measured.last_small = Some(now);
         }
+        if commands(jobs).any(|command| command.size() >= self.large_bytes) {
+            measured.last_large = Some(now);
+        }
+        let has_large = measured.last_large.is_some_and(|at| now < at + APPLIES_FOR);
+        let is_fast = measured.least_write.value.is_some_and(|least| least < SLOW_WRITE);
+        self.is_in_short_write.store(is_fast && !has_large, SeqCst);
         let small = priority::take_small_appends(jobs, measured.bytes_worth_a_sync().max(self.large_bytes));
         let count = small.len();
         jobs.splice(..0, small);
         count
     }
 
+    /// Whether a write is in progress, and both it and the next one will be short. An entry that waits for the end of
+    /// this write may just miss the next one, which then costs it little.
+    pub(super) fn is_in_short_write(&self) -> bool {
+        self.is_in_short_write.load(SeqCst)
+    }
+
     /// Reports a write that has just been synced.
     pub(super) fn note_write(&self, bytes: usize, duration: Duration) {
+        self.is_in_short_write.store(false, SeqCst);
         let mut measured = self.measured.lock();
         if bytes < self.large_bytes {
             measured.least_write.note(duration, Instant::now());
@@ -145,16 +166,20 @@ impl Measured {
     }
 }
 
-fn has_small_records(job: &Job) -> bool {
-    let LogOperation::Append(entries) = &job.operation else {
-        return false;
-    };
-    entries
-        .iter()
-        .any(|entry| matches!(&entry.body, Body::Normal(command) if is_small(command)))
+/// The commands that `jobs` append.
+fn commands(jobs: &[Job]) -> impl Iterator<Item = &Payload> {
+    let entries = jobs.iter().flat_map(|job| match &job.operation {
+        LogOperation::Append(entries) => &entries[..],
+        _ => &[],
+    });
+    entries.filter_map(|entry| match &entry.body {
+        Body::Normal(command) => Some(command),
+        _ => None,
+    })
 }
 
-fn is_small(command: &Payload) -> bool {
+/// Whether a command has records, and fewer than [`SMALL_BYTES`].
+pub fn is_small(command: &Payload) -> bool {
     command.has_records() && command.size() < SMALL_BYTES
 }
 

@@ -17,7 +17,9 @@ pub(super) fn estimate(view: &RangeView, command: &Payload) -> SpaceNeed {
         Some(RangeCommand::SplitOff { .. } | RangeCommand::ReleaseChild(_) | RangeCommand::DropSpans(_)) => {
             need(SpaceUse::Maintenance)
         }
-        Some(RangeCommand::Append(_) | RangeCommand::Restore(_)) | None => need(SpaceUse::Records),
+        Some(RangeCommand::Append(_) | RangeCommand::Merged(_) | RangeCommand::Restore(_)) | None => {
+            need(SpaceUse::Records)
+        }
         Some(RangeCommand::Window(window)) if window.change.kind == Some(WindowChange::Delete(())) => {
             need(SpaceUse::Deletion)
         }

@@ -5,6 +5,7 @@ mod checkpoints;
 mod deletion;
 mod forced_recovery;
 mod lost_times;
+mod merged;
 mod replay;
 mod splits;
 mod transfers;
@@ -141,6 +142,7 @@ impl Node {
                 window_changes: Default::default(),
                 stored_ranges: Arc::default(),
                 was_dropped: Arc::new(|_| false),
+                store_version: Arc::new(|| storage::version::SUPPORTED_STORE_VERSION),
                 transfer_step_bytes: 1,
                 logs: logs.clone(),
                 meta: meta.clone(),

@@ -67,6 +67,7 @@ async fn member(id: u128, files: MemoryFs, how: Start, addresses: &Addresses, st
             window_changes: Default::default(),
             stored_ranges: Arc::default(),
             was_dropped: Arc::new(|_| false),
+            store_version: Arc::new(|| storage::version::SUPPORTED_STORE_VERSION),
             transfer_step_bytes: 1 << 20,
             logs: logs.clone(),
             meta,
