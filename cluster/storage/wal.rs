@@ -180,6 +180,9 @@ pub struct WalConfig {
     /// The minimum size of an extent (see [`Extents`]). Smaller record batches are copied into their partition's log.
     /// Default 64 KiB, because a cold reader pays a request to the disk for each extent.
     pub extent_bytes: usize,
+    /// Large batches become extents only while they are about this share of the log's recent bytes, from 0 to 1.
+    /// Default three quarters, at which a byte is written at most 2.25 times.
+    pub extent_share: f64,
     /// The [`WriteScheduler`] treats a command or write of at least this size as large, and may delay it in favor of
     /// small ones. Default 64 KiB.
     pub large_bytes: usize,
@@ -195,6 +198,7 @@ impl Default for WalConfig {
             headroom: 256 << 20,
             other_dirs: Vec::new(),
             extent_bytes: 64 << 10,
+            extent_share: 0.75,
             large_bytes: 64 << 10,
         }
     }
@@ -361,8 +365,8 @@ impl Wal {
         &self.shared.scheduler
     }
 
-    /// Waits for the end of the write in progress, if it is a short one. An entry that is appended now could not join it.
-    /// The wait has a limit, because a range commits without a leader whose disk hangs.
+    /// Waits for the end of the write in progress, if it is a short one. An entry that is appended now could not join
+    /// it. The wait has a limit, because a range commits without a leader whose disk hangs.
     pub async fn wait_for_small_write(&self) {
         let synced = self.shared.synced.notified();
         if self.shared.scheduler.is_in_short_write() {

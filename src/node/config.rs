@@ -336,7 +336,8 @@ pub struct Storage {
     pub retention_check_seconds: u64,
 
     /// Batches of at least this many bytes stay in the write-ahead log's files instead of being copied to segments,
-    /// which saves a second write. 0: copy all batches; use this if the write-ahead log has a small disk of its own.
+    /// if most bytes are in such batches. That saves a second write. 0: copy all batches; use this if the write-ahead
+    /// log has a small disk of its own.
     #[arg(long, value_name = "BYTES", env = "TESSARIDB_EXTENT_BYTES",
           default_value_t = WalConfig::default().extent_bytes, value_parser = size::<usize>(0..=u64::MAX))]
     pub extent_bytes: usize,

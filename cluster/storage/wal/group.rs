@@ -150,13 +150,17 @@ impl GroupLog {
     }
 
     /// Where in the WAL the payload parts (record batches) of `command` are stored. `command` must be the entry at
-    /// `index`. Waits until that entry is durable. `None` if the log does not have the entry.
+    /// `index`. Waits until that entry is durable. `None` if the log does not have the entry, or if its file takes no
+    /// extents.
     pub async fn locate(&self, index: u64, command: &Payload) -> Option<StoredParts> {
         loop {
             let synced = self.shared.synced.notified();
             let record = self.log.lock().records_from(index).next().copied();
             let record = record.filter(|record| record.id.index == index)?;
             if record.is_written() {
+                if !self.shared.segments.get(record.seq).ok()?.takes_extents() {
+                    return None;
+                }
                 // The command's record batches come last in the WAL record's body. Subtracting their total size from
                 // the body's length thus gives the position of the first batch.
                 let before = record.len.checked_sub((command.size() - command.head.len()) as u32)?;

@@ -47,6 +47,7 @@ pub(super) struct WalSegment {
     durable: Mutex<(u32, u32)>,
     /// The file's blocks up to this byte position are known to have been written, with records or with zeros.
     filled: AtomicU64,
+    takes_extents: AtomicBool,
 }
 
 impl WalSegment {
@@ -56,7 +57,20 @@ impl WalSegment {
             name,
             durable: Mutex::default(),
             filled: AtomicU64::default(),
+            // A file from before the start may have extents already.
+            takes_extents: AtomicBool::new(true),
         })
+    }
+
+    /// Whether the file's large batches become extents. It is then written through the page cache, because direct I/O
+    /// must not race with readers.
+    pub fn takes_extents(&self) -> bool {
+        self.takes_extents.load(Ordering::Acquire)
+    }
+
+    /// Lets the file take extents until it is released. Only the writer may call this.
+    pub fn allow_extents(&self) {
+        self.takes_extents.store(true, Ordering::Release);
     }
 
     pub fn durable(&self) -> (u32, u32) {
@@ -202,6 +216,7 @@ impl Segments {
             None => self.create().inspect_err(|e| self.note_error(e))?,
         };
         segment.set_durable(0, 0);
+        segment.takes_extents.store(false, Ordering::Release);
         self.extents.add_segment(seq, &segment);
         self.live.write().insert(seq, segment.clone());
         Ok(segment)

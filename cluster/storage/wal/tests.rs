@@ -15,6 +15,7 @@ use std::time::Duration;
 fn small() -> WalConfig {
     WalConfig {
         extent_bytes: 3000,
+        extent_share: 0.0,
         large_bytes: 3000,
         segment_bytes: 64 << 10,
         spare_segments: 2,

@@ -9,6 +9,7 @@
 //! direct I/O must not race with readers of the same file.
 
 mod bulk;
+mod extent_share;
 mod fill;
 mod idle;
 mod records;
@@ -25,6 +26,7 @@ use crate::ids::RangeId;
 use crate::planted::{self, Bug};
 use crate::threads;
 use bulk::BulkLoad;
+use extent_share::ExtentShare;
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -86,10 +88,8 @@ pub(super) struct Writer {
     /// Whether a job since the last fdatasync, such as a purge, may have made old segments unneeded. If so, the writer
     /// tries to release segments after the next sync.
     may_release: bool,
-    /// Whether the current segment may contain extents. It is then written through the page cache instead of with
-    /// direct I/O.
-    has_extents: bool,
     bulk: BulkLoad,
+    extent_share: ExtentShare,
     /// The sequence number of the segment that was being written when [`Self::copy_idle_groups`] last ran. It limits
     /// that function to one run per segment.
     last_copy: u64,
@@ -109,8 +109,8 @@ impl Writer {
             written: Vec::new(),
             done: Vec::new(),
             may_release: false,
-            has_extents: tail.synced > 0,
             bulk: BulkLoad::new(Instant::now()),
+            extent_share: ExtentShare::new(shared.config.extent_share, shared.config.segment_bytes),
             last_copy: tail.seq,
             shared,
             tail,
@@ -258,7 +258,7 @@ impl Writer {
             let file = &writer.tail.segment.file;
             let pages = &writer.pages;
             let at = writer.pages_at;
-            if writer.has_extents {
+            if writer.tail.segment.takes_extents() {
                 file.write_all_vectored_at(&mut [IoSlice::new(pages), IoSlice::new(large)], at)
             } else {
                 file.write_pages_at(pages, at)
@@ -291,7 +291,9 @@ impl Writer {
             self.shared.times.syncs.observe(sync_time);
             let duration = write_time + sync_time;
             let was_bulk = self.bulk.is_on();
-            self.bulk.note_write(end - begin, duration, Instant::now());
+            let now = Instant::now();
+            self.bulk.note_write(end - begin, duration, now);
+            self.extent_share.note_write(self.bulk.is_on(), now);
             if was_bulk && !self.bulk.is_on() {
                 self.shared.segments.prepare(Blocks::Zeroed);
             }

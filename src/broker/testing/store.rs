@@ -191,6 +191,7 @@ pub fn host_config() -> HostConfig {
             segment_bytes: 1 << 20,
             spare_segments: 1,
             extent_bytes: 1000,
+            extent_share: 0.0,
             ..WalConfig::default()
         },
         ..HostConfig::default()

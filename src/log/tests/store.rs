@@ -40,6 +40,7 @@ impl Store {
             spare_segments: 0,
             headroom: 0,
             extent_bytes: LARGE,
+            extent_share: 0.0,
             ..WalConfig::default()
         };
         let wal = Wal::open(fs.clone(), &dir.join("wal"), sizes).unwrap();
@@ -76,8 +77,8 @@ impl Store {
         self.wal.group(RangeId(1))
     }
 
-    /// Writes bytes to the write-ahead log.
-    fn write(&self, bytes: &Bytes) -> Extent {
+    /// Writes bytes to the write-ahead log. Returns their place, if their file takes extents.
+    fn write(&self, bytes: &Bytes) -> Option<Extent> {
         let group = self.group();
         let command = Payload::new("head", [bytes.clone()]);
         let index = group.state().last.map_or(1, |last| last.index + 1);
@@ -86,17 +87,17 @@ impl Store {
             body: Body::Normal(command.clone()),
         };
         group.append(vec![entry], Box::new(drop)).unwrap();
-        let stored = block_on(group.locate(index, &command)).unwrap();
-        Extent {
+        let stored = block_on(group.locate(index, &command))?;
+        Some(Extent {
             segment: stored.segment,
             position: stored.position,
             len: bytes.len() as u32,
-        }
+        })
     }
 
     pub fn append(&self, partition: u32, batch: &Bytes, append_ms: i64) {
         let mut stamped = StampedBatch::stored(&BatchHeader::parse(batch).unwrap(), batch, append_ms);
-        stamped.extent = Some(self.write(&stamped.rest));
+        stamped.extent = self.write(&stamped.rest);
         self.log(partition).append(stamped);
     }
 

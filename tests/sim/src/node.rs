@@ -343,6 +343,8 @@ fn host_config(plan: &Plan, timing: Timing) -> HostConfig {
             headroom: HEADROOM,
             other_dirs: Vec::new(),
             extent_bytes: 400,
+            // Most seeds make all large batches extents. In the others, files with and without extents alternate.
+            extent_share: if plan.partitions == 4 { 0.3 } else { 0.0 },
             large_bytes: 400,
         },
         checkpoint_bytes: plan.checkpoint_bytes,

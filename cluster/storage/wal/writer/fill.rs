@@ -41,7 +41,7 @@ impl Writer {
         let file = &self.tail.segment.file;
         let len = bytes.end - bytes.start;
         let zeros = Pages::zeros(len as usize)?;
-        if !self.has_extents {
+        if !self.tail.segment.takes_extents() {
             return file.write_pages_at(&zeros, bytes.start);
         }
         file.write_all_at(&zeros, bytes.start)?;

@@ -18,8 +18,14 @@ impl Writer {
     pub(super) fn add_entry(&mut self, group: RangeId, entry: &EncodedEntry) -> io::Result<EntryRecord> {
         self.roll_if_full(entry.len as usize)?;
         let offset = self.put_header(group, RecordKind::Entry, entry.len, entry.crc)?;
+        let extent_bytes = self.shared.config.extent_bytes;
+        let large_bytes: usize = entry.slices().map(<[u8]>::len).filter(|len| *len >= extent_bytes).sum();
+        self.extent_share.note_entry(large_bytes as u64, entry.len.into());
+        if large_bytes > 0 && self.extent_share.is_on() {
+            self.tail.segment.allow_extents();
+        }
         for slice in entry.slices() {
-            if slice.len() >= self.shared.config.extent_bytes {
+            if slice.len() >= extent_bytes && self.tail.segment.takes_extents() {
                 self.put_large(slice)?
             } else {
                 self.put(slice)?
@@ -82,7 +88,6 @@ impl Writer {
     fn continue_in(&mut self, next: WalTail) -> io::Result<()> {
         self.tail = next;
         self.pages_at = 0;
-        self.has_extents = false;
         self.put_beginning()?;
         let blocks = if self.bulk.is_on() {
             Blocks::Reserved
@@ -147,7 +152,6 @@ impl Writer {
     /// Writes a record batch that is large enough to become an extent. The batch goes straight from `bytes` to the
     /// segment file, except for its last, incomplete page, which is copied into the write buffer.
     fn put_large(&mut self, mut bytes: &[u8]) -> io::Result<()> {
-        self.has_extents = true;
         let end = (self.end() + bytes.len() as u64) / PAGE * PAGE;
         while self.end() < end {
             let to = (self.end() + 1).next_multiple_of(LARGE_STEP).min(end);
