@@ -83,8 +83,8 @@ impl LocalReader {
         self.wakeups.subscribe(partitions)
     }
 
-    /// The number of subscriptions that wait for changes. A subscription to at most `MAX_NARROW_PARTITIONS` partitions
-    /// counts once per partition, and a larger one counts once.
+    /// The number of subscriptions that wait for changes. Each counts once for each of its partitions, or, if it has
+    /// many, for each block of 64.
     pub fn waiting(&self) -> usize {
         self.wakeups.waiting()
     }

@@ -5,14 +5,35 @@
 use super::changes::ChangeTrackers;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering, fence};
 use storage::ids::PartitionId;
 use tokio::sync::Notify;
 
-/// A subscription to more partitions than this is "wide": it is stored once, instead of once per partition.
-const MAX_NARROW_PARTITIONS: usize = 16;
+/// A subscription to more partitions than this is stored once for each block of partitions, instead of once for each
+/// partition, which would cost more than the fetch itself.
+const MAX_SINGLE_PARTITIONS: usize = 16;
+
+/// What a subscription is stored under.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Key {
+    Partition(PartitionId),
+    /// 64 consecutive partitions of a topic, named by the first.
+    Block(PartitionId),
+}
+
+impl Key {
+    fn block_of(id: PartitionId) -> Self {
+        let index = id.index - id.index % u64::BITS;
+        Self::Block(PartitionId { index, ..id })
+    }
+}
+
+/// The bit of a partition in the mask of its block.
+fn bit_of(id: PartitionId) -> u64 {
+    1 << (id.index % u64::BITS)
+}
 
 /// The requests on this node that wait for partitions to change. Each is registered as a subscription to its
 /// partitions.
@@ -27,12 +48,9 @@ pub(crate) struct Wakeups {
 #[derive(Default)]
 struct Waiting {
     next: u64,
-    /// The subscriptions to at most `MAX_NARROW_PARTITIONS` partitions, keyed by partition and subscription number. An
-    /// append thus visits only the subscriptions to its partition.
-    narrow: BTreeMap<(PartitionId, u64), Arc<Notify>>,
-    /// The subscriptions to more than `MAX_NARROW_PARTITIONS` partitions, by subscription number. Each is stored once,
-    /// because an entry per partition would cost more than the fetch itself.
-    wide: BTreeMap<u64, (BTreeSet<PartitionId>, Arc<Notify>)>,
+    /// The mask of the wanted partitions and the subscriber, by key and subscription number. An append thus visits only
+    /// the subscriptions to its partition and to its block.
+    subscriptions: BTreeMap<(Key, u64), (u64, Arc<Notify>)>,
 }
 
 impl Wakeups {
@@ -48,12 +66,10 @@ impl Wakeups {
             return;
         }
         let waiting = self.waiting.lock();
-        for id in partitions {
-            let narrow = waiting.narrow.range((*id, 0)..=(*id, u64::MAX));
-            narrow.for_each(|(_, subscriber)| subscriber.notify_one());
-        }
-        for (wanted, subscriber) in waiting.wide.values() {
-            if partitions.iter().any(|id| wanted.contains(id)) {
+        for &id in partitions {
+            let keys = [Key::Partition(id), Key::block_of(id)].into_iter();
+            let found = keys.flat_map(|key| waiting.subscriptions.range((key, 0)..=(key, u64::MAX)));
+            for (_, (_, subscriber)) in found.filter(|(_, (mask, _))| mask & bit_of(id) != 0) {
                 subscriber.notify_one();
             }
         }
@@ -71,30 +87,36 @@ impl Wakeups {
         self.trackers.lock().signal_all();
         fence(Ordering::SeqCst);
         let waiting = self.waiting.lock();
-        let wide = waiting.wide.values().map(|(_, subscriber)| subscriber);
-        waiting
-            .narrow
-            .values()
-            .chain(wide)
-            .for_each(|subscriber| subscriber.notify_one());
+        for (_, subscriber) in waiting.subscriptions.values() {
+            subscriber.notify_one();
+        }
     }
 
     pub(crate) fn subscribe(self: &Arc<Self>, partitions: &[PartitionId]) -> Subscription {
         let notify = Arc::new(Notify::new());
-        let is_wide = partitions.len() > MAX_NARROW_PARTITIONS;
-        // Build the set before taking the lock: there may be thousands of partitions, and all appends wait for the
+        let key_of = if partitions.len() > MAX_SINGLE_PARTITIONS {
+            Key::block_of
+        } else {
+            Key::Partition
+        };
+        // Build the masks before taking the lock: there may be thousands of partitions, and all appends wait for the
         // lock.
-        let wanted: Option<BTreeSet<PartitionId>> = is_wide.then(|| partitions.iter().copied().collect());
-        let narrow = (!is_wide).then(|| partitions.into());
+        let mut masks: SmallVec<_> = partitions.iter().map(|id| (key_of(*id), bit_of(*id))).collect();
+        masks.sort_unstable();
+        masks.dedup_by(|(key, bit), (kept_key, mask)| {
+            if key == kept_key {
+                *mask |= *bit;
+            }
+            key == kept_key
+        });
+        masks.shrink_to_fit();
         let number = self.change(|waiting| {
             waiting.next += 1;
             let number = waiting.next;
-            if let Some(wanted) = wanted {
-                waiting.wide.insert(number, (wanted, notify.clone()));
-            } else {
-                let keys = partitions.iter().map(|id| ((*id, number), notify.clone()));
-                waiting.narrow.extend(keys);
-            }
+            let entries = masks
+                .iter()
+                .map(|(key, mask)| ((*key, number), (*mask, notify.clone())));
+            waiting.subscriptions.extend(entries);
             number
         });
         fence(Ordering::SeqCst);
@@ -102,15 +124,14 @@ impl Wakeups {
             wakeups: self.clone(),
             notify,
             number,
-            narrow,
+            masks,
         }
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Waiting) -> T) -> T {
         let waiting = &mut *self.waiting.lock();
         let done = change(waiting);
-        self.count
-            .store(waiting.narrow.len() + waiting.wide.len(), Ordering::Relaxed);
+        self.count.store(waiting.subscriptions.len(), Ordering::Relaxed);
         done
     }
 
@@ -125,9 +146,7 @@ pub struct Subscription {
     wakeups: Arc<Wakeups>,
     notify: Arc<Notify>,
     number: u64,
-    /// The subscribed partitions. `None` if there are more than `MAX_NARROW_PARTITIONS`: they are then stored in
-    /// `Waiting::wide`.
-    narrow: Option<SmallVec<[PartitionId; 1]>>,
+    masks: SmallVec<[(Key, u64); 1]>,
 }
 
 impl Subscription {
@@ -140,15 +159,10 @@ impl Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        // The closure returns the removed entry, so that a large set of partitions is freed after the lock is released.
-        let _wide = self.wakeups.change(|waiting| {
-            let Some(partitions) = &self.narrow else {
-                return waiting.wide.remove(&self.number);
-            };
-            for id in partitions {
-                waiting.narrow.remove(&(*id, self.number));
+        self.wakeups.change(|waiting| {
+            for (key, _) in &self.masks {
+                waiting.subscriptions.remove(&(*key, self.number));
             }
-            None
         });
     }
 }
@@ -185,6 +199,10 @@ mod tests {
         assert!(woken(&mut one) && woken(&mut both) && woken(&mut wide));
         assert!(!woken(&mut other) && !woken(&mut wide_other));
         assert!(!woken(&mut one) && !woken(&mut wide), "one change wakes once");
+        wakeups.wake(&[partition(1000), PartitionId::new(8, 1), PartitionId::new(8, 70)]);
+        assert!(!woken(&mut wide_other) && !woken(&mut wide));
+        wakeups.wake(&[partition(999)]);
+        assert!(woken(&mut wide_other) && woken(&mut wide));
         wakeups.wake(&[partition(2), partition(2)]);
         assert!(!woken(&mut one) && woken(&mut both) && woken(&mut wide));
         assert!(!woken(&mut both), "a change reported twice in one run wakes once");
@@ -207,7 +225,7 @@ mod tests {
         let subscriptions: Vec<_> = [
             &all[..],
             &all[..1],
-            &all[..MAX_NARROW_PARTITIONS],
+            &all[..MAX_SINGLE_PARTITIONS],
             &[partition(1), partition(1)],
         ]
         .into_iter()
@@ -216,8 +234,7 @@ mod tests {
         assert!(wakeups.waiting() > 0);
         drop(subscriptions);
         assert_eq!(wakeups.waiting(), 0);
-        let waiting = wakeups.waiting.lock();
-        assert!(waiting.narrow.is_empty() && waiting.wide.is_empty());
+        assert!(wakeups.waiting.lock().subscriptions.is_empty());
     }
 
     /// One append wakes all subscribers, and each unsubscribes. With a linear search per subscription this takes an
@@ -226,7 +243,7 @@ mod tests {
     fn unsubscribing_takes_constant_time() {
         let wakeups = Arc::new(Wakeups::default());
         let many: Vec<_> = (0..1000).map(partition).collect();
-        for partitions in [&many[..1], &many[..MAX_NARROW_PARTITIONS + 1]] {
+        for partitions in [&many[..1], &many[..MAX_SINGLE_PARTITIONS + 1]] {
             let subscriptions: Vec<_> = (0..300_000).map(|_| wakeups.subscribe(partitions)).collect();
             wakeups.wake(&[partition(0)]);
             let begun = Instant::now();
