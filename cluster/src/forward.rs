@@ -25,6 +25,7 @@
 mod forward_stream;
 mod hand_over;
 mod read_index;
+mod replicas;
 mod requests;
 mod salvage;
 mod serve;

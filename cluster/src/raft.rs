@@ -49,6 +49,7 @@ pub use range::{Applied, Leadership, MAX_COMMAND, ProposeError, Range};
 pub use split::child_marker;
 pub use state_machine::StateDigest;
 pub(crate) use state_machine::marker_index;
+pub(crate) use unsafe_recovery::voting_replicas;
 pub use unsafe_recovery::{LastEntries, SurvivingReplica, last_entries};
 
 use bytes::Bytes;

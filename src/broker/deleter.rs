@@ -5,7 +5,8 @@ use super::ranges::Ranges;
 use super::{AccessError, DeleteError, OffsetQuery, OffsetStore, OffsetStoreError, ReaderChange};
 use crate::reads::queries::Queries;
 use cluster::catalog::{
-    Catalog, CatalogCommand, CatalogError, CatalogFailure, CatalogReply, MemberCommand, Requester, Scope, Topic,
+    Catalog, CatalogCommand, CatalogError, CatalogFailure, CatalogReply, CatalogState, MemberCommand, Requester, Scope,
+    ScopeKey, Topic,
 };
 use futures::future::join_all;
 use partition_log::Offset;
@@ -94,45 +95,69 @@ impl Deleter {
     /// their partitions to offset 0, where these will continue. The readers would otherwise skip new records.
     ///
     /// # Errors
-    /// One of the ranges works or has a running replica, the readers can't be moved, or the store version is
-    /// below 3.
+    /// One of the ranges does not exist, works or has a running replica, the readers can't be moved, or the store
+    /// version is below 3.
     pub async fn give_up_command(&self, ranges: &[RangeId]) -> Result<CatalogCommand, CatalogError> {
         if !self.catalog.view().has_recovery_commands() {
             let why = "GIVE UP RANGE needs store version 3. Upgrade or drop all members, and release the version";
             return Err(CatalogError::InvalidValue(why.into()));
         }
-        // An empty trim is a no-op. A leader that has lost its majority can't commit it.
-        let probes = join_all(ranges.iter().map(|range| self.ranges.trim(*range, Vec::new()))).await;
-        if let Some((range, _)) = ranges.iter().zip(probes).find(|(_, probe)| probe.is_ok()) {
-            let why = format!("range {range} has a leader, so it is not lost. Nothing was given up");
-            return Err(CatalogError::InvalidValue(why));
-        }
+        self.check_lost(ranges).await?;
         let catalog = self.catalog.view();
-        let members = self.ranges.routes.members();
-        for row in ranges.iter().filter_map(|range| catalog.range(*range)) {
-            if let Some(node) = catalog.remaining_replica(row, |node| !members.unreachable.contains(&node)) {
-                return Err(CatalogError::InvalidValue(format!(
-                    "{} has a replica of range {}. To continue with it, run `tessaridb unsafe-recover` there. Nothing \
-                     was given up",
-                    catalog.member_name(node),
-                    row.id
-                )));
-            }
-        }
-        self.rewind_readers(ranges).await.map_err(|error| {
+        // The lost ranges report no term, but an earlier give-up may have raised theirs above all others.
+        let min_term = self.ranges.highest_term().max(catalog.highest_min_term()) + SKIPPED_TERMS;
+        let give_up = |&range: &RangeId| CatalogCommand::Member(MemberCommand::GiveUpRange { range, min_term });
+        let command = CatalogCommand::Batch(ranges.iter().map(give_up).collect());
+        // Try the command on a copy, so that a statement which the catalog refuses moves no reader.
+        CatalogState::clone(&catalog).apply(command.clone())?;
+        let rewinds = self.find_rewinds(ranges).await.map_err(|error| {
             CatalogError::InvalidValue(format!(
                 "nothing was given up, because the groups that read these ranges can't be reset: {error}. Start their \
                  members, or give up their range in the same statement"
             ))
         })?;
-        let min_term = self.ranges.highest_term() + SKIPPED_TERMS;
-        let give_up = |&range: &RangeId| CatalogCommand::Member(MemberCommand::GiveUpRange { range, min_term });
-        Ok(CatalogCommand::Batch(ranges.iter().map(give_up).collect()))
+        for (scope, reader, change) in rewinds {
+            let rewound = self.committed_offsets.change(scope, &reader, vec![change]).await;
+            rewound.map_err(|error| {
+                CatalogError::InvalidValue(format!(
+                    "no range was given up, but some of their groups may be at offset 0 already: {error}. Repeat the \
+                     statement"
+                ))
+            })?;
+        }
+        Ok(command)
     }
 
-    async fn rewind_readers(&self, lost: &[RangeId]) -> Result<(), OffsetStoreError> {
+    /// Fails if one of the ranges has a leader, or a running member could continue it.
+    async fn check_lost(&self, ranges: &[RangeId]) -> Result<(), CatalogError> {
+        let refuse = |why: String| Err(CatalogError::InvalidValue(why + ". Nothing was given up"));
+        // An empty trim is a no-op. A leader that has lost its majority can't commit it.
+        let probes = join_all(ranges.iter().map(|range| self.ranges.trim(*range, Vec::new()))).await;
+        if let Some((range, _)) = ranges.iter().zip(probes).find(|(_, probe)| probe.is_ok()) {
+            return refuse(format!("range {range} has a leader, so it is not lost"));
+        }
+        let catalog = self.catalog.view();
+        let nodes = Vec::from_iter(catalog.members().filter_map(|member| member.node));
+        let replicas = join_all(nodes.iter().map(|node| self.ranges.forward.voting_replicas(*node))).await;
+        for (&node, voting) in nodes.iter().zip(replicas) {
+            let mut rows = voting.iter().flatten().filter_map(|range| catalog.range(*range));
+            if let Some(row) = rows.find(|row| ranges.contains(&row.id) && row.may_have_replica(node)) {
+                return refuse(format!(
+                    "{} has a replica of range {}. To continue with it, run `tessaridb unsafe-recover` there. To lose \
+                     it all the same, stop that member first",
+                    catalog.member_name(node),
+                    row.id
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// The changes that move all readers of the `lost` ranges to offset 0, each with its reader.
+    async fn find_rewinds(&self, lost: &[RangeId]) -> Result<Vec<(ScopeKey, String, ReaderChange)>, OffsetStoreError> {
         let catalog = self.catalog.view();
         let is_lost = |range: &RangeId| lost.contains(range);
+        let mut rewinds = Vec::new();
         for topic in catalog.topics().filter(|topic| topic.partitions.iter().any(is_lost)) {
             // The groups of another namespace seldom read the topic, so their outage does not block the statement.
             let is_asked = |scope: &Scope| {
@@ -148,10 +173,10 @@ impl Deleter {
                     committed.offset = 0;
                     committed.leader_epoch = -1;
                     let change = ReaderChange::Set(PartitionId { topic: topic.id, index }, committed);
-                    self.committed_offsets.change(scope, &reader, vec![change]).await?;
+                    rewinds.push((scope, reader, change));
                 }
             }
         }
-        Ok(())
+        Ok(rewinds)
     }
 }

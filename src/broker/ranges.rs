@@ -52,7 +52,7 @@ pub struct Ranges {
     pub(super) node: NodeId,
     pub(super) catalog: Catalog,
     pub(super) routes: Routes,
-    forward: Forward,
+    pub(super) forward: Forward,
     /// How long a request waits for a range that is starting or electing a leader.
     pub(super) wait: Duration,
     replicas: ArcSwap<HashMap<RangeId, Arc<LocalRange>>>,

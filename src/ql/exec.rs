@@ -58,7 +58,7 @@ pub use queues::check_group_name;
 pub use read::DEFAULT_LIMIT;
 pub use reports::{MemberReport, Reports};
 
-use super::ast::{LocatedStatement, Statement};
+use super::ast::{Administration, LocatedStatement, Statement};
 use super::error::{Code, Error, ErrorKind};
 use super::parser::{MAX_WAIT, Parameters};
 use crate::parser::{MAX_UNRESERVED_MEMORY, parse_measured, value_memory};
@@ -450,10 +450,11 @@ impl<'e> ScriptRun<'e> {
             }
             Statement::Administer(change) => {
                 let line = permissions.audit_line(Statement::Administer(change.clone()));
+                let gives_up_ranges = matches!(change, Administration::GiveUpRanges(_));
                 let command = permissions.administer(change, &engine.broker, &engine.auth).await?;
-                // Allow statements that change members even if this member lacks the role `writable`. Otherwise, if no
-                // member had that role, no statement could grant it again.
-                if !matches!(command, CatalogCommand::Member(_)) {
+                // Allow statements that change members or ranges even if this member lacks the role `writable`.
+                // Otherwise, if no member had that role, no statement could grant it again.
+                if !gives_up_ranges && !matches!(command, CatalogCommand::Member(_)) {
                     check_writable(&engine.broker)?;
                 }
                 let note = grant_notes::note(&command, permissions.state)

@@ -4,11 +4,12 @@
 //! the catalog assigns to another range, or does not know. The catalog follows the range that has the records.
 
 use super::CatalogState;
+use crate::backup::BackupCommand;
 use crate::error::CatalogError;
 use crate::model::{RangeRow, Topic};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use storage::ids::{NodeId, PartitionId, RangeId};
+use storage::ids::{NodeId, PartitionId, RangeId, TopicId};
 use storage::planted::{self, Bug};
 
 /// The store version that has the commands of this module, and records the former voters of ranges.
@@ -48,6 +49,16 @@ impl CatalogState {
         running.first().copied().filter(|_| is_settled && !silent.is_empty())
     }
 
+    /// The highest term that a command has told a range to exceed. A range without a leader may be that far.
+    pub fn highest_min_term(&self) -> u64 {
+        self.ranges().map(|row| row.min_term).fold(self.retired_term, u64::max)
+    }
+
+    /// The id that the next topic will get.
+    pub fn next_topic_id(&self) -> TopicId {
+        TopicId(self.next.topic)
+    }
+
     /// Whether an operator has given up this range, so that its remaining replicas are to be deleted.
     pub fn was_given_up(&self, range: RangeId) -> bool {
         self.given_up.contains(&range)
@@ -81,6 +92,7 @@ impl CatalogState {
         if self.was_given_up(range) {
             return Ok(());
         }
+        self.abort_restores_in(range)?;
         let row = self.find_range(range)?.clone();
         if let Some(parent) = row.ancestors.last().filter(|_| self.awaits_split(&row)) {
             self.end_split_of(*parent);
@@ -112,6 +124,23 @@ impl CatalogState {
         self.given_up.insert(range);
         // A topic that is declared again does not fall below the epochs of its predecessor.
         self.retired_term = self.retired_term.max(min_term);
+        Ok(())
+    }
+
+    /// Ends the restores that have a partition in a lost range. They would not write its records again. A
+    /// migration would, because it compares the ends of its partitions before it finishes.
+    fn abort_restores_in(&mut self, range: RangeId) -> Result<(), CatalogError> {
+        let is_in_range = |id: TopicId| {
+            self.topic_by_id(id)
+                .is_some_and(|topic| topic.partitions.contains(&range))
+        };
+        let affected = self
+            .running_bucket_restores()
+            .filter(|restore| restore.topics.iter().any(|(_, id)| is_in_range(*id)));
+        for id in Vec::from_iter(affected.map(|restore| restore.spec.id)) {
+            let why = format!("range {range} had some of the restored records, and was given up. Repeat the restore");
+            self.apply_backup_command(BackupCommand::AbortRestore { id, why })?;
+        }
         Ok(())
     }
 

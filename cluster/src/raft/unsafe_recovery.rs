@@ -63,21 +63,38 @@ pub type LastEntries = BTreeMap<RangeId, (u64, u64)>;
 /// # Errors
 /// The member can't be reached, or does not respond in time.
 pub async fn last_entries(peers: &Peers, node: NodeId) -> Result<LastEntries, PeerError> {
-    let mut client = RaftClient::new(peers.channel(node, Class::Urgent)?);
-    let call = client.last_entries(proto::LastEntriesRequest {});
-    let ranges = match timeout(peers.timing().response(), call).await {
-        Ok(Ok(response)) => response.into_inner().ranges,
-        Ok(Err(status)) if status.code() == Code::Unimplemented => return Ok(LastEntries::new()),
-        Ok(Err(status)) => return Err(status.into()),
-        Err(_) => return Err(PeerError::Unreachable("no response".into())),
-    };
-    let entries = ranges
-        .into_iter()
-        .map(|(range, last)| (RangeId(range), (last.term, last.index)));
+    let ranges = describe_logs(peers, node).await?.ranges.into_iter();
+    let entries = ranges.map(|(range, last)| (RangeId(range), (last.term, last.index)));
     Ok(entries.collect())
 }
 
+/// Asks another member for its [`RangeHost::voting_replicas`].
+pub(crate) async fn voting_replicas(peers: &Peers, node: NodeId) -> Result<BTreeSet<RangeId>, PeerError> {
+    let voting = describe_logs(peers, node).await?.voting;
+    Ok(voting.into_iter().map(RangeId).collect())
+}
+
+async fn describe_logs(peers: &Peers, node: NodeId) -> Result<proto::LastEntriesResponse, PeerError> {
+    let mut client = RaftClient::new(peers.channel(node, Class::Urgent)?);
+    let call = client.last_entries(proto::LastEntriesRequest {});
+    match timeout(peers.timing().response(), call).await {
+        Ok(Ok(response)) => Ok(response.into_inner()),
+        Ok(Err(status)) if status.code() == Code::Unimplemented => Ok(Default::default()),
+        Ok(Err(status)) => Err(status.into()),
+        Err(_) => Err(PeerError::Unreachable("no response".into())),
+    }
+}
+
 impl RangeHost {
+    /// The running ranges that have entries on this node, and count it as a voter. The first entry does not count,
+    /// because each founder writes it by itself.
+    pub(crate) fn voting_replicas(&self) -> impl Iterator<Item = RangeId> {
+        let voting = self.running_ranges().into_iter().filter(|range| range.votes());
+        voting
+            .map(|range| range.id())
+            .filter(|id| self.last(*id) > Some((0, 0)))
+    }
+
     /// Reads the voters and the last entry of a range that is not running. `marker` is the encoded log id and
     /// membership of the range's last checkpoint, as [`Machine::recovered`](storage::machine::Machine::recovered)
     /// returns it. Blocks on file I/O.

@@ -3,7 +3,7 @@
 use super::store::{NODE, Store, batch_at, partitions, to};
 use crate::Survey;
 use crate::command::RangeCommand;
-use cluster::catalog::{BackupCommand, CatalogCommand, MemberCommand, Topic};
+use cluster::catalog::{BackupCommand, CatalogCommand, MemberCommand, RestoreSpec, RestoreState, Topic};
 use partition_log::Offset;
 use std::sync::Arc;
 use storage::ids::{PartitionId, RangeId};
@@ -144,4 +144,27 @@ async fn a_parent_that_has_missed_a_split_takes_the_partitions_of_a_lost_child_b
         "a new replica can get a snapshot"
     );
     assert_eq!(append().await[0].as_ref().unwrap().base_offset, Offset(1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_fails_if_one_of_its_ranges_is_given_up() {
+    let (store, topic, _) = store().await;
+    let catalog = store.broker.catalog();
+    let saved = catalog.view().to_saved();
+    catalog
+        .propose(CatalogCommand::DropTopic { topic: topic.id })
+        .await
+        .unwrap();
+    let begin = BackupCommand::BeginRestore {
+        spec: RestoreSpec::default(),
+        saved,
+        report: Default::default(),
+    };
+    catalog.propose(begin.into()).await.unwrap();
+    let (_, restored) = catalog.view().running_restores().next().unwrap().topics[0];
+    let range = catalog.view().topic_by_id(restored).unwrap().partitions[0];
+    change(&store, MemberCommand::GiveUpRange { range, min_term: 0 }).await;
+    let view = catalog.view();
+    assert!(matches!(view.restores().next().unwrap().state, RestoreState::Failed(_)));
+    assert_eq!(view.topic_by_id(restored), None);
 }

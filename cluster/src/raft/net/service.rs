@@ -317,7 +317,8 @@ impl RaftRpc for Service {
             Some((range.0, proto::LogId { term, index }))
         };
         let ranges = self.host.ranges_in_log().into_iter().filter_map(last).collect();
-        Ok(Response::new(proto::LastEntriesResponse { ranges }))
+        let voting = self.host.voting_replicas().map(|range| range.0).collect();
+        Ok(Response::new(proto::LastEntriesResponse { ranges, voting }))
     }
 
     async fn transfer_leader(
