@@ -5,9 +5,9 @@
 //!     --lost A,B -> every range without a majority or another surviving voter: continue with this node alone
 //! ```
 //!
-//! All changes are made, or none. If a range of this node has another surviving voter, the command fails: if both
-//! continued alone, there would be two stores. The exception is a voter of the catalog that `--keep` names. It discards
-//! its catalog with `--incarnation`.
+//! All changes are made, or none. If the catalog has another surviving voter, the command fails: if both continued
+//! alone, there would be two stores. The exception is a voter that `--keep` names. It discards its catalog with
+//! `--incarnation`. The survivors of a data range [compare their logs](survivors) at their next start.
 //!
 //! The operator may be wrong, and the data directory may be a copy taken from a store that still runs. So the recovered
 //! ranges must never communicate with the members that were declared lost:
@@ -15,6 +15,7 @@
 //! * If the catalog continues alone, the store begins a new incarnation, which members of the old incarnation refuse.
 //! * Otherwise the catalog's majority must ban the lost members first. The next start does that: see [`pending`].
 
+mod incarnation;
 mod pending;
 mod survivors;
 
@@ -45,7 +46,7 @@ use uuid::Uuid;
 ///
 /// # Errors
 /// The data directory is in use, has no node, or can't be read or written; a member is unknown; this node is listed as
-/// lost; or a range without a majority has another surviving voter.
+/// lost; or the catalog has no majority, but another surviving voter.
 pub fn recover(what: &UnsafeRecover) -> anyhow::Result<String> {
     let data_dir = DataDir::claim_existing(&what.path)?;
     runtime()?.block_on(async {
@@ -169,9 +170,11 @@ impl Recovery<'_> {
         Ok(lost)
     }
 
-    /// The ranges that continue with this node alone. Fails if one of them has another surviving voter.
+    /// The ranges that continue with this node alone, unless the next start finds a newer replica. Fails if one of them
+    /// has another surviving voter, and can't leave the choice to that start.
     fn alone(
         &self,
+        request: &UnsafeRecover,
         ranges: &[SurvivingReplica],
         lost: &BTreeSet<NodeId>,
         kept: &BTreeSet<NodeId>,
@@ -179,23 +182,24 @@ impl Recovery<'_> {
         let mut alone = BTreeSet::new();
         for replica in ranges {
             let range = replica.range;
-            match fate(self.node, replica, lost) {
+            let (others, remedy) = match fate(self.node, replica, lost) {
                 Fate::Unchanged => continue,
-                Fate::Shared(others) if range != SYSTEM_RANGE || !others.is_subset(kept) => {
-                    let others = Vec::from_iter(others.into_iter().map(|other| self.name(other)));
-                    let remedy = match range {
-                        SYSTEM_RANGE => "--keep",
-                        _ => "--lost, and give them empty data directories",
-                    };
-                    bail!(
-                        "{} also has a replica on {}. Recover on the node with its latest entry, and list the other \
-                         nodes there with {remedy}. Nothing was changed",
-                        title(range),
-                        others.join(" and "),
-                    );
+                Fate::Shared(others) if range == SYSTEM_RANGE && !others.is_subset(kept) => (others, "--keep"),
+                Fate::Shared(others) if range != SYSTEM_RANGE && request.accept_files => {
+                    (others, "--lost, and give them empty data directories")
                 }
-                Fate::Alone | Fate::Shared(_) => alone.insert(range),
+                Fate::Alone | Fate::Shared(_) => {
+                    alone.insert(range);
+                    continue;
+                }
             };
+            let others = Vec::from_iter(others.into_iter().map(|other| self.name(other)));
+            bail!(
+                "{} also has a replica on {}. Recover on the node with its latest entry, and list the other nodes \
+                 there with {remedy}. Nothing was changed",
+                title(range),
+                others.join(" and "),
+            );
         }
         Ok(alone)
     }
@@ -259,9 +263,12 @@ impl Recovery<'_> {
         // With `--incarnation`, the catalog was already recovered on another node, so leave out this node's replica of
         // it.
         ranges.retain(|range| range.range != SYSTEM_RANGE || request.incarnation.is_none());
-        let alone = self.alone(&ranges, lost, &kept)?;
+        let alone = self.alone(request, &ranges, lost, &kept)?;
         for range in &ranges {
             let what = match (lost.is_empty(), alone.contains(&range.range)) {
+                (false, true) if range.range != SYSTEM_RANGE && range.survivors(lost).len() > 1 => {
+                    "continues with its newest surviving replica"
+                }
                 (false, true) => "continues with this node alone",
                 (false, false) if range.has_quorum_without(lost) => "is left as it is: a majority survives",
                 (false, false) => "is left as it is: this node has no vote",
@@ -295,6 +302,7 @@ impl Recovery<'_> {
         let is_last = state.members().filter_map(|member| member.node).all(is_lost);
         let is_new = !alone.is_empty() || lost.iter().any(|node| !state.is_excluded(*node));
         if let Some(incarnation) = request.incarnation {
+            report += &incarnation::missed_topics(incarnation, state);
             self.join_incarnation(incarnation).await?;
             writeln!(report, "this node joins incarnation {incarnation} of the store")?;
             return Ok(report);
@@ -307,6 +315,16 @@ impl Recovery<'_> {
                 BTreeSet::new()
             };
             return Ok(report + &self.begin_incarnation(lost, &forced).await?);
+        }
+        // The command was repeated, so its output may have been lost.
+        if let Some(id) = state.incarnation()
+            && !kept.is_empty()
+            && self.is_sole_catalog_voter()?
+        {
+            writeln!(
+                report,
+                "run this command on the other survivors with --incarnation {id}"
+            )?;
         }
         // A replica without a vote may be the newest one.
         let lacks_quorum = ranges.iter().any(|range| !range.has_quorum_without(lost));
@@ -374,7 +392,7 @@ impl Recovery<'_> {
             force_data_ranges(self.host, self.meta, state, &self.survey, ranges, &[]).await?;
             return Ok(String::new());
         }
-        let id = Uuid::new_v4();
+        let id = incarnation::new_id(state);
         // Record the new incarnation first. Even if the recovery is interrupted, this node then can't connect to
         // members of the old incarnation.
         adoption::record(self.files, self.dir, id)?;

@@ -51,8 +51,8 @@ pub(crate) fn die_during_a_move(cluster: &mut Cluster) -> [usize; 2] {
     [dead, target]
 }
 
-/// Runs the statement that health advises for the topic's range.
-pub(crate) fn give_up_as_advised(cluster: &Cluster, node: usize) {
+/// The statement that health advises for the topic's range.
+fn advised_statement(cluster: &Cluster, node: usize) -> String {
     let what = format!("[1 partition ({TOPIC})");
     until_advises(&cluster.nodes[node], &what, GIVE_UP);
     let health = cluster.anywhere(&[node], "INFO FOR HEALTH");
@@ -61,7 +61,11 @@ pub(crate) fn give_up_as_advised(cluster: &Cluster, node: usize) {
         .find_map(|problem| problem.split_once(GIVE_UP))
         .expect("advice");
     let range = rest.split('\'').next().expect("a range");
-    let statement = format!("{GIVE_UP}{range}");
+    format!("{GIVE_UP}{range}")
+}
+
+pub(crate) fn give_up_as_advised(cluster: &Cluster, node: usize) {
+    let statement = advised_statement(cluster, node);
     cluster.anywhere(&[node], &statement);
     cluster.nodes[node].until_logged(&statement);
 }
@@ -136,6 +140,9 @@ fn a_member_that_returns_after_its_range_was_given_up_deletes_its_replica() {
     let before = epoch(&cluster.nodes[other]);
     client::commit(&cluster.nodes[other], 1);
     cluster.nodes[away].terminate();
+    let (status, refusal) = cluster.verdict(other, &format!("{}, 99", advised_statement(&cluster, other)));
+    assert!(status != 200 && refusal.contains("no range 99"), "{refusal}");
+    assert_eq!(client::committed(&cluster.nodes[other]), 1, "a refusal moves no group");
     give_up_as_advised(&cluster, other);
     assert_eq!(
         client::committed(&cluster.nodes[other]),
@@ -173,8 +180,36 @@ fn a_range_with_a_running_replica_is_not_given_up() {
     let health = cluster.anywhere(&[running], "INFO FOR HEALTH");
     let before = health.split(&what).next().expect("the problem");
     let range = before.rsplit("range ").next().expect("a range");
-    let (status, refusal) = cluster.verdict(running, &format!("{GIVE_UP}{range}"));
-    assert!(status != 200 && refusal.contains("has a replica"), "{refusal}");
+    let assert_refused = || {
+        let (status, refusal) = cluster.verdict(running, &format!("{GIVE_UP}{range}"));
+        assert!(status != 200 && refusal.contains("has a replica"), "{refusal}");
+    };
+    assert_refused();
+    // The catalog then plans a move, and no longer shows who has the records.
+    cluster.anywhere(&[running], "ALTER STORE RESUME MOVES");
+    cluster.drop_member(running, dead);
+    assert_refused();
+}
+
+#[test]
+#[ignore = "slow"]
+fn leader_epochs_rise_if_the_successor_of_a_lost_range_is_lost_too() {
+    let mut cluster = Cluster::form(3);
+    define_scratch_topic(&cluster, 3);
+    cluster.anywhere(&[0], "ALTER STORE PAUSE MOVES");
+    let mut earlier = partition(&cluster.nodes[0]);
+    for _ in 0..2 {
+        let away = earlier.leader_id.0 as usize - 1;
+        let other = (away + 1) % 3;
+        cluster.nodes[away].terminate();
+        give_up_as_advised(&cluster, other);
+        write(&cluster.nodes[other], 10);
+        let successor = partition(&cluster.nodes[other]);
+        assert!(successor.leader_epoch > earlier.leader_epoch + 20_000);
+        cluster.nodes[away].restart();
+        cluster.until_healthy(&[0, 1, 2]);
+        earlier = partition(&cluster.nodes[other]);
+    }
 }
 
 #[test]
@@ -183,6 +218,15 @@ fn two_surviving_voters_of_the_catalog_both_keep_their_records() {
     let mut cluster = Cluster::form(5);
     cluster.anywhere(&[0], "DEFINE NAMESPACE IF NOT EXISTS shop REPLICATION NONE");
     cluster.define_topic("late", 10);
+    // Both survivors are voters of these ranges.
+    cluster.anywhere(
+        &[0],
+        "DEFINE NAMESPACE wide REPLICATION FACTOR 5; USE NAMESPACE wide; DEFINE DATABASE db",
+    );
+    cluster.anywhere(
+        &[0],
+        "DEFINE TOPIC wide.db.early; CREATE wide.db.early = { id: 'kept' }",
+    );
     cluster.until_whole();
     cluster.anywhere(&[0], "ALTER STORE PAUSE MOVES");
     let leaders = cluster.leading_members("late");
@@ -195,7 +239,7 @@ fn two_surviving_voters_of_the_catalog_both_keep_their_records() {
     }
     // The second survivor gets the newer catalog.
     cluster.nodes[0].kill();
-    cluster.anywhere(&[1], "ALTER STORE MOVE RATE 1000000000");
+    cluster.anywhere(&[1], "DEFINE TOPIC wide.db.missed");
     cluster.nodes[1..].iter_mut().for_each(Process::kill);
 
     let recover = |node: &Process, flags: &[&str]| {
@@ -213,9 +257,18 @@ fn two_surviving_voters_of_the_catalog_both_keep_their_records() {
     let mistyped = ["--incarnation", "00000000-0000-4000-8000-000000000001"];
     let (status, _, error) = recover(&cluster.nodes[0], &mistyped);
     assert!(status == Some(2) && error.contains("only voter"), "{error}");
-    for _ in 0..2 {
-        let (status, _, error) = recover(&cluster.nodes[1], &["--incarnation", incarnation.expect("an id")]);
+    let incarnation = incarnation.expect("an id");
+    let (_, repeated, _) = recover(&cluster.nodes[0], &["--keep", "m1"]);
+    assert!(repeated.contains(incarnation), "{repeated}");
+    for is_first in [true, false] {
+        let (status, report, error) = recover(&cluster.nodes[1], &["--incarnation", incarnation]);
         assert_eq!(status, Some(0), "{error}");
+        assert_eq!(
+            report.contains("has missed the topic wide.db.missed"),
+            is_first,
+            "{report}"
+        );
+        assert!(!report.contains("has missed the topic wide.db.early"), "{report}");
     }
     cluster.nodes[..2].iter_mut().for_each(Process::begin);
     cluster.nodes[..2].iter_mut().for_each(Process::until_ready);
@@ -223,4 +276,5 @@ fn two_surviving_voters_of_the_catalog_both_keep_their_records() {
         let read = format!("READ FROM {TOPIC} PARTITION {partition}");
         until_says(&cluster.nodes[1], &read, "position: 1");
     }
+    until_says(&cluster.nodes[1], "READ FROM wide.db.early", "kept");
 }
