@@ -7,6 +7,7 @@
 //! * `bench backup ..`: what the backup costs producers, and how fast a restore is.
 //! * `bench hop ..`: the cost of a request to a member that does not lead.
 //! * `bench volume ..`: brokers on a model of a cloud volume, and their requests to the device.
+//! * `bench counts ..`: instructions, bytes and syncs for each request, which a noisy host does not change.
 //! * `bench compare ..`: tessaridb and Apache Kafka side by side in one run; ratios are what counts, absolute times are
 //!   noise.
 
@@ -16,6 +17,7 @@ mod backup;
 mod client;
 mod compare;
 mod consume;
+mod counts;
 mod disk;
 mod e2e;
 mod failover;
@@ -50,6 +52,8 @@ enum Command {
     Load(workload::Load),
     /// tessaridb and Apache Kafka side by side.
     Compare(compare::Compare),
+    /// Instructions, bytes and syncs for each request, of one build or several. Needs valgrind.
+    Counts(counts::Counts),
     /// Consumer groups of KIP-848: a large one beside Apache Kafka, and many in a failover.
     Groups(groups::Groups),
     /// A topic of one member, written on three and on six. Needs root, to limit their disks.
@@ -70,6 +74,7 @@ fn main() -> anyhow::Result<()> {
     match Cli::parse().command {
         Command::Load(load) => println!("{}", load.run()?),
         Command::Compare(compare) => compare.run()?,
+        Command::Counts(counts) => counts.run()?,
         Command::Groups(groups) => groups.run()?,
         Command::Growth(growth) => growth.run()?,
         Command::Partitions(partitions) => partitions.run()?,

@@ -12,6 +12,8 @@ pub struct Usage {
     pub written: f64,
     /// Bytes that it caused to be read from disks.
     pub read: f64,
+    /// Bytes that its system calls have taken from files, also from the page cache.
+    pub read_by_calls: f64,
 }
 
 /// CPU seconds of a process, from its clock: the ticks in /proc are too coarse for short intervals.
@@ -41,6 +43,7 @@ pub fn usage(pid: u32) -> Option<Usage> {
         peak_mb: number("VmHWM:") / 1024.0,
         written: number("write_bytes:"),
         read: number("read_bytes:"),
+        read_by_calls: number("rchar:"),
     })
 }
 
@@ -55,6 +58,7 @@ pub fn usage_of(pids: &[u32]) -> Option<Usage> {
             peak_mb: a.peak_mb + b.peak_mb,
             written: a.written + b.written,
             read: a.read + b.read,
+            read_by_calls: a.read_by_calls + b.read_by_calls,
         })
     })?
 }

@@ -12,7 +12,7 @@ mod store;
 mod writes;
 
 pub use model::Limits;
-pub use mount::{FileSystem, Mount};
+pub use mount::{FileSystem, Mount, sync};
 
 use crate::apache::{kafka_home, start_kafka};
 use anyhow::{Result, ensure};

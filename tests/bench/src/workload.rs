@@ -2,7 +2,7 @@
 
 use crate::client::{Client, TopicHandle};
 use crate::{consume, e2e, failover, latency, neighbour, produce, session, startup};
-use clap::{Args, ValueEnum};
+use clap::{Args, FromArgMatches, ValueEnum};
 use serde_json::Value;
 
 /// The kind of work.
@@ -126,6 +126,14 @@ pub struct Load {
     /// Any librdkafka property as key=value, last word.
     #[arg(short = 'X', value_name = "KEY=VALUE")]
     pub properties: Vec<String>,
+}
+
+impl Default for Load {
+    /// A load that produces, with the defaults of the command line.
+    fn default() -> Self {
+        let matches = Self::augment_args(clap::Command::new("load")).get_matches_from(["load", "--mode=produce"]);
+        Self::from_arg_matches(&matches).expect("the defaults are valid")
+    }
 }
 
 impl Load {

@@ -9,7 +9,6 @@ use crate::compare::machine::await_deletions;
 use crate::peer::{Brokers, add_members, declare_database, node_dir, script, start_nodes_with};
 use crate::workload::Load;
 use anyhow::{Context, Result};
-use clap::{Args, FromArgMatches};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -125,7 +124,6 @@ impl Store {
         producer(&self.bootstrap, "0", &[])?.create_topic(&topic, partitions)?;
         self.topics.lock().push(topic.clone());
         leader_once_in_sync(&self.bootstrap, &topic)?;
-        let defaults = Load::augment_args(clap::Command::new("load")).get_matches_from(["load", "--mode=produce"]);
         // Kafka does not sync. Above the volume's bandwidth, it would only fill the page cache.
         let is_limited = self.is_kafka && self.options.fs != FileSystem::Local;
         Ok(Load {
@@ -136,7 +134,7 @@ impl Store {
             create: false,
             records: u64::MAX,
             max_mb_s: is_limited.then_some(self.options.limits.mb_s.into()),
-            ..Load::from_arg_matches(&defaults)?
+            ..Load::default()
         })
     }
 
