@@ -493,7 +493,7 @@ fn follows_parent(state: &CatalogState, row: &RangeRow, parents: &BTreeSet<Range
 /// What the loss of some nodes means for a replica on this node.
 #[derive(Debug, PartialEq, Eq)]
 enum Fate {
-    /// A majority survives, or the decision is up to the surviving voters, of which this node is none.
+    /// A majority survives, or a data range is left to its surviving voters, of which this node is none.
     Unchanged,
     /// This node becomes the only voter.
     Alone,
@@ -506,7 +506,9 @@ fn fate(node: NodeId, replica: &SurvivingReplica, lost: &BTreeSet<NodeId>) -> Fa
     let is_voter = others.remove(&node);
     match (replica.has_quorum_without(lost), others.is_empty()) {
         (false, true) => Fate::Alone,
-        (false, false) if is_voter => Fate::Shared(others),
+        // The catalog's newest entries may be on a member whose vote they have taken. The voters then can't elect a
+        // leader, but may not know why.
+        (false, false) if is_voter || replica.range == SYSTEM_RANGE => Fate::Shared(others),
         _ => Fate::Unchanged,
     }
 }
@@ -551,5 +553,16 @@ mod tests {
         assert_eq!(fate(&[1, 2, 3], &[3, 4, 5]), Fate::Unchanged, "a majority survives");
         assert_eq!(fate(&[2, 3], &[3]), Fate::Unchanged, "another voter survives");
         assert_eq!(fate(&[2, 3], &[2, 3]), Fate::Alone, "no voter survives");
+    }
+
+    #[test]
+    fn the_catalog_can_continue_on_a_member_without_a_vote() {
+        let replica = SurvivingReplica {
+            range: SYSTEM_RANGE,
+            voters: vec![[NodeId(2), NodeId(3)].into()],
+            last: Some((1, 9)),
+        };
+        let kept = [NodeId(2)].into();
+        assert_eq!(fate(NodeId(1), &replica, &[NodeId(3)].into()), Fate::Shared(kept));
     }
 }

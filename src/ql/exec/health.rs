@@ -106,6 +106,7 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
     if permissions.sees(AccessTarget::Store) {
         let routes = broker.routes().table();
         members.extend(lost_ranges::range_problems(permissions.state, &routes, recovery));
+        members.extend(lost_ranges::catalog_problem(&routes));
     }
     members.extend(stuck::stuck_problems(&broker.routes().members()));
     let backup = if no_majority.is_none() {

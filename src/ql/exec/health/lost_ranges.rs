@@ -3,6 +3,7 @@
 use super::{CRITICAL, Problem, at_most};
 use cluster::catalog::{CatalogState, RangeRow};
 use cluster::routes::{MemberStatus, Table};
+use storage::ids::{NodeId, SYSTEM_RANGE};
 
 const MAX_RANGES: usize = 20;
 
@@ -23,6 +24,21 @@ pub(super) fn range_problems(state: &CatalogState, routes: &Table, recovery: Opt
         .filter(|row| members.no_majority.is_none() && !row.is_empty() && !works(row));
     let problems = leaderless.map(|row| problem(state, row, members, recovery));
     at_most(MAX_RANGES, problems, "range", "They have no leader either.")
+}
+
+/// Reports a catalog that elects no leader, although enough of its voters seem to run. One of them may hold an
+/// unfinished change of the voters, which makes it wait for the lost one.
+pub(super) fn catalog_problem(routes: &Table) -> Option<Problem> {
+    let members = routes.members();
+    let is_silent = |node: &NodeId| members.unreachable.contains(node);
+    let has_leader = routes
+        .range(SYSTEM_RANGE)
+        .is_some_and(|leader| !is_silent(&leader.node));
+    let is_stuck = !has_leader && members.no_majority.is_none() && members.catalog_voters.iter().any(is_silent);
+    let what = "the catalog has no leader, so nothing can be declared, and no member can join";
+    let advice = "An election takes seconds. If this lasts, start the members that do not respond. If their data is \
+                  lost, recover from a lost majority with `tessaridb unsafe-recover`: see docs/operate/disasters.md.";
+    is_stuck.then(|| Problem::new(CRITICAL, "store", what.to_owned(), advice))
 }
 
 fn problem(state: &CatalogState, row: &RangeRow, members: &MemberStatus, recovery: Option<&str>) -> Problem {

@@ -17,6 +17,8 @@ use storage::ids::{NodeId, RangeId};
 
 /// Milliseconds until the operator notices a loss. The other members have then noticed it too.
 const NOTICE_MS: u64 = 3_500;
+/// Milliseconds that the operator allows for an election.
+const ELECTION_MS: u64 = 4 * NOTICE_MS;
 
 /// Why `unsafe-recover` has not recovered a member.
 enum Refusal {
@@ -89,8 +91,7 @@ impl Operator<'_> {
             node.is_some_and(|node| dead.iter().all(|dead| self.world.id(*dead) != node))
         };
         let lost: Vec<String> = dead.iter().map(|node| name_of(*node)).filter(is_lost).collect();
-        let health = self.must("INFO FOR HEALTH")?;
-        if health.field("state").as_str() == Some("down") {
+        if self.has_lost_catalog()? {
             return self.recover_majority(Source::Intact);
         }
         let is_safe = |row: &RangeRow| row.voters.len() >= 3 && row.holders().count() == row.voters.len();
@@ -114,6 +115,19 @@ impl Operator<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Whether health says that the store has no majority, or that the catalog still has no leader after an election.
+    fn has_lost_catalog(&mut self) -> Done<bool> {
+        for _ in 0..ELECTION_MS / NOTICE_MS {
+            let health = self.must("INFO FOR HEALTH")?;
+            let is_down = health.field("state").as_str() == Some("down");
+            if is_down || !health.to_string().contains("the catalog has no leader") {
+                return Ok(is_down);
+            }
+            self.pass(NOTICE_MS)?;
+        }
+        Ok(true)
     }
 
     /// Runs the command, and corrects it as its error messages say.
