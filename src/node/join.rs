@@ -3,8 +3,10 @@
 use anyhow::Context;
 use cluster::catalog::{Catalog, CatalogCommand, CatalogError, CatalogFailure, CatalogReply};
 use cluster::membership::recovery_advice;
+use cluster::peer::{PeerError, Peers};
 use cluster::raft::{ProposeError, Range};
 use cluster::routes::Routes;
+use futures::future::join_all;
 use http_api::NotReadyReason;
 use std::time::{Duration, SystemTime};
 use storage::ids::{BrokerId, NodeId};
@@ -101,6 +103,24 @@ pub struct Dropped(NodeId);
 
 pub(super) fn dropped(id: NodeId) -> anyhow::Error {
     Dropped(id).into()
+}
+
+/// Resolves once a member at one of the `seeds` refuses this node as dropped. A node without a catalog has no other way
+/// to learn of that, as when its drop ends just after a forced recovery has discarded its catalog.
+pub(super) async fn until_refused(peers: Option<&Peers>, seeds: &[String]) {
+    let Some(peers) = peers else {
+        return std::future::pending().await;
+    };
+    loop {
+        tokio::time::sleep(CATALOG_WAIT).await;
+        let greetings = join_all(seeds.iter().map(|at| peers.hello(at, None))).await;
+        if greetings
+            .iter()
+            .any(|greeting| matches!(greeting, Err(PeerError::Dropped(_))))
+        {
+            return;
+        }
+    }
 }
 
 /// Waits until the catalog lists this node as a member, and returns its broker id. The first node of a new store

@@ -2,7 +2,7 @@
 //! simulation opens it in the same way, with other files and another network.
 
 use super::data_dir::{DataDir, identify};
-use super::join::{catch_up, dropped, join, raise_version_if_alone};
+use super::join::{catch_up, dropped, join, raise_version_if_alone, until_refused};
 use super::peering::{ClusterLinks, PeerPort, Peering, StopReason};
 use super::ranges;
 use crate::commands::check;
@@ -155,9 +155,14 @@ impl LocalStore {
         broker.declarations.begin_start();
         let backup = Backup::new(broker.clone(), settings.bucket.clone());
         let mut links = peering.map(|peering| peering.serve(&host, &broker)).transpose()?;
-        let broker_id = while_writing(&host, join(&catalog, &system, id, adopted.is_some(), reason)).await?;
-        raise_version_if_alone(&catalog).await;
         let handles = links.as_ref().map(|links| &links.store);
+        let seeds = port.map_or(&[][..], |port| &port.seeds);
+        let broker_id = tokio::select! {
+            biased;
+            joined = while_writing(&host, join(&catalog, &system, id, adopted.is_some(), reason)) => joined?,
+            () = until_refused(handles.map(|store| &store.peers), seeds) => return Err(dropped(id)),
+        };
+        raise_version_if_alone(&catalog).await;
         let survey = while_writing(&host, recover::finish_pending(&host, &meta, &broker, handles, reason)).await?;
 
         ranges::start_all(&host, &broker, id, &BTreeSet::new()).await?;
