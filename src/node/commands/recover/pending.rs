@@ -101,8 +101,9 @@ async fn continue_without(
     if let Some(node) = running {
         let name = state.member_name(node);
         tracing::error!("the forced recovery is cancelled: {name} is not lost");
-        return Ok(());
     }
+    // Go on in any case. If an earlier recovery has banned the member's old node, and a new node has taken its name
+    // since, some ranges may still wait for the old one. No range continues without a node that could return.
     let replicas = surviving_replicas(&store.host, meta, survey)?;
     let (ranges, others) = survivors::choose(store, &state, replicas, reason).await;
     if !ranges.is_empty() {
