@@ -30,7 +30,8 @@ pub async fn start_all(
     view.ranges().for_each(|row| host.expect_split(row.id, row.split_index));
     let stopped = |row: &RangeRow| host.range(row.id).is_none() && !leaving.contains(&row.id);
     for row in view.ranges().filter(|row| stopped(row)) {
-        if !known.contains(&row.id) && !row.voters.contains(&node) || !splits::may_start(host, broker, &view, row)? {
+        let is_needed = known.contains(&row.id) || needs_replica(broker, row, node)?;
+        if !is_needed || !splits::may_start(host, broker, &view, row)? {
             continue;
         }
         let how = if known.contains(&row.id) {
@@ -45,6 +46,13 @@ pub async fn start_all(
             .with_context(|| format!("range {}", row.id))?;
     }
     Ok(())
+}
+
+/// Whether a range counts on a replica that this node does not have. The vote of a former voter counts until the move
+/// has ended, even if that node has missed the split that created the range.
+fn needs_replica(broker: &Broker, row: &RangeRow, node: NodeId) -> Result<bool, MetaError> {
+    let is_holder = row.holders().any(|holder| holder == node);
+    Ok(row.voters.contains(&node) || is_holder && !broker.hosting.was_given_up(row.id)?)
 }
 
 /// The ranges with a log or a checkpoint on this node.
