@@ -11,7 +11,8 @@ mod verify;
 
 pub(crate) use verify::DropVerifier;
 
-use crate::error::{BackupError, Result, within};
+use crate::chain::Chain;
+use crate::error::{BackupError, Result, separate_damage, within};
 use crate::generated::{
     CloseRequest, CloseResponse, ClosedTopic, Manifest, PartitionAddress, QueueStart, SavedReader,
     TopicCommittedOffsets, Uploaded,
@@ -19,7 +20,7 @@ use crate::generated::{
 use crate::restore_point::RestorePoint;
 use crate::{Backup, declarations};
 use bytes::Bytes;
-use cluster::catalog::{CatalogState, KeptTopic, Namespace, SavedRows, Scope, ScopeKey, Topic};
+use cluster::catalog::{CatalogState, KeptTopic, Namespace, SavedRows, Scope, ScopeKey};
 use consumer_groups::group_of_reader;
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -140,10 +141,7 @@ impl Drops {
                 }
             }
             failed_group_scopes.push(Scope::Namespace(kept.topic.namespace).key().0);
-            uploaded.problem = Some(format!(
-                "a range of the dropped topic {} does not respond",
-                kept.topic.full_name()
-            ));
+            uploaded.problem = Some(silence_of(kept));
         }
         for namespace in &self.silent_namespaces {
             let group_scope = Scope::Namespace(namespace.id).key().0;
@@ -175,21 +173,37 @@ impl Drops {
             .collect()
     }
 
-    /// The kept topics whose drop a forced recovery had lost, and which have taken no record since. `point` lists them
-    /// already, with at least as many records.
-    pub fn repeated_in(&self, point: &RestorePoint) -> BTreeSet<TopicId> {
-        let is_repeated = |topic: &Topic| {
-            let mut earlier = point
-                .dropped
-                .iter()
-                .filter(|dropped| dropped.closed == Some(topic.id.0));
-            let last_append_ms = self.last_append_ms.get(&topic.id.0);
-            earlier.any(|dropped| dropped.name == topic.full_name() && last_append_ms < Some(&dropped.time_ms))
-        };
-        let closed = self.kept.iter().filter(|kept| self.is_closed(kept));
-        let repeated = closed.filter(|kept| !point.has_topic(&kept.topic) && is_repeated(&kept.topic));
-        repeated.map(|kept| kept.topic.id).collect()
+    /// The kept topics whose drop a forced recovery had lost, and which have taken no record since. The backup lists
+    /// them already, with at least as many records.
+    ///
+    /// # Errors
+    /// The bucket can't be read, or a range of a topic that the backup lists does not respond.
+    pub async fn repeated_in(&self, chain: &Chain) -> Result<BTreeSet<TopicId>> {
+        let mut repeated = BTreeSet::new();
+        for kept in self.kept.iter().filter(|kept| !chain.point.has_topic(&kept.topic)) {
+            let (id, name) = (kept.topic.id, kept.topic.full_name());
+            let mut listed = chain.point.dropped.iter();
+            let Some(earlier) = listed.rfind(|dropped| dropped.closed == Some(id.0) && dropped.name == name) else {
+                continue;
+            };
+            if !self.is_closed(kept) {
+                return Err(BackupError::Unavailable(silence_of(kept)));
+            }
+            // The topic took records until its ranges were closed, which may be after the time of the earlier drop.
+            // But the first manifest without the topic was begun after that.
+            if let Ok((_, next)) = separate_damage(Manifest::read(&chain.bucket, earlier.manifest + 1).await)?
+                && self.last_append_ms.get(&id.0) < Some(&next.header.time_ms)
+            {
+                repeated.insert(id);
+            }
+        }
+        Ok(repeated)
     }
+}
+
+fn silence_of(kept: &KeptTopic) -> String {
+    let name = kept.topic.full_name();
+    format!("a range of the dropped topic {name} does not respond")
 }
 
 /// Encodes the declarations that are needed to restore a kept topic. They include its namespace and database, which may

@@ -212,7 +212,7 @@ impl BackupLeader {
         // Older members don't report the append times that this needs.
         if overwrites && catalog.has_recovery_commands() {
             let drops = Drops::close(&self.backup, &catalog, &BTreeSet::new()).boxed().await;
-            let repeated = drops.repeated_in(&self.chain.point);
+            let repeated = drops.repeated_in(&self.chain).boxed().await?;
             self.backup.release_topics(repeated).boxed().await?;
         }
         let mut round = Round::collect(&self.backup, &self.chain, &mut self.baseline, overwrites).await?;
