@@ -207,7 +207,7 @@ fn leader_epochs_rise_if_the_successor_of_a_lost_range_is_lost_too() {
         let successor = partition(&cluster.nodes[other]);
         assert!(successor.leader_epoch > earlier.leader_epoch + 20_000);
         cluster.nodes[away].restart();
-        cluster.until_healthy(&[0, 1, 2]);
+        cluster.until_members("the member is back", &[other], |info| info.voting() == 3);
         earlier = partition(&cluster.nodes[other]);
     }
 }

@@ -123,6 +123,17 @@ impl Options {
     }
 }
 
+/// Disaster seeds that have each found a rare fault.
+const RARE_DISASTERS: [u64; 7] = [
+    41,  // A banned node stops, even while it waits to join.
+    45,  // The catalog can continue on a member without a vote.
+    83,  // Health reports a catalog without a leader.
+    182, // A repeated drop is saved once, even if a range responds late.
+    265, // A repeated drop is saved once, even if the topic took a record during the first one.
+    277, // A recovery continues a range whose lost member has been replaced meanwhile.
+    471, // A former voter that has missed a split still joins the child.
+];
+
 /// The tests, for the test runner.
 const PARTS: [&str; 4] = ["seeds", "twice", "more_seeds", "planted"];
 
@@ -195,7 +206,8 @@ fn serve(requested: &Options) -> anyhow::Result<ExitCode> {
             .map(|(pattern, nodes)| job(plan::links::FIRST_SEED + pattern, nodes));
         let slowest = [job(plan::ageing::FIRST_SEED, 3), job(10, 5)];
         // Snapshots of one volume and of all; a dead disk with only replicas; and two lost majorities in a row.
-        let disasters = [12, 16, 158, 176, 210].map(|number| job(plan::disasters::FIRST_SEED + number, 3));
+        let disasters = [12, 16, 158, 176, 210].into_iter().chain(RARE_DISASTERS);
+        let disasters = disasters.map(|number| job(plan::disasters::FIRST_SEED + number, 3));
         well &= many(slowest.into_iter().chain(three).chain(links).chain(disasters).collect())?.0;
     }
     if requested.wants("planted") {

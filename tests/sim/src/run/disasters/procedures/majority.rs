@@ -26,6 +26,8 @@ struct Origin {
     survivor: usize,
     /// What `unsafe-recover` has printed there.
     output: String,
+    /// Whether the survivors run on snapshots, and so have lost their later writes too.
+    is_rewound: bool,
 }
 
 /// The state of the survivors' files.
@@ -69,6 +71,7 @@ impl Operator<'_> {
         let origin = Origin {
             survivor: newest.expect("a snapshot"),
             output: String::new(),
+            is_rewound: true,
         };
         self.start_survivors(&snapshots, Some(origin))
     }
@@ -131,6 +134,7 @@ impl Operator<'_> {
             return Ok(Some(Origin {
                 survivor: index,
                 output,
+                is_rewound: request.from_snapshot,
             }));
         }
         Ok(None)
@@ -153,10 +157,15 @@ impl Operator<'_> {
         }
         // The last responses of the old store reach their clients.
         self.pass(WRITE_MS)?;
-        if let Some(Origin { survivor, output }) = origin {
+        if let Some(Origin {
+            survivor,
+            output,
+            is_rewound,
+        }) = origin
+        {
             self.may_have_lost = true;
             // If only one member is lost, each range with two replicas still has all its records.
-            if nodes.len() + 1 != self.clients.plan.nodes {
+            if is_rewound || nodes.len() + 1 != self.clients.plan.nodes {
                 self.accept_loss(&Vec::from_iter(survivors.iter().map(|survivor| &survivor.witness)));
             }
             self.world.history.record(|i| {
