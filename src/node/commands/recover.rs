@@ -127,20 +127,21 @@ struct Recovery<'a> {
 }
 
 impl Recovery<'_> {
-    /// The nodes of other members, which are given by name or by node id.
+    /// The nodes of other members, which are given by name or by node id. A lost member has no node while it is being
+    /// replaced, which may begin as soon as another survivor has been recovered.
     fn nodes(&self, members: &[String]) -> anyhow::Result<BTreeSet<NodeId>> {
         let mut nodes = BTreeSet::new();
         for member in members {
             let id = match self.catalog.state().member_named(member) {
-                Some(row) => row
-                    .node
-                    .with_context(|| format!("{member} is declared, but has no node"))?,
-                None => member
-                    .parse()
-                    .with_context(|| format!("{member} is neither a member nor a node id"))?,
+                Some(row) => row.node,
+                None => Some(
+                    member
+                        .parse()
+                        .with_context(|| format!("{member} is neither a member nor a node id"))?,
+                ),
             };
-            ensure!(id != self.node, "{member} is this node");
-            nodes.insert(id);
+            ensure!(id != Some(self.node), "{member} is this node");
+            nodes.extend(id);
         }
         Ok(nodes)
     }
