@@ -13,9 +13,11 @@ use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 use tempfile::TempDir;
 
-const KAFKA: u16 = 27_000;
+/// Each store gets new ports for Kafka, because the clients of earlier rows are never closed, and would connect to it.
+static NEXT_KAFKA: AtomicU16 = AtomicU16::new(27_100);
 const HTTP: u16 = 27_010;
 
 /// What to count.
@@ -111,7 +113,8 @@ impl Store {
             Row::Read | Row::Written | Row::Sync => program.to_owned(),
             _ => instructions::under_callgrind(program, dir)?,
         };
-        let nodes = start_nodes_with(&launcher, dir, count, KAFKA, HTTP, |command| {
+        let kafka = NEXT_KAFKA.fetch_add(10, Relaxed);
+        let nodes = start_nodes_with(&launcher, dir, count, kafka, HTTP, |command| {
             // The scrubber's reads would be counted. A node under callgrind would miss a short lease.
             command.args(["--scrub-pause-seconds=86400", "--lease-ms=20000"]);
         })?;

@@ -37,13 +37,14 @@ pub fn read_per_byte(store: &Store) -> Result<f64> {
     until("all records are in files", || Ok(metric(HTTP, unwritten) == 0))?;
     sync(store.scratch.path())?;
     evict(store.scratch.path(), 0);
-    let before = usage(store)?.read_by_calls;
+    let sent = || metric(HTTP, "tessaridb_read_bytes_total") as f64;
+    let (read_before, sent_before) = (usage(store)?.read_by_calls, sent());
     run_all(&Load {
         mode: Mode::Consume,
         properties: Vec::new(),
         ..load
     })?;
-    Ok((usage(store)?.read_by_calls - before) / metric(HTTP, "tessaridb_read_bytes_total") as f64)
+    Ok((usage(store)?.read_by_calls - read_before) / (sent() - sent_before))
 }
 
 /// The bytes that the node writes for each byte of values, once it could reuse the files of its write-ahead log.

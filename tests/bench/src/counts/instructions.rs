@@ -1,6 +1,6 @@
 //! Counts the instructions of all threads of the nodes with callgrind. The kernel's work is not counted.
 
-use super::{KAFKA, Store, run_all};
+use super::{Store, run_all};
 use crate::client::producer;
 use crate::latency;
 use crate::workload::{Load, Mode};
@@ -110,7 +110,7 @@ pub fn beside_waiting_fetches(store: &Store) -> Result<f64> {
         .with_min_bytes(1)
         .with_topics(vec![topic]);
     let wait = |_| {
-        let mut connection = Connection::open(([127, 0, 0, 1], KAFKA).into(), Duration::from_secs(120))?;
+        let mut connection = Connection::open(store.nodes.bootstrap().parse()?, Duration::from_secs(120))?;
         connection.send(ApiKey::Fetch, 11, &request)?;
         Ok(connection)
     };
