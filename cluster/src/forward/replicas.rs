@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use storage::ids::{NodeId, RangeId};
 
 impl Forward {
-    /// The ranges that run on `node`, have entries there, and count that node as a voter. Unlike the catalog, which has
-    /// the desired voters, this shows who has the records during a move. `None` if the member does not respond.
+    /// The ranges that have entries on `node`, and may count that node as a voter. Unlike the catalog, which has the
+    /// desired voters, this shows who has the records during a move. `None` if the member does not respond.
     pub async fn voting_replicas(&self, node: NodeId) -> Option<BTreeSet<RangeId>> {
         let parts = &self.inner.parts;
         if node == parts.node {

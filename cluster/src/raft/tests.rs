@@ -122,6 +122,18 @@ async fn what_was_proposed_is_there_after_each_restart() {
     );
 }
 
+/// Regression test: a range could be given up while its survivor was starting.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_has_not_started_yet_may_be_a_voter() {
+    let files = MemoryFs::new(1);
+    let host = open(&files, small()).await;
+    let range = host.start(RangeId(3), MachineHistory::default().machine(), Start::Bootstrap);
+    propose(&range.await.unwrap(), 0..1).await;
+    files.crash();
+    let host = open(&files, small()).await;
+    assert_eq!(Vec::from_iter(host.voting_replicas()), [RangeId(3)]);
+}
+
 /// Regression test: when a start was cancelled, Raft kept running on a closed log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cancelled_start_completes() {

@@ -86,13 +86,12 @@ async fn describe_logs(peers: &Peers, node: NodeId) -> Result<proto::LastEntries
 }
 
 impl RangeHost {
-    /// The running ranges that have entries on this node, and count it as a voter. The first entry does not count,
-    /// because each founder writes it by itself.
+    /// The ranges that have entries on this node, and may count it as a voter. Of a range that has not started yet, the
+    /// voters are unknown. The first entry does not count, because each founder writes it by itself.
     pub(crate) fn voting_replicas(&self) -> impl Iterator<Item = RangeId> {
-        let voting = self.running_ranges().into_iter().filter(|range| range.votes());
-        voting
-            .map(|range| range.id())
-            .filter(|id| self.last(*id) > Some((0, 0)))
+        let may_vote = |id: &RangeId| self.range(*id).is_none_or(|range| range.votes());
+        let has_entries = |id: &RangeId| self.last(*id) > Some((0, 0));
+        self.ranges_in_log().into_iter().filter(has_entries).filter(may_vote)
     }
 
     /// Reads the voters and the last entry of a range that is not running. `marker` is the encoded log id and
