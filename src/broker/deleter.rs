@@ -140,8 +140,21 @@ impl Deleter {
         let nodes = Vec::from_iter(catalog.members().filter_map(|member| member.node));
         let replicas = join_all(nodes.iter().map(|node| self.ranges.forward.voting_replicas(*node))).await;
         for (&node, voting) in nodes.iter().zip(replicas) {
-            let mut rows = voting.iter().flatten().filter_map(|range| catalog.range(*range));
-            if let Some(row) = rows.find(|row| ranges.contains(&row.id) && row.may_have_replica(node)) {
+            let rows = ranges.iter().filter_map(|range| catalog.range(*range));
+            let mut rows = rows.filter(|row| row.may_have_replica(node));
+            let Some(voting) = voting else {
+                let is_down = self.ranges.forward.liveness().state(node).is_down();
+                if let Some(row) = rows.next().filter(|_| !is_down) {
+                    return refuse(format!(
+                        "{} may have a replica of range {}. It has not responded, but is not known to be down. Try \
+                         again in a few seconds",
+                        catalog.member_name(node),
+                        row.id
+                    ));
+                }
+                continue;
+            };
+            if let Some(row) = rows.find(|row| voting.contains(&row.id)) {
                 return refuse(format!(
                     "{} has a replica of range {}. To continue with it, run `tessaridb unsafe-recover` there. To lose \
                      it all the same, stop that member first",
