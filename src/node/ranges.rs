@@ -29,7 +29,12 @@ pub async fn start_all(
     let known = local_ranges(host, broker)?;
     view.ranges().for_each(|row| host.expect_split(row.id, row.split_index));
     let stopped = |row: &RangeRow| host.range(row.id).is_none() && !leaving.contains(&row.id);
-    for row in view.ranges().filter(|row| stopped(row)) {
+    // An empty replica of a parent makes its children wait. So one that is only needed until a move ends starts last.
+    let (own, others): (Vec<_>, Vec<_>) = view
+        .ranges()
+        .filter(|row| stopped(row))
+        .partition(|row| known.contains(&row.id) || row.voters.contains(&node));
+    for row in own.into_iter().chain(others) {
         let is_needed = known.contains(&row.id) || needs_replica(broker, row, node)?;
         if !is_needed || !splits::may_start(host, broker, &view, row)? {
             continue;
