@@ -5,7 +5,7 @@ use crate::lease::TicketState;
 use crate::peer::CallingNode;
 use crate::raft::{Applied, ProposeError};
 use bytes::Bytes;
-use futures::future::FutureExt;
+use futures::future::{FutureExt, TryFutureExt};
 use futures::stream::{self, BoxStream, StreamExt};
 use proto::forward_server::{Forward as ForwardRpc, ForwardServer};
 use proto::propose_request::Message as RequestMessage;
@@ -121,27 +121,27 @@ impl Forward {
     /// Submits a command that another member has forwarded, if the command's ticket is still valid. Returns
     /// [`ProposeError::Late`] if the sender has revoked just this ticket. If the sender's whole lease has expired,
     /// returns `NotLeader` instead, which ends the stream.
-    async fn submit_forwarded(
+    pub(super) async fn submit_forwarded(
         &self,
         from: NodeId,
         ticket: proto::Ticket,
         range: RangeId,
         command: Payload,
     ) -> Result<PendingOutcome, ProposeError> {
-        let leases = &self.inner.leases;
-        let refused = || ProposeError::NotLeader { range, leader: None };
+        let leases = self.leases();
+        let refused = move || ProposeError::NotLeader { range, leader: None };
         let local = self.inner.parts.host.range(range).ok_or_else(refused)?;
-        match leases
-            .origin(from, ticket)
-            .scope(self.submit_local(local, command))
-            .await
-        {
+        let origin = leases.origin(from, ticket);
+        let report_expiry = move |error| match error {
             // The sender's lease has expired. Return `NotLeader`, which ends the forwarding stream. The sender may
             // retry this command under a new lease, and if the stream stayed open, later commands could overtake that
             // retry.
-            Err(ProposeError::Late) if leases.ticket_state(from, ticket) == TicketState::Expired => Err(refused()),
-            submitted => submitted,
-        }
+            ProposeError::Late if leases.ticket_state(from, ticket) == TicketState::Expired => refused(),
+            error => error,
+        };
+        let submitted = origin.scope(self.submit_local(local, command)).await;
+        // The lease may also expire while the command waits in the range's queue.
+        Ok(submitted.map_err(&report_expiry)?.map_err(report_expiry).boxed())
     }
 
     /// Accepts an incoming forwarding stream, and stops the previous stream of the same member and range. Returns

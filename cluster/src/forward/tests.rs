@@ -300,6 +300,22 @@ async fn a_later_stream_ends_the_previous_one() {
     assert_eq!(numbers(cluster.history(1)), [0, 1, 4]);
 }
 
+#[tokio::test]
+async fn a_lease_that_expires_while_its_command_is_queued_ends_the_stream() {
+    let cluster = RaftCluster::formed(3, still(), None).await;
+    let leader = forward(&cluster, 1);
+    let leases = forward(&cluster, 2).leases();
+    until("member 2 has a lease", || leases.ticket(NodeId(1)).is_ok()).await;
+    let ticket = leases.ticket(NodeId(1)).unwrap();
+    // This test has one thread, so the second command stays in the queue until the test waits for a result.
+    let first = leader.submit(RANGE, command(0, 0), soon()).await.unwrap();
+    let queued = leader.submit_forwarded(NodeId(2), ticket.id(), RANGE, command(1, 0));
+    let queued = queued.await.unwrap();
+    leader.leases().member_ended(NodeId(2));
+    assert!(matches!(queued.await, Err(ProposeError::NotLeader { .. })));
+    first.await.unwrap();
+}
+
 /// A node that no longer leads may still refuse commands that it accepted as the leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_are_not_forwarded_while_local_ones_are_in_flight() {
