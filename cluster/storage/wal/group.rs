@@ -224,6 +224,9 @@ impl GroupLog {
     /// but returns at least one entry. Cached entries need no disk access.
     pub fn read(&self, from: u64, to: u64, limit: usize) -> io::Result<Vec<Entry>> {
         let (stored, cached) = self.log.lock().find(from, to, limit, &self.shared.segments)?;
+        if stored.is_empty() {
+            return Ok(cached);
+        }
         let mut entries = Vec::with_capacity(stored.len() + cached.len());
         for (entry, body) in stored.iter().zip(read_bodies(&self.shared.segments, self.id, &stored)?) {
             let decoded = format::decode_entry(&body).filter(|decoded| decoded.id == entry.record.id);

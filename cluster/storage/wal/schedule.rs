@@ -39,6 +39,8 @@ const MIN_IN_FLIGHT_BYTES: usize = 1_100_000;
 const SYNC_RATIO: usize = 3;
 /// A disk is slow if no write with its sync takes less than this.
 const SLOW_WRITE: Duration = Duration::from_micros(500);
+/// The longest time for which the writer waits for further appends.
+const MAX_GATHERING_TIME: Duration = Duration::from_millis(1);
 /// A [`RecentMinimum`] forgets old samples one period at a time. A period lasts at least this long.
 const MIN_PERIOD: Duration = Duration::from_secs(1);
 /// The minimum number of samples in one period of a [`RecentMinimum`], which forgets old samples a whole period at a
@@ -110,7 +112,7 @@ impl WriteScheduler {
         if commands(jobs).any(|command| command.size() >= self.large_bytes) {
             measured.last_large = Some(now);
         }
-        let has_large = measured.last_large.is_some_and(|at| now < at + APPLIES_FOR);
+        let has_large = is_recent(measured.last_large, now);
         let is_fast = measured.least_write.value.is_some_and(|least| least < SLOW_WRITE);
         self.is_in_short_write.store(is_fast && !has_large, SeqCst);
         let small = priority::take_small_appends(jobs, measured.bytes_worth_a_sync().max(self.large_bytes));
@@ -125,12 +127,23 @@ impl WriteScheduler {
         self.is_in_short_write.load(SeqCst)
     }
 
+    /// How long the writer may wait for further appends after a sync: as long as a sync takes, up to a limit.
+    ///
+    /// `None` on a fast disk, beside large commands, which keep the disk busy, and beside small ones, whose latency
+    /// matters more.
+    pub(super) fn gathering_time(&self, now: Instant) -> Option<Duration> {
+        let measured = self.measured.lock();
+        let least = measured.least_write.value.filter(|least| *least >= SLOW_WRITE)?;
+        let has_others = is_recent(measured.last_small, now) || is_recent(measured.last_large, now);
+        (!has_others).then_some(least.min(MAX_GATHERING_TIME))
+    }
+
     /// Reports a write that has just been synced.
-    pub(super) fn note_write(&self, bytes: usize, duration: Duration) {
+    pub(super) fn note_write(&self, bytes: usize, duration: Duration, now: Instant) {
         self.is_in_short_write.store(false, SeqCst);
         let mut measured = self.measured.lock();
         if bytes < self.large_bytes {
-            measured.least_write.note(duration, Instant::now());
+            measured.least_write.note(duration, now);
         } else {
             measured.least_write.lower(duration);
             measured.large_write = (7 * measured.large_write + duration) / 8;
@@ -164,6 +177,10 @@ impl Measured {
             PERMIT_WRITES * self.large_write,
         ))
     }
+}
+
+fn is_recent(last: Option<Instant>, now: Instant) -> bool {
+    last.is_some_and(|at| now < at + APPLIES_FOR)
 }
 
 /// The commands that `jobs` append.
@@ -239,6 +256,23 @@ mod tests {
         let records = |size| Payload::new("", [vec![0; size].into()]);
         assert!(is_small(&records(300)));
         assert!(!is_small(&records(29_000)) && !is_small(&Payload::head("a commit")));
+    }
+
+    #[test]
+    fn the_writer_gathers_appends_only_on_a_slow_disk_without_small_or_large_ones() {
+        let scheduler = WriteScheduler::new(64 << 10);
+        let now = Instant::now();
+        let times = [MS / 10, 3 * MS / 4, 30 * MS].map(|write| {
+            scheduler.set_least_write(write);
+            scheduler.gathering_time(now)
+        });
+        assert_eq!(times, [None, Some(3 * MS / 4), Some(MS)]);
+        scheduler.measured.lock().last_large = Some(now);
+        assert_eq!(scheduler.gathering_time(now), None);
+        let later = now + APPLIES_FOR;
+        assert_eq!(scheduler.gathering_time(later), Some(MS));
+        scheduler.measured.lock().last_small = Some(later);
+        assert_eq!(scheduler.gathering_time(later), None);
     }
 
     #[test]

@@ -11,6 +11,7 @@
 mod bulk;
 mod extent_share;
 mod fill;
+mod gather;
 mod idle;
 mod records;
 
@@ -27,6 +28,7 @@ use crate::planted::{self, Bug};
 use crate::threads;
 use bulk::BulkLoad;
 use extent_share::ExtentShare;
+use gather::Gathering;
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -90,6 +92,7 @@ pub(super) struct Writer {
     may_release: bool,
     bulk: BulkLoad,
     extent_share: ExtentShare,
+    gathering: Option<Gathering>,
     /// The sequence number of the segment that was being written when [`Self::copy_idle_groups`] last ran. It limits
     /// that function to one run per segment.
     last_copy: u64,
@@ -111,6 +114,7 @@ impl Writer {
             may_release: false,
             bulk: BulkLoad::new(Instant::now()),
             extent_share: ExtentShare::new(shared.config.extent_share, shared.config.segment_bytes),
+            gathering: None,
             last_copy: tail.seq,
             shared,
             tail,
@@ -141,7 +145,7 @@ impl Writer {
 
     /// Writes all queued jobs, small appends before large ones. Returns the writer, or `None` after an error.
     pub fn write_queue(mut self) -> Option<Self> {
-        let mut jobs = std::mem::take(&mut self.shared.queue.lock().jobs);
+        let mut jobs = self.take_jobs();
         let others = jobs.len() - self.shared.scheduler.order(&mut jobs);
         let mut jobs = jobs.into_iter();
         while let Some(mut job) = jobs.next() {
@@ -286,18 +290,20 @@ impl Writer {
             self.retry_while_full(|writer| writer.anchor.advance(writer.tail.seq, writer.tail.synced))?;
             self.shared.timer.end(end - begin);
             let write_time = std::mem::take(&mut self.write_time);
-            let sync_time = sync_begin.elapsed();
+            let now = Instant::now();
+            let sync_time = now - sync_begin;
             self.shared.times.writes.observe(write_time);
             self.shared.times.syncs.observe(sync_time);
             let duration = write_time + sync_time;
             let was_bulk = self.bulk.is_on();
-            let now = Instant::now();
             self.bulk.note_write(end - begin, duration, now);
             self.extent_share.note_write(self.bulk.is_on(), now);
             if was_bulk && !self.bulk.is_on() {
                 self.shared.segments.prepare(Blocks::Zeroed);
             }
-            self.shared.scheduler.note_write((end - begin) as usize, duration);
+            let bytes = (end - begin) as usize;
+            self.shared.scheduler.note_write(bytes, duration, now);
+            self.begin_gathering(bytes, now);
         }
         let cache_bytes = self.shared.config.cache_bytes;
         for (log, record) in self.written.drain(..) {
