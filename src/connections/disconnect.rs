@@ -7,6 +7,7 @@
 use super::ConnectionActivity;
 use std::os::fd::{AsRawFd, RawFd};
 use std::pin::pin;
+use std::task::Poll;
 use std::time::Duration;
 use tls::ClientStream;
 use tokio::time::timeout;
@@ -20,6 +21,10 @@ impl ConnectionActivity {
     /// the wait, calls [`Self::input_ended`] and keeps waiting.
     pub async fn watching_disconnect<F: Future>(&self, work: F) -> F::Output {
         let mut work = pin!(work);
+        // Most work is ready at once, and needs no timer.
+        if let Poll::Ready(output) = futures::poll!(&mut work) {
+            return output;
+        }
         while let Some(&socket) = self.socket.get() {
             if let Ok(output) = timeout(POLL_INTERVAL, &mut work).await {
                 return output;

@@ -32,6 +32,7 @@ use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 use recompress::recompress;
 use record::{BatchHeader, Encoding};
 use results::fill;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::{PartitionId, RangeId};
@@ -103,7 +104,9 @@ pub(crate) async fn submit(
     let pending = if batches.is_empty() {
         None
     } else {
-        let appended = renew_tickets_until(renewed_until, call.broker().appender.append(batches));
+        // Pinned, because each wrapper would copy this large future.
+        let append = pin!(call.broker().appender.append(batches));
+        let appended = renew_tickets_until(renewed_until, append);
         timeout_at(deadline, appended).await.ok()
     };
     // From here on, the batches count towards their ranges' bytes in flight.
