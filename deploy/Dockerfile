@@ -14,8 +14,8 @@ COPY . .
 ARG TESSARIDB_COMMIT
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
-    cargo build --release --locked && \
-    install -s target/release/tessaridb target/release/tessaridb-connect /usr/local/bin/
+    cargo build --profile dist --locked && \
+    install -s target/dist/tessaridb target/dist/tessaridb-connect /usr/local/bin/
 
 # In the release archive, this stage provides the programs, and nothing is compiled. See deploy/package.
 FROM ${DEBIAN} AS archive
