@@ -15,6 +15,8 @@ pub enum Bug {
     LeadsUnelected,
     /// Duplicates from an idempotent producer are stored again.
     RepeatsStored,
+    /// The appends of a merged entry get each other's results.
+    SwapsMergedResults,
     /// A replica skips some appends.
     SkippedAppend,
     /// The leader epoch that is stamped on a batch differs between replicas.

@@ -8,6 +8,7 @@ use prost::Message;
 use proto::{MergedCommands, MergedResponses};
 use std::sync::Arc;
 use storage::machine::{CommandMerger, EntryPosition, Machine, NewerVersion, Payload};
+use storage::planted::{self, Bug};
 
 pub(super) struct Merger {
     pub store_version: Arc<dyn Fn() -> u32 + Send + Sync>,
@@ -48,6 +49,9 @@ impl PartitionMachine {
         for (head, count) in merged.heads.into_iter().zip(merged.part_counts) {
             let own = parts.split_off(..count as usize).unwrap_or_default();
             responses.push(self.apply(at, Payload::new(head, own))?);
+        }
+        if planted::has(Bug::SwapsMergedResults) {
+            responses.reverse();
         }
         Ok(MergedResponses { responses }.encode_to_vec().into())
     }

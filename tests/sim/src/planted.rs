@@ -29,7 +29,7 @@ const FURTHER_HARM: [(Bug, &str); 4] = [
 /// The invariant that must notice a bug.
 fn noticed_by(bug: Bug) -> &'static str {
     match bug {
-        Bug::AckBeforeSync | Bug::RepeatsStored => "acknowledged",
+        Bug::AckBeforeSync | Bug::RepeatsStored | Bug::SwapsMergedResults => "acknowledged",
         Bug::SplitForgetsProducers | Bug::SplitKeepsAppending => "answers",
         Bug::ForgottenVote | Bug::LeadsUnelected => "leaders",
         Bug::SkippedAppend | Bug::SweptExtent | Bug::TrustsDisk | Bug::RepairsWithoutReplica => "replicas",
