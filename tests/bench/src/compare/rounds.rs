@@ -6,7 +6,7 @@ use super::machine::{await_deletions, disk_gb, evict, settle, total_cpu, touch};
 use super::report::{OTHERS, Series};
 use super::subject::{Kind, Subject};
 use super::warm_up::is_warm;
-use super::workloads::{DISK_SHARE, Workload};
+use super::workloads::{DISK_SHARE, P99, Workload};
 use crate::disk::synced_mb_s;
 use crate::meter::round;
 use crate::volume::FileSystem;
@@ -94,7 +94,10 @@ impl Rounds<'_> {
             FileSystem::Local => 1.0,
             _ => MODEL_SCALE,
         };
-        ((records as f64 * self.options.scale * share) as u64).max(100)
+        // Among a hundred records, the p99 is simply the maximum.
+        let has_p99 = self.workload.figures.iter().any(|figure| figure.key == P99.key);
+        let least = if has_p99 { 1000 } else { 100 };
+        ((records as f64 * self.options.scale * share) as u64).max(least)
     }
 
     /// The MB/s of synced writes that the disks offer to each node.

@@ -231,7 +231,7 @@ pub const WORKLOADS: &[Workload] = &[
         mode: Mode::Neighbour,
         figures: &[P50, P99, BUSY],
         topics: 2,
-        records: (400, 400),
+        records: (1000, 1000),
         args: &["--rate=200"],
         default_for: &[1, 3],
         ..END_TO_END
