@@ -65,7 +65,11 @@ impl DiskQueue {
     /// Fills `buffer` with the bytes of `file` at `position`, once the window has room for them. Blocks.
     pub fn read(&self, file: &dyn File, buffer: &mut [u8], position: u64) -> io::Result<()> {
         let cost = MIN_COST.max(buffer.len() as u64);
-        self.serve(&self.reads, cost, || file.read_exact_at(buffer, position))
+        let appended = self.serve(&self.reads, cost, || file.read_exact_at(buffer, position))?;
+        // A quick read does not show that the disk is idle: its bytes may have been loaded already.
+        let mut state = self.reads.state.lock();
+        state.appended_meanwhile = state.appended_meanwhile.max(appended);
+        Ok(())
     }
 
     /// Whether producers keep the disk so busy that a reader must queue several requests at once to get its share.
@@ -110,24 +114,24 @@ impl DiskQueue {
                 cost += request.len().max(MIN_COST);
                 taken.push(request);
             }
-            self.serve(window, cost, || {
+            let appended = self.serve(window, cost, || {
                 for request in &taken {
                     start(&*request.file, request.bytes.start, request.len());
                 }
                 let mut started = taken.iter();
                 started.try_for_each(|request| wait(&*request.file, request.bytes.start, request.len()))
             })?;
+            window.state.lock().appended_meanwhile = appended;
         }
         Ok(())
     }
 
-    /// Runs `requests` once `window` has room for their `cost`.
-    fn serve(&self, window: &Window, cost: u64, requests: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    /// Runs `requests` once `window` has room for their `cost`. Returns the bytes that were appended while they ran.
+    fn serve(&self, window: &Window, cost: u64, requests: impl FnOnce() -> io::Result<()>) -> io::Result<u64> {
         let _permit = window.enter(cost);
         let before = self.appended.load(Relaxed);
         requests()?;
-        window.state.lock().appended_meanwhile = self.appended.load(Relaxed) - before;
-        Ok(())
+        Ok(self.appended.load(Relaxed) - before)
     }
 }
 
@@ -254,6 +258,18 @@ mod tests {
         assert_eq!(window.state.lock().queued, MIN_COST);
         drop(hung);
         assert_eq!(window.state.lock().queued, MIN_COST);
+    }
+
+    #[test]
+    fn a_read_of_loaded_bytes_does_not_narrow_the_window() {
+        let file = MemoryFs::new(1).create(Path::new("/file")).unwrap();
+        file.write_all_at(&[1], 0).unwrap();
+        let queue = DiskQueue::default();
+        queue.reads.state.lock().appended_meanwhile = MAX_WINDOW;
+        queue.read(&*file, &mut [0], 0).unwrap();
+        assert!(queue.is_busy());
+        queue.load([FileSpan { file, bytes: 0..1 }]);
+        assert!(!queue.is_busy());
     }
 
     #[test]

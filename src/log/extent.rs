@@ -80,6 +80,11 @@ impl PartitionLog {
             return Ok(None);
         }
         let verify = || {
+            // No checksum has covered the length yet.
+            if position + len as u64 > file.len()? {
+                let why = format!("an extent of {len} bytes does not fit into its file");
+                return Err(io::Error::other(why));
+            }
             let mut bytes = vec![0; len];
             match disk {
                 DiskAccess::Wait | DiskAccess::Queue => file.read_exact_at(&mut bytes, position)?,

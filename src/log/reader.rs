@@ -11,6 +11,7 @@ use super::index;
 use super::partition::{Cursor, PartitionLog, PartitionLogState};
 use super::scan::{BatchLocation, BatchScanner, ScanError, WINDOW};
 use super::{DiskAccess, Offset, Piece, ReadError, ReadLimit, Slice};
+use bytes::Bytes;
 use std::sync::Arc;
 use storage::fs::{File, is_shortage};
 
@@ -313,7 +314,14 @@ impl PartitionLog {
             return Ok(true);
         }
         let buffer = scanner.verified(batch).map_err(damaged)?;
-        slice.push(Piece::checked(file, batch.position, batch.size, buffer));
+        // Fillers, which are not sent, lie between the batches of a compacted segment. A piece of the file for each
+        // small batch would take about as much memory as the batch, and no limit would count it.
+        let is_scattered = view.id.rewrite.is_some() && batch.size < WINDOW;
+        slice.push(if is_scattered {
+            Piece::Memory(Bytes::copy_from_slice(&buffer[..batch.size]))
+        } else {
+            Piece::checked(file, batch.position, batch.size, buffer)
+        });
         Ok(true)
     }
 

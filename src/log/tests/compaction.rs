@@ -113,6 +113,21 @@ fn newest(rows: &[Row]) -> Vec<Row> {
     newest
 }
 
+/// Regression test: stalled consumers of a compacted topic held memory that no limit counted.
+#[test]
+fn small_compacted_batches_count_as_response_memory() {
+    let (_memory, mut store) = Store::in_memory(1, 1 << 20);
+    for key in 1..50 {
+        append(&store, &[(key, Some(1))]);
+        append(&store, &[(0, Some(1))]);
+    }
+    close(&mut store);
+    compact(&store, &rules());
+    let slice = store.log(0).read(Offset(0), 1 << 20).unwrap();
+    let counted: usize = slice.pieces.iter().map(|piece| piece.memory()).sum();
+    assert_eq!((slice.next, counted), (Offset(98), slice.bytes));
+}
+
 #[test]
 fn the_newest_record_of_each_key_stays_whatever_the_size_of_the_table() {
     for max_keys in [1, 2, 7, 1000] {

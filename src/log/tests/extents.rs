@@ -153,6 +153,18 @@ fn a_damaged_or_missing_extent_is_reported_and_never_served() {
 }
 
 #[test]
+fn a_damaged_length_is_refused_before_its_buffer_is_allocated() {
+    let (memory, mut store) = Store::in_memory(5, 16 << 20);
+    store.append(0, &numbered(Offset(0), SIZE), 0);
+    store.checkpoint();
+    // The length follows the batch's offset. This bit adds 1 GiB.
+    let bit = (crate::format::FILE_HEADER + 8) * 8 + 6;
+    memory.flip_bit(&store.files("logs", ".log")[0], bit).unwrap();
+    let read = store.log(0).read(Offset(0), 0);
+    assert!(matches!(read, Err(ReadError::Storage { why, .. }) if why.contains("does not fit")));
+}
+
+#[test]
 fn only_a_cold_read_waits_for_an_extent() {
     let (memory, mut store) = Store::in_memory(6, 16 << 20);
     fill(&mut store);
