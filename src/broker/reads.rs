@@ -7,6 +7,7 @@ pub(super) mod fetch;
 pub(super) mod follower;
 pub(super) mod local;
 pub(super) mod offset_query;
+pub(super) mod pass;
 pub(super) mod queries;
 pub(super) mod record_watch;
 pub(super) mod wakeups;

@@ -9,6 +9,7 @@ mod members;
 mod merging;
 mod producer_bound;
 mod producers;
+mod read_pass;
 mod recovery;
 mod released_rows;
 mod remote;

@@ -3,7 +3,7 @@
 
 use crate::machine::MachineParts;
 use crate::ranges::Ranges;
-use crate::reads::fetch::{MAX_COLD_READS, MAX_READ_AHEADS};
+use crate::reads::pass::{MAX_COLD_READS, MAX_READ_AHEADS};
 use crate::reads::wakeups::{Subscription, Wakeups};
 use crate::{AccessError, DiskAccess, PartitionOffsets, ReadLimit};
 use cluster::catalog::Topic;

@@ -9,7 +9,7 @@ use crate::maintenance::compaction::expired_end;
 use crate::reads::batch_run::BatchQuery;
 use crate::reads::fetch::Fetched;
 use crate::reads::offset_query::PartitionQuery;
-use crate::{AccessError, Declarations, FollowerReads, LocalReader, OffsetStore, ReadPass, read_chunk};
+use crate::{AccessError, Declarations, EarlierReads, FollowerReads, LocalReader, OffsetStore, ReadPass, read_chunk};
 use bytes::{Bytes, BytesMut};
 use cluster::catalog::{Catalog, Topic};
 use cluster::forward::{Forward, ForwardEndpoint, HandlerError, ResponseSender};
@@ -265,7 +265,8 @@ impl MemberServer {
             max_bytes: requested.max_bytes,
             first_whole: requested.first_whole,
         };
-        self.local.read_pass(limit, |reads| self.pass(requested, reads)).await
+        let pass = |reads: &mut ReadPass| self.pass(requested, reads);
+        self.local.read_pass(limit, EarlierReads::default(), pass).await.0
     }
 
     fn pass(&self, requested: &RemoteFetchRequest, reads: &mut ReadPass) -> PassResults {

@@ -9,7 +9,7 @@ use crate::fetch_response::FetchPartitionResponse;
 use crate::fetch_sessions::{IdlePartitions, ReadRoute, ReadSource, RequestedPartition, RequestedPartitions, TopicKey};
 use crate::{errors, partitions};
 use auth::Action;
-use broker::{AccessError, FetchFrom, Fetched, ReadLimit, ReadPass, Subscription};
+use broker::{AccessError, EarlierReads, FetchFrom, Fetched, ReadLimit, ReadPass, Subscription};
 use cluster::catalog::Topic;
 use connections::BytePermit;
 use kafka_protocol::ResponseError;
@@ -37,6 +37,8 @@ pub(super) struct Fetcher<'c> {
     /// The ranges whose follower replica on this member has failed during this fetch. Their leaders serve the fetch
     /// instead.
     pub failed_replicas: BTreeSet<RangeId>,
+    /// What this fetch has read from files, for when it must read again after it has asked a leader.
+    pub earlier: EarlierReads,
 }
 
 impl<'c> Fetcher<'c> {
@@ -51,6 +53,7 @@ impl<'c> Fetcher<'c> {
             routes: Vec::new(),
             caught_up: BTreeSet::new(),
             failed_replicas: BTreeSet::new(),
+            earlier: EarlierReads::default(),
         }
     }
 
@@ -139,6 +142,7 @@ impl<'c> Fetcher<'c> {
             return pass;
         }
         drop(pass);
+        self.earlier = EarlierReads::default();
         self.rack = ClientRack::after_pause(self.call, rack, bounds.deadline).await;
         self.routes.clear();
         self.plan();
@@ -173,7 +177,10 @@ impl<'c> Fetcher<'c> {
             first_whole: bounds.first_whole,
         };
         let local = &self.call.broker().local;
-        local.read_pass(limit, |reads| self.pass(reads)).await
+        let earlier = std::mem::take(&mut self.earlier);
+        let (pass, earlier) = local.read_pass(limit, earlier, |reads| self.pass(reads)).await;
+        self.earlier = earlier;
+        pass
     }
 
     /// Reserves response memory for `pass`, the results that [`Self::read`] returned for the same `bounds`. If too
@@ -238,8 +245,9 @@ impl<'c> Fetcher<'c> {
             return FetchPartitionResponse::default();
         }
         let preferred_replica = self.rack.preferred_replica(topic, index);
+        // A client that is redirected to another replica gets the offsets, but no records.
+        let max_bytes = preferred_replica.map_or(wanted.from.max_bytes, |_| 0);
         let fetch = |mut limit: ReadLimit, disk| {
-            // A client that is redirected to another replica gets the offsets, but no records.
             if preferred_replica.is_some() {
                 limit = ReadLimit::NOTHING;
             }
@@ -253,7 +261,14 @@ impl<'c> Fetcher<'c> {
             }
             broker.local.fetch_followed(partition, &wanted.from, limit, disk)
         };
-        match reads.read(partition, &wanted.from, fetch) {
+        match reads.read(
+            partition,
+            &FetchFrom {
+                max_bytes,
+                ..wanted.from
+            },
+            fetch,
+        ) {
             Ok(Some(fetched)) => {
                 if followed.is_some_and(|range| !self.caught_up.contains(&range)) {
                     pass.needs_leader |= !broker.follower_reads.is_backlog(partition, &fetched);

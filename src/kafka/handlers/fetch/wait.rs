@@ -19,7 +19,7 @@ use super::gaps::find_gaps;
 use super::leader::{RemoteLeader, next_of_any};
 use super::{FetchLimits, FetchPass};
 use crate::fetch_sessions::ReadSource;
-use broker::{AccessError, Fetched, FollowerWatch, RemoteFetchRequest, Subscription};
+use broker::{AccessError, EarlierReads, Fetched, FollowerWatch, RemoteFetchRequest, Subscription};
 use connections::BytePermit;
 use futures::future::{OptionFuture, join, join_all};
 use std::collections::{BTreeMap, BTreeSet};
@@ -209,7 +209,7 @@ impl Round {
             if self.leaders.iter().any(|leader| leader.stream.is_some()) {
                 until += DEADLINE_GRACE;
             }
-            self.release_records();
+            self.release_records(fetcher);
             let mut must_reread = self.local.bytes > 0;
             let has_other_leaders = !self.leaders.is_empty() || !self.followed.is_empty();
             let idle_changes = self.idle_changes.as_mut();
@@ -256,7 +256,8 @@ impl Round {
     }
 
     /// Drops the records that were read so far, so that they take no memory while the fetch waits.
-    fn release_records(&mut self) {
+    fn release_records(&mut self, fetcher: &mut Fetcher<'_>) {
+        fetcher.earlier = EarlierReads::default();
         for response in &mut self.local.responses {
             response.pieces = Vec::new();
         }
