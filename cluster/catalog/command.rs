@@ -118,6 +118,10 @@ pub enum UserChange {
     /// Ends a password rotation: invalidates the older of the user's two passwords, and ends the sessions that
     /// authenticated with it.
     DiscardOldPassword,
+    /// Removes all passwords, and ends the user's sessions. Needs store version 3.
+    RemovePassword,
+    /// Sets or removes the subject of the user's certificates. A change ends the user's sessions. Needs store version 3.
+    Subject(Option<String>),
 }
 
 /// The user who requested a command, as of the time when the request was authorized. The catalog refuses the command if
@@ -250,6 +254,9 @@ pub enum CatalogCommand {
         scope: ScopeName,
         role: Role,
         hash: PasswordHash,
+        /// The subject of the user's certificates. Needs store version 3.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        subject: Option<String>,
     },
     /// Changes a user.
     AlterUser { user: UserRef, change: UserChange },

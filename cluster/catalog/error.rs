@@ -51,8 +51,8 @@ pub enum CatalogError {
     )]
     #[serde(rename = "no_room")]
     NoCapacity,
-    /// The command would drop or demote the store's last owner, and leave a store that has users but no owner.
-    #[error("{name} is the last owner of the store")]
+    /// The command would leave a store that has users, but no owner with a password.
+    #[error("{name} is the last owner of the store with a password")]
     LastOwner { name: String },
     /// The topic lies outside the user's scope.
     #[error("the topic is outside the scope of user {name}")]

@@ -22,6 +22,7 @@ mod reassignments;
 mod restore_report;
 mod space_use;
 mod state;
+mod subjects;
 mod users;
 mod version;
 
@@ -54,3 +55,4 @@ pub use state::{
     Candidate, CatalogProgress, CatalogState, KeptTopic, MAX_DECLARED_BYTES, MAX_PARTITIONS, MAX_REPLICAS, Rows,
     SKIPPED_TERMS, SavedCatalog, SavedRows,
 };
+pub use subjects::{check_subject, print_attribute};

@@ -244,23 +244,37 @@ pub struct User {
     /// The part of the store in which the role applies.
     pub scope: Scope,
     pub role: Role,
+    /// [`PasswordHash::none`] if the user has no password.
     pub hash: PasswordHash,
     /// The hash of the previous password during a password rotation, when both the old and the new password are valid.
     pub old_hash: Option<PasswordHash>,
-    /// The sequence number of the current password. It grows with each change of the password.
+    /// The sequence number of the current password and subject. It grows with each change of them.
     pub credential: u64,
     /// A counter that grows with each change that may remove one of the user's permissions. A command that was
     /// authorized at an older revision is refused.
     pub revision: u64,
     pub grants: Grants,
+    /// The subject of the client certificates that authenticate as this user. No other user has it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub subject: Option<String>,
 }
 
 impl User {
-    /// The user's valid passwords, the newest first: two during a rotation, else one. Each hash comes with its sequence
-    /// number (see `credential`).
+    /// The user's valid passwords, the newest first: two during a rotation, else at most one. Each hash comes with its
+    /// sequence number (see `credential`).
     pub fn passwords(&self) -> impl Iterator<Item = (u64, &PasswordHash)> {
         let old = self.old_hash.iter().map(|hash| (self.credential - 1, hash));
-        [(self.credential, &self.hash)].into_iter().chain(old)
+        let current = self.has_password().then_some((self.credential, &self.hash));
+        current.into_iter().chain(old)
+    }
+
+    pub fn has_password(&self) -> bool {
+        !self.hash.expose().is_empty()
+    }
+
+    /// Whether a client that authenticated when [`Self::credential`] had this value may continue.
+    pub fn accepts_credential(&self, credential: u64) -> bool {
+        credential == self.credential || self.old_hash.is_some() && credential == self.credential - 1
     }
 
     /// Whether the user has all permissions in the whole store.
@@ -351,6 +365,11 @@ impl PasswordHash {
     /// Wraps a hash without checking it. The proposer has validated the hash.
     pub fn new(phc: impl Into<Arc<str>>) -> Self {
         Self(phc.into())
+    }
+
+    /// The hash of a user without a password. No password matches it.
+    pub fn none() -> Self {
+        Self::new("")
     }
 
     /// Returns the secret hash in PHC form.

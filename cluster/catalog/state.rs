@@ -454,8 +454,9 @@ impl CatalogState {
                 scope,
                 role,
                 hash,
+                subject,
                 ..
-            } => return self.define_user(name, if_not_exists, &scope, role, hash),
+            } => return self.define_user(name, if_not_exists, &scope, role, hash, subject),
             CatalogCommand::AlterUser { user, change } => self.alter_user(&user, change)?,
             CatalogCommand::DropUser { user } => self.drop_user(&user)?,
             CatalogCommand::Grant { user, grants } => {

@@ -44,11 +44,13 @@ impl CatalogState {
         scope: &ScopeName,
         role: Role,
         hash: PasswordHash,
+        subject: Option<String>,
     ) -> Result<CatalogReply, CatalogError> {
         check_name(ObjectKind::User, &name)?;
         if self.users.contains_key(&name) {
             return name_taken(ObjectKind::User, name, if_not_exists);
         }
+        self.check_subject_for(&name, subject.as_deref())?;
         let user = User {
             id: UserId(self.next.user),
             scope: self.find_scope(scope)?,
@@ -58,6 +60,7 @@ impl CatalogState {
             credential: 1,
             revision: 0,
             grants: Grants::default(),
+            subject,
             name,
         };
         self.admit(self.user_charge(&user))?;
@@ -69,6 +72,9 @@ impl CatalogState {
     }
 
     pub(super) fn alter_user(&mut self, user: &UserRef, change: UserChange) -> Result<(), CatalogError> {
+        if let UserChange::Subject(subject) = &change {
+            self.check_subject_for(&user.name, subject.as_deref())?;
+        }
         let row = self.change_user(user)?;
         match change {
             UserChange::Role(role) => {
@@ -91,12 +97,25 @@ impl CatalogState {
                 );
                 return Err(CatalogError::InvalidValue(why));
             }
+            UserChange::AddPassword(_) if !row.has_password() => {
+                let why = format!("{} has no password; leave out RETAIN CURRENT PASSWORD", user.name);
+                return Err(CatalogError::InvalidValue(why));
+            }
             UserChange::AddPassword(hash) => {
                 row.old_hash = Some(std::mem::replace(&mut row.hash, hash));
                 row.credential += 1;
             }
             UserChange::DiscardOldPassword => {
                 row.old_hash = None;
+                row.revision += 1;
+            }
+            UserChange::RemovePassword if !row.has_password() => {}
+            UserChange::RemovePassword => return self.alter_user(user, UserChange::Password(PasswordHash::none())),
+            UserChange::Subject(subject) if subject == row.subject => {}
+            UserChange::Subject(subject) => {
+                row.subject = subject;
+                // Skip a number, because the previous one stays valid during a password rotation.
+                row.credential += 2;
                 row.revision += 1;
             }
         }
@@ -183,13 +202,14 @@ impl CatalogState {
             .ok_or_else(|| unknown(ObjectKind::User, &user.name))
     }
 
-    /// Refuses a change that leaves the store with users but no owner. The last owner may be removed if it is also the
-    /// last user: the store is then open again.
+    /// Refuses a change that leaves the store with users but no owner that has a password. Only such an owner can run
+    /// TessariQL. The last owner may be removed if it is also the last user: the store is then open again.
     pub(super) fn check_owner_left(&self, before: &CatalogState) -> Result<(), CatalogError> {
-        if self.users.ptr_eq(&before.users) || self.is_open() || self.users.values().any(|u| u.owns_store()) {
+        let can_administer = |user: &&Arc<User>| user.owns_store() && user.has_password();
+        if self.users.ptr_eq(&before.users) || self.is_open() || self.users().any(|user| can_administer(&user)) {
             return Ok(());
         }
-        match before.users.values().find(|u| u.owns_store()) {
+        match before.users().find(can_administer) {
             None => Ok(()),
             Some(last) => Err(CatalogError::LastOwner {
                 name: last.name.clone(),

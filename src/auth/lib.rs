@@ -13,6 +13,7 @@ mod access;
 mod attempts;
 mod audit;
 mod authentication;
+mod certificates;
 mod clients;
 pub mod group_names;
 mod hasher;

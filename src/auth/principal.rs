@@ -36,14 +36,14 @@ pub struct Principal {
     pub name: Arc<str>,
     /// The user's id. A user that is dropped and declared again under the same name gets a new id.
     pub id: UserId,
-    /// The version number of the password that the user authenticated with.
+    /// The sequence number of the password or the subject that the user authenticated with.
     pub credential: u64,
 }
 
 impl Principal {
-    /// Whether `user` is the user that authenticated, and the password that it used is still valid.
+    /// Whether `user` is the user that authenticated, and the credential that it used is still valid.
     pub fn is_valid_for(&self, user: &User) -> bool {
-        user.id == self.id && user.passwords().any(|(credential, _)| credential == self.credential)
+        user.id == self.id && user.accepts_credential(self.credential)
     }
 }
 

@@ -380,7 +380,12 @@ async fn clients_that_never_end_their_handshake_are_closed() {
         ..PortLimits::default()
     };
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let server = Server::start(listener, tls.acceptor(None).unwrap(), limits, NotReadyReason::default());
+    let server = Server::start(
+        listener,
+        tls.acceptor(tls::PortTls::default()).unwrap(),
+        limits,
+        NotReadyReason::default(),
+    );
     for begun in ["", "\u{16}\u{3}\u{1}"] {
         let mut stream = TcpStream::connect(server.port.local_addr()).await.unwrap();
         stream.write_all(begun.as_bytes()).await.unwrap();

@@ -13,6 +13,8 @@
 //! closes the connection. After an error within the exchange, the client gets a response and the connection closes.
 //! Once authenticated, SASL requests get ILLEGAL_SASL_STATE (34) unless sessions expire. A store without users needs no
 //! authentication and accepts any credentials.
+//!
+//! A connection with a user's certificate begins as that user. If it begins with SASL too, SASL alone decides.
 
 use super::response::RequestError;
 use auth::{NotAuthenticated, Principal, Subject};
@@ -38,6 +40,8 @@ enum Stage {
         /// Whether the client has already sent an ApiVersions request. Only one is allowed before authentication.
         requested: bool,
     },
+    /// Authenticated by a certificate. The client has sent only ApiVersions, so it may still begin with SASL.
+    Certified(Principal),
     /// The handshake has chosen a SASL mechanism, and the client must send its token next.
     Exchange {
         /// Whether the SASL token comes in a SaslAuthenticate request. After a SaslHandshake of version 0, the token
@@ -83,7 +87,7 @@ impl SaslState {
     pub(crate) fn subject(&self) -> Subject {
         match &*self.stage.lock() {
             Stage::In { subject, .. } => subject.clone(),
-            Stage::Exchange { again: Some(user), .. } => Subject::User(user.clone()),
+            Stage::Certified(user) | Stage::Exchange { again: Some(user), .. } => Subject::User(user.clone()),
             Stage::Anonymous { .. } | Stage::Exchange { .. } | Stage::Closed => Subject::Anonymous,
         }
     }
@@ -111,6 +115,11 @@ impl SaslState {
             *stage = Stage::Closed;
         }
         decided
+    }
+
+    /// Records that the certificate of a new connection belongs to `user`.
+    pub(crate) fn certified(&self, user: Principal) {
+        *self.stage.lock() = Stage::Certified(user);
     }
 
     /// Records that the client has chosen a supported mechanism. `in_request`: the handshake had version 1 or later, so
@@ -164,11 +173,22 @@ fn decide(
     now: Instant,
 ) -> Result<Admission, RequestError> {
     let wants_authentication = permissions == Err(NotAuthenticated::AuthenticationRequired);
+    if let Stage::Certified(user) = stage
+        && !matches!(key, ApiKey::ApiVersions | ApiKey::SaslHandshake)
+    {
+        // Only SASL can renew a session, so this one does not expire.
+        *stage = Stage::In {
+            subject: Subject::User(user.clone()),
+            began: now,
+            until: None,
+        };
+    }
     match stage {
         Stage::Closed => Err(RequestError::AfterEnd),
         // The user was dropped or has changed its password.
         _ if permissions == Err(NotAuthenticated::UserChanged) => Err(RequestError::UserChanged),
-        Stage::Anonymous { .. } if key == ApiKey::SaslHandshake => Ok(Admission::Handshake),
+        Stage::Anonymous { .. } | Stage::Certified(_) if key == ApiKey::SaslHandshake => Ok(Admission::Handshake),
+        Stage::Certified(user) => Ok(Admission::Run(Subject::User(user.clone()))),
         Stage::Anonymous { requested } if wants_authentication => match key {
             ApiKey::ApiVersions if !std::mem::replace(requested, true) => Ok(Admission::Run(Subject::Anonymous)),
             _ => Err(RequestError::AuthenticationRequired(key)),

@@ -15,6 +15,7 @@ mod access;
 mod authentication;
 mod barrier;
 mod call;
+mod certificate;
 mod client_library;
 mod config;
 mod connection;

@@ -1,6 +1,7 @@
 //! The Kafka server: creates the state that its connections share, and serves each connection.
 
 use super::call::{KafkaContext, KafkaPeer};
+use super::certificate;
 use super::config::KafkaConfig;
 use super::connection::{self, KafkaEnd};
 use super::fetch_sessions::FetchSessions;
@@ -55,6 +56,7 @@ impl KafkaServer {
             missing_topics_log: RateLimitedLog::every(NAME_LOG_INTERVAL),
             invalid_names_log: RateLimitedLog::every(NAME_LOG_INTERVAL),
             store_version_log: RateLimitedLog::default(),
+            undeclared_subjects_log: RateLimitedLog::default(),
             old_clients: OldClientLog::default(),
             committers: RepeatFilter::default(),
             buffers: Pool::new(POOL_BYTES.min(limits.budget.arriving.budget())),
@@ -121,6 +123,11 @@ impl Protocol for KafkaContext {
             meter: ClientMeter::new(self.auth.clone(), peer.origin()),
             ..peer
         });
+        if let Some(subject) = stream.certificate_subject()
+            && let Err(refusal) = certificate::authenticate(&self, &peer, &activity, &subject).await
+        {
+            return refusal.into();
+        }
         // SAFETY: the stream is borrowed for this whole call, which only reads and writes it.
         let buffer = unsafe { ReceiveBuffer::of(stream) };
         match stream {

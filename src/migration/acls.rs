@@ -6,7 +6,7 @@ use auth::topic_names::TopicNames;
 use cluster::catalog::identifier::Identifier;
 use cluster::catalog::{
     CatalogCommand, CatalogState, Grant, Grants, ObjectKind, Operation, PasswordHash, ResourceKind, Role, Scope, User,
-    check_name,
+    check_name, check_subject,
 };
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::protocol::StrBytes;
@@ -103,7 +103,7 @@ fn opens(grant: &Grant, topic: &str, others: &Grants) -> bool {
 pub(crate) fn missing_grants(state: &CatalogState, to: &Destination, acls: &[SourceAcl]) -> Vec<String> {
     let names = to.names();
     let has_grant = |acl: &SourceAcl| {
-        let user = state.user(acl.principal.strip_prefix("User:")?)?;
+        let user = user_of(state, acl.principal.strip_prefix("User:")?)?;
         let grant = kafka::grant_of_acl(user, &creation(acl), state, &names).ok()?;
         Some(
             user.grants
@@ -119,6 +119,26 @@ pub(crate) fn missing_grants(state: &CatalogState, to: &Destination, acls: &[Sou
             )
         })
         .collect()
+}
+
+/// The user that a Kafka principal names. For a client certificate, Kafka's `name` is the certificate's subject.
+fn user_of<'s>(state: &'s CatalogState, name: &str) -> Option<&'s Arc<User>> {
+    state.user(name).or_else(|| state.user_with_subject(name))
+}
+
+/// Suggests a free user name for the subject of a certificate: its common name, if possible.
+fn name_for_subject(state: &CatalogState, subject: &str) -> String {
+    let common_name = subject.split(',').find_map(|attribute| attribute.strip_prefix("CN="));
+    let base = common_name.filter(|name| check_name(ObjectKind::User, &format!("{name}_00000")).is_ok());
+    let base = base.unwrap_or("client");
+    let mut name = base.to_owned();
+    for number in 2.. {
+        if state.user(&name).is_none() {
+            break;
+        }
+        name = format!("{base}_{number}");
+    }
+    name
 }
 
 /// Whether the store has a permission that matches the ACL. False for transactions, delegation tokens, and the
@@ -218,15 +238,16 @@ impl AclTrial<'_> {
 
     fn user(&mut self, principal: &str) -> Result<Arc<User>, String> {
         let name = principal.strip_prefix("User:").unwrap_or_default();
-        if check_name(ObjectKind::User, name).is_err() {
+        let is_subject = check_subject(name).is_ok();
+        if !is_subject && check_name(ObjectKind::User, name).is_err() {
             return Err(
                 "the store can't have such a user: give the ACL to users with names like User:billing".to_owned(),
             );
         }
-        if self.state.user(name).is_none() {
-            self.add_stand_in(name)?;
+        if user_of(&self.state, name).is_none() {
+            self.add_stand_in(name, is_subject)?;
         }
-        match self.state.user(name) {
+        match user_of(&self.state, name) {
             Some(user) if user.owns_store() || self.reaches_migration(user.scope) => Ok(user.clone()),
             _ => Err(format!(
                 "the store's user {name} has other topics or groups under these names: drop it, and declare it again"
@@ -243,7 +264,7 @@ impl AclTrial<'_> {
 
     /// Reports a user that an ACL names but the store lacks, and adds a placeholder user to the copy of the catalog.
     /// The user is thus reported only once, and its other ACLs can still be checked.
-    fn add_stand_in(&mut self, name: &str) -> Result<(), String> {
+    fn add_stand_in(&mut self, principal: &str, is_subject: bool) -> Result<(), String> {
         let to = &self.review.destination;
         let (scope, on) = if self.reaches_migration(Scope::Store) {
             (Scope::Store, String::new())
@@ -256,18 +277,30 @@ impl AclTrial<'_> {
             blocks
                 .push("ACLs: the store has no users; declare its owner first, and name that user in [move]".to_owned());
         }
+        let (name, reason, credential) = if is_subject {
+            let literal = principal.replace('\\', "\\\\").replace('\'', "\\'");
+            let name = name_for_subject(&self.state, principal);
+            (name, "no user has this subject", format!("SUBJECT '{literal}'"))
+        } else {
+            let credential = "PASSWORD '<password>'".to_owned();
+            (
+                principal.to_owned(),
+                "its password can't be read from Kafka",
+                credential,
+            )
+        };
         blocks.push(format!(
-            "user {name}: it has ACLs, and its password can't be read from Kafka. Run: \
-             DEFINE USER {}{on} ROLE none PASSWORD '<password>';",
-            Identifier(name)
+            "user {principal}: it has ACLs, and {reason}. Run: DEFINE USER {}{on} ROLE none {credential};",
+            Identifier(&name)
         ));
         let define = CatalogCommand::DefineUser {
-            name: name.to_owned(),
+            name,
+            subject: is_subject.then(|| principal.to_owned()),
             if_not_exists: false,
             only_first: false,
             scope: self.state.name_of_scope(scope).ok_or("the database is not declared")?,
             role: Role::None,
-            hash: PasswordHash::new(""),
+            hash: PasswordHash::none(),
         };
         self.state.apply(define).map(drop).map_err(|error| error.to_string())
     }

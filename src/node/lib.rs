@@ -14,6 +14,7 @@
 //! files.
 
 mod advertise;
+mod client_tls;
 mod commands;
 pub mod config;
 mod data_dir;

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::NodeId;
 use storage::tasks;
-use tls::MemberCertificate;
+use tls::{CaSeparation, MemberCertificate};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -75,6 +75,7 @@ impl PeerPort {
         claimed: Option<Uuid>,
         tenures: Tenures,
         timing: Timing,
+        separation: CaSeparation,
     ) -> anyhow::Result<Option<(Self, MemberCertificate)>> {
         let (Some(address), Some(credential), Some(key), Some(ca)) = (
             &config.cluster_address,
@@ -84,7 +85,7 @@ impl PeerPort {
         ) else {
             return Ok(None);
         };
-        let certificate = MemberCertificate::open(credential, key, ca)?;
+        let certificate = MemberCertificate::open(credential, key, ca, separation)?;
         let listener = bind(address).await?.into_std()?;
         let number = listener.local_addr()?.port();
         let mut own_addresses = config.cluster_members.clone();

@@ -1,5 +1,6 @@
 //! Runs a node with its protocol servers, from start to stop.
 
+use super::client_tls::ClientTls;
 use super::data_dir::DataDir;
 use super::peering::{PeerPort, StopReason};
 use super::ports::{bind, listen, reserve};
@@ -22,7 +23,7 @@ use resp::RespServer;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use storage::tasks;
-use tls::{Acceptor, CertificateError, NodeCertificate};
+use tls::{Acceptor, CaSeparation};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
@@ -68,15 +69,15 @@ pub async fn serve(config: &Config) -> anyhow::Result<()> {
 async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signal; 2]) -> anyhow::Result<StopReason> {
     let first = Config::initial_user()?;
     let reason = NotReadyReason::default();
+    let separation = CaSeparation::default();
     // Bind the ports first. If one is already in use, the start then fails before it changes the data directory.
-    let mut ports = ClientPorts::bind(config, &reason).await?;
+    let mut ports = ClientPorts::bind(config, &reason, &separation).await?;
     let announced = advertise::announced(config, ports.http_address, &ports.kafka_addresses);
     let tenures = ports.shared.tenures.clone();
     let timing = settings::timing(config);
     // Keep `member_certificate` alive: changed certificate files are reloaded only while it exists.
-    let (port, member_certificate) = PeerPort::bind(&config.cluster, announced.clone(), claimed, tenures, timing)
-        .await?
-        .unzip();
+    let bound = PeerPort::bind(&config.cluster, announced.clone(), claimed, tenures, timing, separation);
+    let (port, member_certificate) = bound.await?.unzip();
     let data_dir = DataDir::claim(config)?;
     let open = async {
         let node = Node::open(config, &data_dir, port.as_ref(), &reason).await?;
@@ -97,13 +98,9 @@ async fn serve_once(config: &Config, claimed: Option<Uuid>, signals: &mut [Signa
     // Drop this handle of the peer port, so that the peer server holds the last one. The port then closes when the
     // server stops, and peers notice that this node is gone.
     drop(port);
-    let expiries = [
-        ports.tls.as_ref().map(|tls| ("clients", tls.expiry())),
-        member_certificate
-            .as_ref()
-            .map(|certificate| ("members", certificate.expiry())),
-    ];
-    node.load.set_certificates(expiries.into_iter().flatten().collect());
+    let mut expiries = ports.tls.expiries();
+    expiries.extend(member_certificate.iter().map(|own| ("members", own.expiry())));
+    node.load.set_certificates(expiries);
     let ready = watch::Sender::new(false);
     node.broker.recompressor.use_memory_of(&ports.shared.budget.responses);
     let servers = ports.serve(config, &node, &ready)?;
@@ -178,7 +175,7 @@ async fn next_signal([terminate, interrupt]: &mut [Signal; 2]) -> &'static str {
 
 /// The client ports of a starting node. Only the HTTP port responds, with the reason why the node is not ready.
 struct ClientPorts {
-    tls: Option<NodeCertificate>,
+    tls: ClientTls,
     /// The limits that all client ports share.
     shared: PortLimits,
     http: Option<http_api::Server>,
@@ -191,8 +188,8 @@ struct ClientPorts {
 }
 
 impl ClientPorts {
-    async fn bind(config: &Config, reason: &NotReadyReason) -> anyhow::Result<Self> {
-        let tls = open_tls(config)?;
+    async fn bind(config: &Config, reason: &NotReadyReason, separation: &CaSeparation) -> anyhow::Result<Self> {
+        let tls = ClientTls::open(&config.tls, separation)?;
         let Listen { serve, kafka, resp, .. } = &config.listen;
         let http = OptionFuture::from(serve.as_deref().map(bind)).await.transpose()?;
         let kafka = try_join_all(kafka.iter().map(|listener| reserve(&listener.value))).await?;
@@ -201,7 +198,7 @@ impl ClientPorts {
         let kafka_addresses = kafka.iter().map(TcpSocket::local_addr).collect::<Result<_, _>>()?;
         let resp_address = resp.as_ref().map(TcpSocket::local_addr).transpose()?;
         let shared = settings::ports(config);
-        let acceptor = acceptor(tls.as_ref(), Some("http/1.1"))?;
+        let acceptor = tls.acceptor(Some("http/1.1"))?;
         let limits = settings::http(config, &shared);
         let http = http.map(|listener| http_api::Server::start(listener, acceptor, limits, reason.clone()));
         Ok(Self {
@@ -219,7 +216,7 @@ impl ClientPorts {
     /// Starts the protocol servers, and sets `ready`. Keep `self` alive afterwards: the TLS certificate is reloaded on
     /// a change only while `self` exists.
     fn serve(&mut self, config: &Config, node: &Node, ready: &watch::Sender<bool>) -> anyhow::Result<Vec<Port>> {
-        let tls = self.tls.as_ref();
+        let tls = &self.tls;
         let broker = &node.broker;
         let engine = &node.engine;
         let auth = &node.auth;
@@ -240,7 +237,7 @@ impl ClientPorts {
         if let Some(port) = self.resp.take() {
             let server = RespServer::start(
                 listen(port)?,
-                acceptor(tls, None)?,
+                tls.acceptor(None)?,
                 settings::resp(config, &self.shared),
                 broker.clone(),
                 engine.writer.clone(),
@@ -293,7 +290,7 @@ impl ClientPorts {
             serve = http,
             kafka,
             resp,
-            tls = tls.is_some(),
+            tls = tls.is_enabled(),
             version = env!("CARGO_PKG_VERSION"),
             "ready"
         );
@@ -389,26 +386,26 @@ impl LocalStore {
 }
 
 /// Starts to listen on the reserved `sockets`, one for each Kafka listener of `config`.
-fn kafka_listeners(
-    config: &Config,
-    sockets: Vec<TcpSocket>,
-    tls: Option<&NodeCertificate>,
-) -> anyhow::Result<Vec<BoundListener>> {
+fn kafka_listeners(config: &Config, sockets: Vec<TcpSocket>, tls: &ClientTls) -> anyhow::Result<Vec<BoundListener>> {
     let open = |(flag, socket): (&PerListener<String>, TcpSocket)| {
         let is_plaintext = flag
             .name
             .as_ref()
             .is_some_and(|name| config.tls.kafka_plaintext.contains(name));
-        let tls = if is_plaintext { None } else { tls };
+        let acceptor = if is_plaintext {
+            Acceptor::plain()
+        } else {
+            tls.kafka_acceptor()?
+        };
         Ok(BoundListener {
             listener: Listener {
                 name: flag.name.clone(),
                 advertise: config.advertised_address(flag.name.as_deref()),
                 port: socket.local_addr()?.port(),
-                is_tls: tls.is_some(),
+                is_tls: acceptor.is_tls(),
             },
             socket: connections::ListenSocket::Tcp(listen(socket)?),
-            acceptor: acceptor(tls, None)?,
+            acceptor,
         })
     };
     config.listen.kafka.iter().zip(sockets).map(open).collect()
@@ -422,19 +419,4 @@ fn shown(addresses: &[SocketAddr]) -> String {
     } else {
         addresses.join(",")
     }
-}
-
-/// Loads the certificate of the client ports, if configured.
-fn open_tls(config: &Config) -> anyhow::Result<Option<NodeCertificate>> {
-    match (&config.tls.tls_cert, &config.tls.tls_key) {
-        (Some(certificate), Some(key)) => Ok(Some(NodeCertificate::open(certificate, key)?)),
-        _ if config.tls.require_client_tls => {
-            anyhow::bail!("--require-client-tls needs --tls-cert and --tls-key")
-        }
-        _ => Ok(None),
-    }
-}
-
-fn acceptor(tls: Option<&NodeCertificate>, protocol: Option<&str>) -> Result<Acceptor, CertificateError> {
-    tls.map_or_else(|| Ok(Acceptor::plain()), |tls| tls.acceptor(protocol))
 }

@@ -383,7 +383,10 @@ pub enum Administration {
         name: String,
         scope: ScopeName,
         role: Role,
-        credential: Credential,
+        /// At least one of `credential` and `subject` is set.
+        credential: Option<Credential>,
+        /// The subject of the user's client certificates.
+        subject: Option<String>,
     },
     AlterUser {
         name: String,
@@ -416,6 +419,9 @@ pub enum AlterUserClause {
     /// Sets a new password with `RETAIN CURRENT PASSWORD`, so that the old password stays valid, too.
     AddPassword(SecretText),
     DiscardOldPassword,
+    /// `SET PASSWORD NONE`.
+    RemovePassword,
+    Subject(Option<String>),
 }
 
 /// `GRANT` and `REVOKE`.

@@ -154,7 +154,7 @@ pub enum ErrorKind {
     /// The statement can't run because of the state of the backup's bucket. The text says why.
     #[error("{0}")]
     Backup(String),
-    #[error("{0} is the last owner of the store; declare another one first")]
+    #[error("{0} is the last owner of the store with a password; declare another one first")]
     LastOwner(String),
     /// The statement would create the store's first user, but not as an owner of the store. The first user ends
     /// anonymous access, so no one could administer the store afterwards.

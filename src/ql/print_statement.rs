@@ -349,6 +349,7 @@ impl Display for Administration {
                 scope,
                 role,
                 credential,
+                subject,
             } => {
                 define(f, "USER", *if_not_exists, Identifier(name))?;
                 match scope {
@@ -358,11 +359,16 @@ impl Display for Administration {
                         write!(f, " ON DATABASE {}.{}", Identifier(namespace), Identifier(name))?;
                     }
                 }
-                let secret = match credential {
-                    Credential::Password(_) => "PASSWORD",
-                    Credential::Hash(_) => "PASSHASH",
-                };
-                write!(f, " ROLE {} {secret} '{}'", <&str>::from(role), SecretText::REDACTED)
+                write!(f, " ROLE {}", <&str>::from(role))?;
+                match credential {
+                    Some(Credential::Password(_)) => write!(f, " PASSWORD '{}'", SecretText::REDACTED)?,
+                    Some(Credential::Hash(_)) => write!(f, " PASSHASH '{}'", SecretText::REDACTED)?,
+                    None => {}
+                }
+                match subject {
+                    Some(subject) => write!(f, " SUBJECT {}", Quoted(subject)),
+                    None => Ok(()),
+                }
             }
             Self::AlterUser { name, change } => {
                 write!(f, "ALTER USER {} ", Identifier(name))?;
@@ -373,6 +379,9 @@ impl Display for Administration {
                         write!(f, "SET PASSWORD '{}' RETAIN CURRENT PASSWORD", SecretText::REDACTED)
                     }
                     AlterUserClause::DiscardOldPassword => f.write_str("DISCARD OLD PASSWORD"),
+                    AlterUserClause::RemovePassword => f.write_str("SET PASSWORD NONE"),
+                    AlterUserClause::Subject(Some(subject)) => write!(f, "SET SUBJECT {}", Quoted(subject)),
+                    AlterUserClause::Subject(None) => f.write_str("SET SUBJECT NONE"),
                 }
             }
             Self::DropUser(name) => write!(f, "DROP USER {}", Identifier(name)),

@@ -1,8 +1,14 @@
 //! Opens the accepted connections of a port: plain, or with a TLS handshake.
 
-use crate::ClientStream;
+use crate::certificates::Certificates;
+use crate::{ClientCa, ClientRoots, ClientStream, NodeCertificate};
 use futures::FutureExt;
+use rustls::crypto::ring::Ticketer;
+use rustls::server::NoServerSessionStorage;
+use rustls::sign::CertifiedKey;
+use rustls::{ConfigBuilder, ServerConfig, WantsVerifier, version};
 use std::io;
+use std::sync::Arc;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
@@ -13,7 +19,57 @@ const HANDSHAKE: u8 = 22;
 
 /// The plain or TLS acceptor of a port.
 #[derive(Clone)]
-pub struct Acceptor(pub(super) Option<TlsAcceptor>);
+pub struct Acceptor(Option<Handshake>);
+
+/// The TLS settings of a port. The default allows only TLS 1.3, and asks no client for a certificate.
+#[derive(Clone, Copy, Default)]
+pub struct PortTls<'a> {
+    /// The port's name in ALPN. Not used together with `client_ca`.
+    pub protocol: Option<&'a str>,
+    pub allows_tls12: bool,
+    /// If set, the port asks clients for a certificate from these CAs. A client may send none.
+    pub client_ca: Option<&'a ClientCa>,
+}
+
+#[derive(Clone)]
+enum Handshake {
+    ServerOnly(TlsAcceptor),
+    Mutual(Arc<MutualTls>),
+}
+
+/// The handshake of a port that asks for client certificates.
+struct MutualTls {
+    builder: ConfigBuilder<ServerConfig, WantsVerifier>,
+    own: Arc<Certificates<CertifiedKey>>,
+    client_ca: Arc<Certificates<ClientRoots>>,
+}
+
+impl MutualTls {
+    async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        let verifier = self.client_ca.current.load().verifier.clone();
+        let builder = self.builder.clone().with_client_cert_verifier(verifier);
+        let mut config = builder.with_cert_resolver(self.own.clone());
+        // A resumed session would skip the check of a certificate that has expired, or whose CA was removed.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        let stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await?;
+        let chain = stream.get_ref().1.peer_certificates();
+        if chain.is_some_and(|chain| self.client_ca.separation.is_member(chain)) {
+            let why = "the members' CA accepts this client's certificate; use unrelated CAs for clients and members";
+            return Err(io::Error::other(why));
+        }
+        Ok(stream)
+    }
+}
+
+impl Handshake {
+    async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        match self {
+            Self::ServerOnly(acceptor) => acceptor.accept(stream).await,
+            Self::Mutual(mutual) => mutual.accept(stream).await,
+        }
+    }
+}
 
 /// Why a connection was not opened.
 #[derive(Debug, thiserror::Error)]
@@ -36,6 +92,28 @@ impl Acceptor {
     /// A port without TLS.
     pub fn plain() -> Self {
         Self(None)
+    }
+
+    pub(super) fn tls(own: &NodeCertificate, port: PortTls<'_>) -> Result<Self, rustls::Error> {
+        let mut versions = vec![&version::TLS13];
+        versions.extend(port.allows_tls12.then_some(&version::TLS12));
+        let builder = ServerConfig::builder_with_provider(crate::provider()).with_protocol_versions(&versions)?;
+        let own = own.certificates.clone();
+        if let Some(client_ca) = port.client_ca {
+            let client_ca = client_ca.certificates.clone();
+            let mutual = MutualTls {
+                builder,
+                own,
+                client_ca,
+            };
+            return Ok(Self(Some(Handshake::Mutual(Arc::new(mutual)))));
+        }
+        let mut config = builder.with_no_client_auth().with_cert_resolver(own);
+        config.alpn_protocols = Vec::from_iter(port.protocol.map(|name| name.as_bytes().to_vec()));
+        // TLS session tickets let returning clients skip the signature of a full handshake. The keys that encrypt the
+        // tickets exist only in this process, and rotate.
+        config.ticketer = Ticketer::new()?;
+        Ok(Self(Some(Handshake::ServerOnly(Arc::new(config).into()))))
     }
 
     /// True if connections are encrypted.

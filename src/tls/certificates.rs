@@ -1,5 +1,6 @@
 //! The certificate and key files of a node, reloaded on change.
 
+use super::client_ca::CaSeparation;
 use super::expiry::Expiry;
 use arc_swap::ArcSwap;
 use cluster::peer::{CredentialsError, PeerCredentials};
@@ -41,6 +42,12 @@ pub enum CertificateError {
     /// The certificate, key and CA for connections between members don't fit together.
     #[error(transparent)]
     Member(#[from] CredentialsError),
+    /// A client's certificate could open the port for members, or the other way round. The fields are subjects.
+    #[error(
+        "the clients' CA \"{clients}\" and the members' \"{members}\" share a key, or one has signed the other. Use \
+         unrelated CAs for --kafka-client-authority and --cluster-authority"
+    )]
+    RelatedCas { clients: String, members: String },
 }
 
 /// The PEM files of a certificate and its key.
@@ -55,11 +62,16 @@ pub struct CertificatePaths {
 /// A value that is parsed from a set of PEM files.
 pub(super) trait FromFiles: Sized + Send + Sync + 'static {
     /// `contents` has an item for each path. The first item is a certificate chain, the second is its key, and any
-    /// further item is a CA.
+    /// further item is a CA. A single item is a CA.
     fn parse(paths: &[PathBuf], contents: &[Vec<u8>]) -> Result<Self, CertificateError>;
 
     /// Checks that this newly loaded value may replace the value in use.
     fn check_replacement(&self) -> Result<(), CertificateError> {
+        Ok(())
+    }
+
+    /// Records this value's CAs in `separation`, or refuses them. It is the last step before the value is used.
+    fn claim(self: &Arc<Self>, _separation: &CaSeparation) -> Result<(), CertificateError> {
         Ok(())
     }
 }
@@ -87,6 +99,10 @@ impl FromFiles for PeerCredentials {
     fn check_replacement(&self) -> Result<(), CertificateError> {
         Ok(self.verify()?)
     }
+
+    fn claim(self: &Arc<Self>, separation: &CaSeparation) -> Result<(), CertificateError> {
+        separation.update(|in_use| in_use.members = Some(self.clone()))
+    }
 }
 
 /// The certificates in use, and the state needed to detect changes of their files.
@@ -95,6 +111,7 @@ pub(super) struct Certificates<T> {
     paths: Vec<PathBuf>,
     pub current: Arc<ArcSwap<T>>,
     pub expiry: Expiry,
+    pub separation: CaSeparation,
     hashes: Mutex<FileHashes>,
     /// Hashes the files' contents to detect changes, so that no copy of the key file must stay in memory.
     hasher: RandomState,
@@ -124,13 +141,16 @@ pub(super) enum Reload {
 }
 
 impl<T: FromFiles> Certificates<T> {
-    pub(super) fn open(paths: &[&Path]) -> Result<Self, CertificateError> {
+    pub(super) fn open(paths: &[&Path], separation: CaSeparation) -> Result<Self, CertificateError> {
         let paths = Vec::from_iter(paths.iter().map(PathBuf::from));
         let hasher = RandomState::new();
         let (active, contents) = read(&paths, &hasher);
         let contents = contents?;
+        let current = Arc::new(T::parse(&paths, &contents)?);
+        current.claim(&separation)?;
         Ok(Self {
-            current: Arc::new(ArcSwap::from_pointee(T::parse(&paths, &contents)?)),
+            current: Arc::new(ArcSwap::new(current)),
+            separation,
             expiry: Expiry::of(&contents),
             paths,
             hashes: Mutex::new(FileHashes {
@@ -172,9 +192,10 @@ impl<T: FromFiles> Certificates<T> {
     }
 
     fn install(&self, contents: &[Vec<u8>]) -> Result<(), CertificateError> {
-        let new = T::parse(&self.paths, contents)?;
+        let new = Arc::new(T::parse(&self.paths, contents)?);
         new.check_replacement()?;
-        self.current.store(Arc::new(new));
+        new.claim(&self.separation)?;
+        self.current.store(new);
         self.expiry.update(contents);
         Ok(())
     }

@@ -10,7 +10,8 @@ use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 pub struct Expiry(Arc<AtomicI64>);
 
 impl Expiry {
-    /// Computes the expiry from the contents of PEM files: a certificate chain, its key, and then any CA files.
+    /// Computes the expiry from the contents of PEM files: a certificate chain, its key, and then any CA files. A single
+    /// file is a CA file.
     pub(super) fn of(contents: &[Vec<u8>]) -> Self {
         let expiry = Self::default();
         expiry.update(contents);
@@ -22,8 +23,12 @@ impl Expiry {
     pub(super) fn update(&self, contents: &[Vec<u8>]) {
         let ends =
             |pem: &[u8]| Vec::from_iter(CertificateDer::pem_slice_iter(pem).filter_map(|der| not_after(&der.ok()?)));
-        let ca_certificates = contents.iter().skip(2).filter_map(|pem| ends(pem).into_iter().max());
-        let first = ends(&contents[0]).into_iter().chain(ca_certificates).min();
+        let (chain, ca_files) = match contents {
+            [chain, _key, ca_files @ ..] => (ends(chain), ca_files),
+            ca_files => (Vec::new(), ca_files),
+        };
+        let ca_certificates = ca_files.iter().filter_map(|pem| ends(pem).into_iter().max());
+        let first = chain.into_iter().chain(ca_certificates).min();
         self.0.store(first.unwrap_or(i64::MAX), Relaxed);
     }
 
@@ -33,26 +38,9 @@ impl Expiry {
     }
 }
 
-/// The encoded fields of a DER sequence.
-pub(super) fn fields(der: &[u8]) -> Option<Vec<Vec<u8>>> {
-    yasna::parse_der(der, |reader| reader.collect_sequence_of(|field| field.read_der())).ok()
-}
-
-/// The end of a certificate's validity (RFC 5280, section 4.1), in seconds since the epoch.
+/// The end of a certificate's validity, in seconds since the epoch.
 fn not_after(certificate: &[u8]) -> Option<i64> {
-    const VERSION_TAG: u8 = 0xa0;
-    let signed = fields(fields(certificate)?.first()?)?;
-    // Find the certificate's validity period. It follows the optional version, the serial number, the signature
-    // algorithm and the issuer.
-    let validity = signed
-        .iter()
-        .skip_while(|field| field.first() == Some(&VERSION_TAG))
-        .nth(3)?;
-    let end = fields(validity)?.pop()?;
-    let short = yasna::parse_der(&end, |reader| reader.read_utctime()).map(|time| time.datetime().unix_timestamp());
-    let long =
-        || yasna::parse_der(&end, |reader| reader.read_generalized_time()).map(|time| time.datetime().unix_timestamp());
-    short.or_else(|_| long()).ok()
+    Some(crate::fields::parse(certificate)?.validity().not_after.timestamp())
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! TLS for the client ports, version 1.3 only, and the certificates of all ports.
+//! TLS for the client ports, and the certificates of all ports.
 //!
 //! ```text
 //!   files --(read again on change)--> Certificates --+
@@ -11,18 +11,20 @@
 
 mod acceptor;
 mod certificates;
+mod client_ca;
 mod expiry;
-mod hosts;
+mod fields;
 pub mod issue;
 mod stream;
 
 #[cfg(test)]
 mod tests;
 
-pub use acceptor::{AcceptError, Acceptor, send_close_notify, speaks_tls};
+pub use acceptor::{AcceptError, Acceptor, PortTls, send_close_notify, speaks_tls};
 pub use certificates::{CertificateError, CertificatePaths, MAX_FILE_BYTES};
+pub use client_ca::{CaSeparation, ClientRoots};
 pub use expiry::Expiry;
-pub use hosts::certified_hosts;
+pub use fields::certified_hosts;
 pub use stream::{ClientStream, SimulatedStream};
 
 use certificates::{Certificates, FromFiles, Reload};
@@ -30,12 +32,10 @@ use cluster::peer::{PeerCredentials, Transport};
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
-use rustls::{ServerConfig, version};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::tasks;
-use tokio_rustls::TlsAcceptor;
 use tokio_util::task::AbortOnDropHandle;
 
 /// How often the certificate and key files are checked for changes.
@@ -54,6 +54,8 @@ pub struct Watched<T> {
 pub type NodeCertificate = Watched<CertifiedKey>;
 /// The certificate and the CA for connections between members.
 pub type MemberCertificate = Watched<PeerCredentials>;
+/// The CAs of client certificates.
+pub type ClientCa = Watched<ClientRoots>;
 
 impl<T> Watched<T> {
     /// When the certificate or the CA expires.
@@ -71,23 +73,25 @@ impl NodeCertificate {
     /// # Errors
     /// The certificate or its key can't be read or used.
     pub fn open(certificate: &Path, key: &Path) -> Result<Self, CertificateError> {
-        Certificates::open(&[certificate, key]).map(watched)
+        Certificates::open(&[certificate, key], CaSeparation::default()).map(watched)
     }
 
-    /// The acceptor for a port. `protocol` is the port's name in ALPN, if it has one.
+    /// The acceptor for a port.
     ///
     /// # Errors
     /// The TLS library can't be set up.
-    pub fn acceptor(&self, protocol: Option<&str>) -> Result<Acceptor, CertificateError> {
-        let mut config = ServerConfig::builder_with_provider(provider())
-            .with_protocol_versions(&[&version::TLS13])?
-            .with_no_client_auth()
-            .with_cert_resolver(self.certificates.clone());
-        config.alpn_protocols = protocol.map(|name| name.as_bytes().to_vec()).into_iter().collect();
-        // TLS session tickets let returning clients skip the signature of a full handshake. The keys that encrypt the
-        // tickets exist only in this process, and rotate.
-        config.ticketer = ring::Ticketer::new()?;
-        Ok(Acceptor(Some(TlsAcceptor::from(Arc::new(config)))))
+    pub fn acceptor(&self, port: PortTls<'_>) -> Result<Acceptor, CertificateError> {
+        Ok(Acceptor::tls(self, port)?)
+    }
+}
+
+impl ClientCa {
+    /// Reads a PEM file with CA certificates, and reads it again as [`NodeCertificate::open`] does.
+    ///
+    /// # Errors
+    /// The file can't be read or used, or one of its CAs is related to the members' CA in `separation`.
+    pub fn open(ca: &Path, separation: CaSeparation) -> Result<Self, CertificateError> {
+        Certificates::open(&[ca], separation).map(watched)
     }
 }
 
@@ -95,9 +99,9 @@ impl MemberCertificate {
     /// Reads a certificate chain, its key and the store's CA, all PEM.
     ///
     /// # Errors
-    /// One of the files can't be read or used.
-    pub fn open(certificate: &Path, key: &Path, ca: &Path) -> Result<Self, CertificateError> {
-        Certificates::open(&[certificate, key, ca]).map(watched)
+    /// One of the files can't be read or used, or the CA is related to the clients' CA in `separation`.
+    pub fn open(certificate: &Path, key: &Path, ca: &Path, separation: CaSeparation) -> Result<Self, CertificateError> {
+        Certificates::open(&[certificate, key, ca], separation).map(watched)
     }
 
     /// Returns a transport with mutual TLS that always uses the most recently loaded certificate and CA.

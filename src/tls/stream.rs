@@ -21,6 +21,14 @@ pub enum ClientStream {
     Simulated(Box<dyn SimulatedStream>),
 }
 
+impl ClientStream {
+    /// The subject of the client's certificate, which the handshake has verified. `None` if the client has sent none.
+    pub fn certificate_subject(&self) -> Option<String> {
+        let Self::Tls(stream) = self else { return None };
+        crate::fields::subject(stream.get_ref().1.peer_certificates()?.first()?)
+    }
+}
+
 /// Evaluates an expression on the stream inside a `ClientStream`, whichever variant it is.
 macro_rules! with_inner {
     ($stream:expr, $inner:ident => $call:expr) => {

@@ -2,7 +2,7 @@
 
 use super::*;
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
+use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion, version};
 use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -70,7 +70,7 @@ async fn shown(server_tls: &Acceptor, dir: &Path, name: &'static str) -> io::Res
 async fn a_node_is_known_by_its_name_localhost_and_its_addresses() {
     let dir = issued(&["one.example", "two"]);
     let tls = open(dir.path(), "one.example").unwrap();
-    let server_tls = tls.acceptor(None).unwrap();
+    let server_tls = tls.acceptor(PortTls::default()).unwrap();
     for name in ["one.example", "localhost", "127.0.0.1", "::1"] {
         shown(&server_tls, dir.path(), name).await.unwrap();
     }
@@ -82,7 +82,7 @@ async fn a_node_is_known_by_its_name_localhost_and_its_addresses() {
 #[tokio::test]
 async fn plain_text_clients_are_recognised() {
     let dir = issued(&["n"]);
-    let server_tls = open(dir.path(), "n").unwrap().acceptor(None).unwrap();
+    let server_tls = open(dir.path(), "n").unwrap().acceptor(PortTls::default()).unwrap();
     for plain in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0, 0, 0, 20, 0, 18], b"*1\r\n"] {
         let (served, _client) = meet(&server_tls, |mut stream| async move {
             stream.write_all(plain).await.unwrap();
@@ -123,7 +123,7 @@ async fn a_changed_pair_is_taken_and_a_broken_one_is_not() {
     copy("a", &key);
     let tls = NodeCertificate::open(&pem, &key).unwrap();
     tls._watching.abort();
-    let server_tls = tls.acceptor(None).unwrap();
+    let server_tls = tls.acceptor(PortTls::default()).unwrap();
     let der = |node: &str| {
         let path = dir.path().join(node).with_extension("pem");
         certificates::chain(&path, &fs::read(&path).unwrap()).unwrap()[0].to_vec()

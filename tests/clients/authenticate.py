@@ -1,8 +1,9 @@
 """Does what each line of standard input says, by one stock client, as the user it names.
 
-    authenticate.py CLIENT BOOTSTRAP [AUTHORITY]
+    authenticate.py CLIENT BOOTSTRAP [AUTHORITY [KEY_AND_CERTIFICATE]]
 
-With an authority's certificate (PEM), under TLS. A line: ACTION, USER, PASSWORD, MECHANISM, TOPIC, GROUP, separated by tabs; the action is produce, consume, or try (to produce,
+With an authority's certificate (PEM), under TLS. With a certificate of its own, confluent-kafka uses no SASL.
+A line: ACTION, USER, PASSWORD, MECHANISM, TOPIC, GROUP, separated by tabs; the action is produce, consume, or try (to produce,
 for what will not come to be: kafka-python tries on until its time is over). Prints `ok` with the value consumed, or the error's
 name.
 """
@@ -172,6 +173,8 @@ def under_tls(client, authority):
 def main():
     client = CLIENTS[sys.argv[1]]()
     besides = under_tls(sys.argv[1], sys.argv[3]) if len(sys.argv) > 3 else {}
+    if len(sys.argv) > 4:
+        besides |= {"security.protocol": "SSL", "ssl.key.location": sys.argv[4], "ssl.certificate.location": sys.argv[4]}
     for line in sys.stdin:
         action, user, password, mechanism, topic, group = line.rstrip("\n").split("\t")
         settings = client.settings(sys.argv[2], user, password, mechanism) | besides

@@ -2,10 +2,13 @@
 
 use crate::process::run;
 use crate::wait::TIMEOUT;
+use rustls::client::WantsClientCert;
 use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, version};
+use rustls::{
+    ClientConfig, ClientConnection, ConfigBuilder, RootCertStore, StreamOwned, SupportedProtocolVersion, version,
+};
 use std::net::TcpStream;
 use std::path::Path;
 use std::sync::Arc;
@@ -13,6 +16,9 @@ use tempfile::TempDir;
 
 /// The client side of a TLS connection.
 pub type Encrypted = StreamOwned<ClientConnection, TcpStream>;
+
+/// A client's configuration, before it has a certificate.
+pub type ClientBuilder = ConfigBuilder<ClientConfig, WantsClientCert>;
 
 /// A CA and a node certificate, created with `tessaridb certs`.
 #[derive(Clone)]
@@ -26,14 +32,7 @@ impl Certificates {
     pub fn make() -> Self {
         let dir = Arc::new(tempfile::tempdir().expect("a temporary directory"));
         issue(dir.path(), "node");
-        let mut roots = RootCertStore::empty();
-        let ca = CertificateDer::from_pem_file(dir.path().join("ca.pem")).expect("an authority");
-        roots.add(ca).expect("a root");
-        let client = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-            .with_protocol_versions(&[&version::TLS13])
-            .expect("TLS 1.3")
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+        let client = client_builder(dir.path(), &version::TLS13).with_no_client_auth();
         Self {
             dir,
             client: Arc::new(client),
@@ -52,15 +51,12 @@ impl Certificates {
 
     /// Connects with TLS; `None` if the handshake fails.
     pub fn connect(&self, port: u16) -> Option<Encrypted> {
-        let stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
-        stream.set_read_timeout(Some(TIMEOUT)).ok()?;
-        stream.set_write_timeout(Some(TIMEOUT)).ok()?;
-        stream.set_nodelay(true).ok()?;
-        let name = ServerName::try_from("localhost").expect("a name");
-        let session = ClientConnection::new(self.client.clone(), name).expect("a session");
-        let mut encrypted = StreamOwned::new(session, stream);
-        encrypted.conn.complete_io(&mut encrypted.sock).ok()?;
-        Some(encrypted)
+        connect_with(self.client.clone(), port)
+    }
+
+    /// The start of a client's configuration that trusts this CA.
+    pub fn client_builder(&self, version: &'static SupportedProtocolVersion) -> ClientBuilder {
+        client_builder(self.dir.path(), version)
     }
 
     /// The certificate that a port presents.
@@ -76,6 +72,29 @@ impl Certificates {
         let path = self.dir.path().join(name);
         CertificateDer::from_pem_file(path).expect("a certificate")
     }
+}
+
+fn client_builder(dir: &Path, version: &'static SupportedProtocolVersion) -> ClientBuilder {
+    let mut roots = RootCertStore::empty();
+    let ca = CertificateDer::from_pem_file(dir.join("ca.pem")).expect("an authority");
+    roots.add(ca).expect("a root");
+    ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_protocol_versions(&[version])
+        .expect("a version")
+        .with_root_certificates(roots)
+}
+
+/// Connects with TLS; `None` if the handshake fails.
+pub fn connect_with(client: Arc<ClientConfig>, port: u16) -> Option<Encrypted> {
+    let stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
+    stream.set_read_timeout(Some(TIMEOUT)).ok()?;
+    stream.set_write_timeout(Some(TIMEOUT)).ok()?;
+    stream.set_nodelay(true).ok()?;
+    let name = ServerName::try_from("localhost").expect("a name");
+    let session = ClientConnection::new(client, name).expect("a session");
+    let mut encrypted = StreamOwned::new(session, stream);
+    encrypted.conn.complete_io(&mut encrypted.sock).ok()?;
+    Some(encrypted)
 }
 
 fn issue(dir: &Path, node: &str) {

@@ -77,6 +77,13 @@ impl Wire {
         self.receive_or_close(key, version, correlation)
     }
 
+    /// Whether the node responds to a request. False if it closes the connection, also with an alert of TLS.
+    pub fn is_served<Q: Encodable, R: Decodable>(&mut self, key: ApiKey, version: i16, request: &Q) -> bool {
+        let sent = self.0.send(key, version, request);
+        let response = sent.and_then(|correlation| self.0.receive::<R>(key, version, correlation, TIMEOUT));
+        matches!(response, Ok(Some(_)))
+    }
+
     /// Connects and authenticates.
     pub fn authenticated(port: u16, user: &str, password: &str) -> Self {
         let mut wire = Self::connect(port);

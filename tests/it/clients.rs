@@ -2,12 +2,13 @@
 //!
 //! * [`ecosystem`], [`kafka_tools`]: programs that are built on the clients;
 //! * [`record`]: the records of the tests, in the format of the client programs;
-//! * [`authentication`]: users, over SASL;
+//! * [`authentication`], [`certificates`]: users, by SASL and by client certificates;
 //! * [`stock`]: produces and consumes with each of the clients;
 //! * [`stored`]: the stored batches of a partition.
 
 mod as_typed;
 pub(crate) mod authentication;
+mod certificates;
 mod consumer_protocol;
 pub(crate) mod ecosystem;
 mod example;

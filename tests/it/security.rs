@@ -2,6 +2,7 @@
 
 mod abuse;
 pub(crate) mod authorization;
+mod certificates;
 mod handshakes;
 mod large_records;
 mod proxy;

@@ -1,6 +1,7 @@
 //! What the tests of several subjects share. It has no tests of its own.
 
 pub mod acknowledged;
+pub mod client_certificates;
 pub mod docs;
 pub mod full_pipe;
 pub mod group_member;

@@ -241,9 +241,12 @@ impl CatalogState {
             if self.user(&user.name).is_none()
                 && let Some(scope) = self.same_scope(saved, user.scope)
             {
+                // A subject belongs to one user, so a user of this store keeps it.
+                let is_free = |subject: &String| self.user_with_subject(subject).is_none();
                 let user = User {
                     id: UserId(self.next.user),
                     scope,
+                    subject: user.subject.clone().filter(is_free),
                     ..User::clone(user)
                 };
                 self.next.user += 1;

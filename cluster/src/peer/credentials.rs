@@ -4,7 +4,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
-use rustls::{RootCertStore, ServerConfig};
+use rustls::{RootCertStore, ServerConfig, version};
 use std::fmt;
 use std::sync::Arc;
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
@@ -25,6 +25,7 @@ pub struct PeerCredentials {
     pub(super) client: ClientTlsConfig,
     pub(super) server: Arc<ServerConfig>,
     chain: Vec<CertificateDer<'static>>,
+    ca_certificates: Vec<CertificateDer<'static>>,
     verifier: Arc<dyn ClientCertVerifier>,
 }
 
@@ -41,13 +42,14 @@ impl PeerCredentials {
                 .map_err(invalid)
         };
         let chain = parse(certificate)?;
+        let ca_certificates = parse(ca)?;
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(parse(ca)?);
+        roots.add_parsable_certificates(ca_certificates.clone());
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
         let verifier = verifier.build().map_err(invalid)?;
         let mut server = ServerConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
+            .with_protocol_versions(&[&version::TLS13])
             .map_err(invalid)?
             .with_client_cert_verifier(verifier.clone())
             .with_single_cert(chain.clone(), PrivateKeyDer::from_pem_slice(key).map_err(invalid)?)
@@ -61,6 +63,7 @@ impl PeerCredentials {
             client,
             server,
             chain,
+            ca_certificates,
             verifier,
         })
     }
@@ -70,7 +73,20 @@ impl PeerCredentials {
     /// # Errors
     /// The certificate is from another CA, has expired, or is not valid yet.
     pub fn verify(&self) -> Result<(), CredentialsError> {
-        let (own, intermediates) = self.chain.split_first().ok_or_else(|| invalid("no certificate"))?;
+        self.verify_chain(&self.chain)
+    }
+
+    /// The certificates of the CA, and those of the node's own chain.
+    pub fn certificates(&self) -> impl Iterator<Item = &CertificateDer<'static>> {
+        self.ca_certificates.iter().chain(&self.chain)
+    }
+
+    /// Checks that this node would accept `chain` from a member now.
+    ///
+    /// # Errors
+    /// As for [`Self::verify`].
+    pub fn verify_chain(&self, chain: &[CertificateDer<'_>]) -> Result<(), CredentialsError> {
+        let (own, intermediates) = chain.split_first().ok_or_else(|| invalid("no certificate"))?;
         let verified = self.verifier.verify_client_cert(own, intermediates, UnixTime::now());
         verified.map(drop).map_err(invalid)
     }

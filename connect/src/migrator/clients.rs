@@ -20,6 +20,8 @@ const SAMPLED_RECORDS: i64 = 20;
 const TRANSACTION_ADVICE: &str =
     "The store refuses transactions: remove transactional.id, and use at_least_once in Kafka Streams";
 const AUTHENTICATION_ADVICE: &str = "For the store, set sasl.mechanism=PLAIN with the password of a user there";
+/// Stands for `ssl.client.auth` in a list of SASL mechanisms.
+const CERTIFICATES: &str = "client certificates";
 
 /// A report line for each group that has members and reads one of the migrating topics.
 pub(super) fn live_groups(groups: &[KafkaGroup], is_migrating: impl Fn(&str) -> bool) -> Vec<String> {
@@ -102,7 +104,9 @@ impl Migrator {
     /// SCRAM users fails, the failure is ignored, because not every cluster lists them.
     pub(super) fn warn_of_sasl_mechanisms(&self) {
         self.report.differs(
-            "clients: the store has only SASL PLAIN and TLS 1.3, and refuses a transactional.id. Check each one".into(),
+            "clients: the store has only SASL PLAIN and client certificates, needs TLS 1.3 unless it runs with \
+             --allow-tls12, and refuses a transactional.id. Check each one"
+                .into(),
         );
         self.report.differs(
             "clients: the store refuses clients from before Kafka 0.11, as Kafka 4 does. Upgrade them first".into(),
@@ -121,6 +125,12 @@ impl Migrator {
         let own = ["sasl.mechanism", "sasl.mechanisms"].map(|name| self.config.kafka.get(name));
         mechanisms.extend(own.into_iter().flatten().map(str::to_owned));
         mechanisms.remove("PLAIN");
+        if mechanisms.remove(CERTIFICATES) {
+            self.report.differs(format!(
+                "clients: Kafka accepts {CERTIFICATES}. Start the store with --kafka-client-authority, and declare a \
+                 SUBJECT for each of their users"
+            ));
+        }
         if !mechanisms.is_empty() {
             self.report.differs(format!(
                 "clients: Kafka accepts {}. {AUTHENTICATION_ADVICE}",
@@ -139,7 +149,7 @@ impl Migrator {
             if name.ends_with("sasl.enabled.mechanisms") && value != "GSSAPI" {
                 found.extend(value.split_terminator(',').map(|mechanism| mechanism.trim().to_owned()));
             } else if name.ends_with("ssl.client.auth") && value != "none" {
-                found.insert("client certificates".into());
+                found.insert(CERTIFICATES.into());
             }
         }
         Some(found)

@@ -60,6 +60,7 @@ fn define(s: &mut CatalogState, name: &str, scope: ScopeName, role: Role) {
         name: name.into(),
         if_not_exists: false,
         only_first: false,
+        subject: None,
         scope,
         role,
         hash: PasswordHash::new("hash"),

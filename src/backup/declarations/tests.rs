@@ -78,6 +78,7 @@ fn user() -> proto::User {
         role: "viewer".into(),
         hash: "new".into(),
         old_hash: Some("old".into()),
+        subject: Some("CN=billing".into()),
         credential: 2,
         revision: 3,
         grants: vec![proto::Grant {

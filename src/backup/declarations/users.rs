@@ -19,6 +19,7 @@ pub(super) fn encode_user(row: User) -> proto::User {
         credential: row.credential,
         revision: row.revision,
         grants: row.grants.iter().map(encode_grant).collect(),
+        subject: row.subject,
     }
 }
 
@@ -34,6 +35,7 @@ pub(super) fn decode_user(stored: proto::User) -> Result<User> {
         credential: stored.credential,
         revision: stored.revision,
         grants: decode_all(stored.grants, decode_grant)?.into(),
+        subject: stored.subject,
     })
 }
 

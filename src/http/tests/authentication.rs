@@ -70,6 +70,7 @@ async fn only_users_of_the_whole_store_see_names_in_metrics() {
             name: name.into(),
             if_not_exists: false,
             only_first: false,
+            subject: None,
             scope,
             role: Role::Viewer,
             hash: node.auth.hash(b"password").await.unwrap(),

@@ -46,6 +46,7 @@ async fn a_topic_is_not_changed_by_a_caller_who_has_lost_the_permission_meanwhil
         name: "root".into(),
         if_not_exists: false,
         only_first: true,
+        subject: None,
         scope: ScopeName::Store,
         role: Role::Owner,
         hash: auth.hash(b"secret").await.unwrap(),

@@ -7,14 +7,27 @@ use std::path::PathBuf;
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "TLS")]
 pub struct Tls {
-    /// Certificate chain (PEM file). Enables TLS 1.3 on the client ports. Reloaded when the file changes, and on
-    /// SIGHUP.
+    /// Certificate chain (PEM file). Enables TLS on the client ports. Reloaded when the file changes, and on SIGHUP.
     #[arg(long, value_name = "FILE", env = "TESSARIDB_TLS_CERT", requires = "tls_key")]
     pub tls_cert: Option<PathBuf>,
 
     /// Private key of the certificate (PEM file).
     #[arg(long, value_name = "FILE", env = "TESSARIDB_TLS_KEY", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
+
+    /// Also accept TLS 1.2 on the client ports, for clients that lack TLS 1.3.
+    #[arg(long, env = "TESSARIDB_ALLOW_TLS12", requires = "tls_cert")]
+    pub allow_tls12: bool,
+
+    /// CAs (PEM file) whose certificates authenticate Kafka clients, as the user with the same SUBJECT. They must be
+    /// unrelated to the members' CA. Reloaded like the certificate.
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "TESSARIDB_KAFKA_CLIENT_AUTHORITY",
+        requires = "tls_cert"
+    )]
+    pub kafka_client_authority: Option<PathBuf>,
 
     /// Named Kafka listeners that do not use TLS. Their clients' passwords and records are not encrypted.
     #[arg(

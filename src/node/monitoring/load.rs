@@ -148,8 +148,7 @@ impl LoadMeter {
         self.ports.lock().iter().map(PortMeter::fullest_limit).collect()
     }
 
-    /// Sets the expiries of the node's TLS certificates, each with a label for the ports that use it: `clients` or
-    /// `members`.
+    /// Sets the expiries of the node's TLS certificates, each with a label: `clients`, `client_ca` or `members`.
     pub fn set_certificates(&self, certificates: Vec<(&'static str, Expiry)>) {
         *self.certificates.lock() = certificates;
     }

@@ -241,16 +241,22 @@ impl StatementPermissions<'_> {
                 scope,
                 role,
                 credential,
+                subject,
             } => {
                 self.administers_scope(&scope)?;
-                if self.state.is_open() && (role, &scope) != (Role::Owner, &ScopeName::Store) {
+                let can_administer = (role, &scope) == (Role::Owner, &ScopeName::Store) && credential.is_some();
+                if self.state.is_open() && !can_administer {
                     return Err(ErrorKind::FirstUserNotOwner);
                 }
+                if subject.is_some() {
+                    self.may_declare_subject()?;
+                }
                 let hash = match credential {
-                    Credential::Password(password) => self.hash(broker, auth, &password).await?,
-                    Credential::Hash(hash) => {
+                    Some(Credential::Password(password)) => self.hash(broker, auth, &password).await?,
+                    Some(Credential::Hash(hash)) => {
                         parse_hash(hash.expose()).map_err(|error| ErrorKind::InvalidValue(error.to_string()))?
                     }
+                    None => PasswordHash::none(),
                 };
                 CatalogCommand::DefineUser {
                     name,
@@ -259,6 +265,7 @@ impl StatementPermissions<'_> {
                     scope,
                     role,
                     hash,
+                    subject,
                 }
             }
             Administration::AlterUser { name, change } => match change {
@@ -278,6 +285,19 @@ impl StatementPermissions<'_> {
                     user: UserRef::from(self.own_user(&name)?),
                     change: catalog::UserChange::DiscardOldPassword,
                 },
+                AlterUserClause::RemovePassword => {
+                    let user = UserRef::from(self.user(&name)?);
+                    self.check_has_subjects("PASSWORD NONE")?;
+                    let change = catalog::UserChange::RemovePassword;
+                    CatalogCommand::AlterUser { user, change }
+                }
+                AlterUserClause::Subject(subject) => {
+                    self.may_declare_subject()?;
+                    CatalogCommand::AlterUser {
+                        user: UserRef::from(self.user(&name)?),
+                        change: catalog::UserChange::Subject(subject),
+                    }
+                }
             },
             Administration::DropUser(name) => CatalogCommand::DropUser {
                 user: UserRef::from(self.user(&name)?),
@@ -299,6 +319,20 @@ impl StatementPermissions<'_> {
                 user: UserRef::from(self.user(&grant.user)?),
             },
         })
+    }
+
+    /// All tenants share the clients' CAs, so a tenant could otherwise claim the certificate of another's application.
+    fn may_declare_subject(&self) -> Result<(), ErrorKind> {
+        self.may(Action::Administer, AccessTarget::Store, "the store")?;
+        self.check_has_subjects("SUBJECT")
+    }
+
+    fn check_has_subjects(&self, clause: &str) -> Result<(), ErrorKind> {
+        if !self.state.has_subjects() {
+            let why = format!("{clause} needs store version 3. Upgrade all members, and release the version");
+            return Err(ErrorKind::InvalidValue(why));
+        }
+        Ok(())
     }
 
     /// A change as written to the audit log: without secrets, and with full topic names.

@@ -191,7 +191,12 @@ fn describe_user(user: &User, view: &CatalogState, may: Option<Value>) -> Value 
         ("may", may.into()),
         ("old_password", user.old_hash.as_ref().map(|_| Value::Bool(true)).into()),
         ("name", user.name.as_str().into()),
+        (
+            "no_password",
+            (!user.has_password()).then_some(Value::Bool(true)).into(),
+        ),
         ("on", on.into()),
         ("role", <&str>::from(user.role).into()),
+        ("subject", user.subject.clone().into()),
     ])
 }

@@ -28,16 +28,20 @@ impl Parser<'_> {
         let scope = self.scope()?;
         self.expect("ROLE")?;
         let role = self.user_role()?;
-        let credential = match self.one_of(&["PASSWORD", "PASSHASH"])? {
-            "PASSWORD" => Credential::Password(self.password()?),
-            _ => Credential::Hash(SecretText::new(self.string()?)),
+        let credential = match self.one_of(&["PASSWORD", "PASSHASH", "SUBJECT"])? {
+            "PASSWORD" => Some(Credential::Password(self.password()?)),
+            "PASSHASH" => Some(Credential::Hash(SecretText::new(self.string()?))),
+            _ => None,
         };
+        let has_subject = credential.is_none() || self.eat("SUBJECT")?;
+        let subject = has_subject.then(|| self.string()).transpose()?;
         Ok(Administration::DefineUser {
             if_not_exists,
             name,
             scope,
             role,
             credential,
+            subject,
         })
     }
 
@@ -91,8 +95,13 @@ impl Parser<'_> {
                 self.expect("PASSWORD")?;
                 AlterUserClause::DiscardOldPassword
             }
-            _ if self.one_of(&["ROLE", "PASSWORD"])? == "ROLE" => AlterUserClause::Role(self.user_role()?),
-            _ => self.new_password()?,
+            _ => match self.one_of(&["ROLE", "PASSWORD", "SUBJECT"])? {
+                "ROLE" => AlterUserClause::Role(self.user_role()?),
+                "PASSWORD" if self.eat("NONE")? => AlterUserClause::RemovePassword,
+                "PASSWORD" => self.new_password()?,
+                _ if self.eat("NONE")? => AlterUserClause::Subject(None),
+                _ => AlterUserClause::Subject(Some(self.string()?)),
+            },
         };
         Ok(Administration::AlterUser { name, change })
     }

@@ -594,7 +594,10 @@ fn secrets_are_not_printed_nor_debugged() {
     let Statement::Administer(Administration::DefineUser { credential, .. }) = statement else {
         panic!("DEFINE USER reads as something else")
     };
-    assert_eq!(credential, Credential::Password(SecretText::new("hunter2".to_owned())));
+    assert_eq!(
+        credential,
+        Some(Credential::Password(SecretText::new("hunter2".to_owned())))
+    );
 }
 
 #[test]

@@ -350,6 +350,7 @@ fn administration() -> impl Strategy<Value = Statement> {
         (name(), name()).prop_map(|(namespace, name)| ScopeName::Database { namespace, name }),
     ];
     let credential = prop_oneof![Just(Credential::Password(secret())), Just(Credential::Hash(secret()))];
+    let credentials = (of(credential), of(text())).prop_filter("one is needed", |both| *both != (None, None));
     let operations = vec(
         proptest::sample::select(Vec::from_iter((0..20).filter_map(Operation::from_repr))),
         1..4,
@@ -398,20 +399,23 @@ fn administration() -> impl Strategy<Value = Statement> {
         name().prop_map(Administration::CancelDrop),
         proptest::collection::vec(1..u32::MAX, 1..3).prop_map(Administration::GiveUpRanges),
         roles().prop_map(Administration::NodeRoles),
-        (any::<bool>(), user(), scope, role.clone(), credential).prop_map(
-            |(if_not_exists, name, scope, role, credential)| Administration::DefineUser {
+        (any::<bool>(), user(), scope, role.clone(), credentials).prop_map(
+            |(if_not_exists, name, scope, role, (credential, subject))| Administration::DefineUser {
                 if_not_exists,
                 name,
                 scope,
                 role,
                 credential,
+                subject,
             }
         ),
         (
             user(),
             prop_oneof![
                 role.prop_map(AlterUserClause::Role),
-                Just(AlterUserClause::Password(secret()))
+                Just(AlterUserClause::Password(secret())),
+                Just(AlterUserClause::RemovePassword),
+                of(text()).prop_map(AlterUserClause::Subject),
             ]
         )
             .prop_map(|(name, change)| Administration::AlterUser { name, change }),

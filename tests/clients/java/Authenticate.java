@@ -22,7 +22,8 @@ import org.apache.kafka.common.serialization.StringSerializer;
 /**
  * Does what each line of standard input says, as the user it names, and prints `ok` with what came, or the exception's name.
  *
- * <p>java Authenticate.java BOOTSTRAP [AUTHORITY]; with an authority's certificate (PEM), under TLS. A line: ACTION, USER, PASSWORD, MECHANISM, TOPIC, GROUP, separated by tabs.
+ * <p>java Authenticate.java BOOTSTRAP [AUTHORITY [KEY_AND_CERTIFICATE]]; with an authority's certificate (PEM), under TLS.
+ * With a certificate of its own, without SASL. A line: ACTION, USER, PASSWORD, MECHANISM, TOPIC, GROUP, separated by tabs.
  */
 public class Authenticate {
     private static final Duration TIMEOUT = Duration.ofSeconds(60);
@@ -61,6 +62,11 @@ public class Authenticate {
             settings.put("ssl.truststore.type", "PEM");
             settings.put("ssl.truststore.location", node[1]);
         }
+        if (node.length > 2) {
+            settings.put("security.protocol", "SSL");
+            settings.put("ssl.keystore.type", "PEM");
+            settings.put("ssl.keystore.location", node[2]);
+        }
         settings.put("sasl.mechanism", mechanism);
         var module = mechanism.equals("PLAIN") ? "plain.PlainLoginModule" : "scram.ScramLoginModule";
         settings.put(
@@ -75,6 +81,10 @@ public class Authenticate {
             }
             case "produce" -> {
                 return produce(settings, topic, true);
+            }
+            case "store" -> {
+                produce(settings, topic, true);
+                return "";
             }
             case "produce-plainly" -> {
                 return produce(settings, topic, false);

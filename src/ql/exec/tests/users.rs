@@ -490,7 +490,7 @@ async fn users_are_declared_together_with_their_grants() {
     for (script, message) in [
         (
             "BEGIN; DROP USER second; COMMIT",
-            "second is the last owner of the store; declare another one first",
+            "second is the last owner of the store with a password; declare another one first",
         ),
         (
             "BEGIN; INFO FOR USERS; COMMIT",

@@ -1,5 +1,6 @@
 //! Debian's haproxy, unpacked in target/. Nothing is installed on the machine.
 
+use harness::certificates::Certificates;
 use harness::daemon::free_port;
 use harness::install::unpacked;
 use harness::paths;
@@ -62,7 +63,24 @@ impl Balancer {
     }
 
     /// Starts haproxy on port `kafka` and waits until a member is available.
-    pub fn start(mut command: Command, members: [MemberPorts; 3], kafka: u16) -> Self {
+    pub fn start(command: Command, members: [MemberPorts; 3], kafka: u16) -> Self {
+        let is_ready = |http| http_get(http, "/ready").is_some_and(|(status, _)| status == 200);
+        Self::start_until(command, members, kafka, is_ready)
+    }
+
+    /// Like [`Self::start`], for members with TLS.
+    pub fn start_tls(members: [MemberPorts; 3], kafka: u16, certificates: &Certificates) -> Self {
+        let mut command = command();
+        command.env("MEMBERS_HAVE_TLS", "1");
+        Self::start_until(command, members, kafka, |http| certificates.connect(http).is_some())
+    }
+
+    fn start_until(
+        mut command: Command,
+        members: [MemberPorts; 3],
+        kafka: u16,
+        is_ready: impl Fn(u16) -> bool,
+    ) -> Self {
         let http = free_port();
         let dir = tempfile::tempdir().expect("a temporary directory");
         let log = File::create(dir.path().join("log")).expect("a log");
@@ -81,7 +99,7 @@ impl Balancer {
             http,
         };
         let start = Instant::now();
-        while http_get(http, "/ready").is_none_or(|(status, _)| status != 200) {
+        while !is_ready(http) {
             let ended = balancer.child.try_wait().expect("wait");
             assert!(ended.is_none(), "haproxy ended with {ended:?}: {}", balancer.log());
             assert!(start.elapsed() < TIMEOUT, "no member is reached: {}", balancer.log());

@@ -74,6 +74,19 @@ fn grants_appear_with_their_topics_and_only_once() {
 }
 
 #[test]
+fn the_acls_of_a_certificate_become_grants_of_the_user_with_its_subject() {
+    let (node, migrator) = secured();
+    let kafka = with_acl(|acl| acl.principal = r"User:CN=billing,O=Bob's\, Inc".into());
+    migrator.declare(&source("paid", 0..0));
+    let blocks = migrator.findings(MigrationRequest::Finish, &kafka).blocks;
+    let (_, advice) = blocks[0].split_once("Run: ").expect("a statement");
+    as_root(&node, advice.split_inclusive(';').next().expect("a statement"));
+    migrator.finish(&kafka);
+    assert!(as_root(&node, "INFO FOR USER billing_2").contains("main.main.paid"));
+    assert!(!as_root(&node, "INFO FOR USER billing").contains("main.main.paid"));
+}
+
+#[test]
 fn an_acl_without_an_equal_grant_blocks_the_migration() {
     let (node, migrator) = secured();
     migrator.declare(&source("paid", 0..0));
@@ -82,7 +95,10 @@ fn an_acl_without_an_equal_grant_blocks_the_migration() {
         (with_acl(|acl| acl.permission = 2), "instead of DENY"),
         (with_acl(|acl| acl.host = "10.0.0.1".into()), "all hosts"),
         (with_acl(|acl| acl.principal = "User:*".into()), "such a user"),
-        (with_acl(|acl| acl.principal = "User:CN=app".into()), "such a user"),
+        (
+            with_acl(|acl| acl.principal = "User:CN=app".into()),
+            "DEFINE USER app ROLE none SUBJECT 'CN=app'",
+        ),
         (
             with_acl(|acl| acl.principal = "User:a-b".into()),
             "DEFINE USER `a-b` ROLE none",
