@@ -35,7 +35,7 @@ pub use clients::{ClientFilter, ClientMeter, ClientQuery, ClientRates, ClientRep
 pub use password::{HashError, InvalidHash, MAX_PASSWORD, parse_hash};
 pub use principal::{Caller, Origin, Principal, Subject, Surface};
 pub use quotas::{ANONYMOUS, AboveQuota, QuotaClient, Quotas};
-pub use sessions::{LoginSession, SESSION_LIFETIME};
+pub use sessions::{LoginSession, SESSION_LIFETIME, TOKEN_LENGTH};
 
 #[cfg(test)]
 mod tests;

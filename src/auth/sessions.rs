@@ -19,7 +19,7 @@ const MAX_PER_USER: usize = 64;
 /// Maximum number of sessions on a node. Opening another session ends a session of the tenant that has the most.
 const MAX_SESSIONS: usize = 100_000;
 /// Length of a token: 32 bytes in base64.
-const TOKEN_LENGTH: usize = 43;
+pub const TOKEN_LENGTH: usize = 43;
 
 /// A new session. The node keeps only a hash of the token, so the token can't be read again.
 #[derive(derive_more::Debug)]

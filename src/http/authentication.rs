@@ -3,7 +3,7 @@
 //! A store without users ignores credentials.
 
 use super::server::HttpClient;
-use super::{HttpContext, client_traffic, rebinding, response};
+use super::{HttpContext, client_traffic, rebinding, response, sessions};
 use auth::{AuthenticationError, Caller, Origin, Principal, Subject, Surface, permissions_of};
 use axum::extract::State;
 use axum::http::request::Parts;
@@ -88,14 +88,16 @@ pub(super) async fn caller(shared: &HttpContext, request: &Parts) -> Result<Call
     }
     let subject = match credentials(&request.headers) {
         Credentials::Basic(pair) => Subject::User(basic(shared, &pair, &origin).await?),
-        Credentials::Bearer(token) => match shared.auth.session(&token) {
-            Some(principal) => Subject::User(principal),
-            None => {
-                return Err(unauthenticated(
-                    "the session is unknown or has ended; authenticate again",
-                ));
+        Credentials::Bearer(token) => {
+            match sessions::find(&shared.auth, shared.member_sessions.as_ref(), &token, false).await {
+                Some(principal) => Subject::User(principal),
+                None => {
+                    return Err(unauthenticated(
+                        "the session is unknown or has ended; authenticate again",
+                    ));
+                }
             }
-        },
+        }
         Credentials::None => return Err(unauthenticated("authentication required")),
         Credentials::Unknown => return Err(unauthenticated("use Basic, or Bearer with a token")),
     };
@@ -142,7 +144,7 @@ pub(super) async fn open(State(shared): State<Arc<HttpContext>>, request: Parts)
     let session = shared.auth.open_session(principal);
     let expires = jiff::Timestamp::from_millisecond(session.expires_ms).unwrap_or(jiff::Timestamp::MAX);
     let opened = Opened {
-        token: &session.token,
+        token: &sessions::token(shared.member_sessions.as_ref(), &session.token),
         user: &user,
         expires: expires.to_string(),
     };
@@ -152,10 +154,14 @@ pub(super) async fn open(State(shared): State<Arc<HttpContext>>, request: Parts)
 
 /// `DELETE /session`: invalidates the token.
 pub(super) async fn end(State(shared): State<Arc<HttpContext>>, headers: HeaderMap) -> Response {
-    match credentials(&headers) {
-        Credentials::Bearer(token) if shared.auth.end_session(&token) => response::ok_status("ended"),
-        _ => unauthenticated("the session is unknown or has ended"),
+    if let Credentials::Bearer(token) = credentials(&headers)
+        && sessions::find(&shared.auth, shared.member_sessions.as_ref(), &token, true)
+            .await
+            .is_some()
+    {
+        return response::ok_status("ended");
     }
+    unauthenticated("the session is unknown or has ended")
 }
 
 fn refusal(error: &AuthenticationError) -> Response {

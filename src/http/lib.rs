@@ -30,6 +30,7 @@ mod rebinding;
 mod response;
 mod script;
 mod server;
+mod sessions;
 
 #[cfg(test)]
 mod tests;
@@ -49,6 +50,7 @@ pub use migration::MigrationHandler;
 pub use probes::Readiness;
 use ql::exec::Scripts;
 pub use server::NotReadyReason;
+pub use sessions::MemberSessions;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -67,6 +69,8 @@ pub struct Server {
     pub port: Port,
     /// The handler of `POST /move`. It must be set before [`Self::set_ready`] is called.
     pub migrations: Option<MigrationHandler>,
+    /// Unless this is set before [`Self::set_ready`] is called, only this node's sessions are valid here.
+    pub member_sessions: Option<MemberSessions>,
     shared: Arc<server::HttpPort>,
     script_slots: ScriptSlots,
     metrics: HttpMetrics,
@@ -83,6 +87,7 @@ pub struct ConsoleSettings {
 
 struct HttpContext {
     migrations: Option<MigrationHandler>,
+    member_sessions: Option<MemberSessions>,
     scripts: Arc<dyn Scripts>,
     script_slots: ScriptSlots,
     auth: Arc<Auth>,
@@ -115,6 +120,7 @@ impl Server {
         Self {
             port,
             migrations: None,
+            member_sessions: None,
             shared,
             script_slots,
             metrics: HttpMetrics::default(),
@@ -143,6 +149,7 @@ impl Server {
         let count_traffic = axum::middleware::from_fn_with_state(auth.clone(), client_traffic::count);
         let context = HttpContext {
             migrations: self.migrations.clone(),
+            member_sessions: self.member_sessions.clone(),
             scripts,
             script_slots: self.script_slots.clone(),
             auth,

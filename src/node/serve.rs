@@ -16,7 +16,7 @@ use cluster::raft::DiskState;
 use cluster::timing::Timing;
 use connections::{Port, PortLimits};
 use futures::future::{OptionFuture, join_all, try_join_all};
-use http_api::{NotReadyReason, Readiness};
+use http_api::{MemberSessions, NotReadyReason, Readiness};
 use kafka::{BoundListener, KafkaServer, Listener};
 use migration::MigrationService;
 use resp::RespServer;
@@ -266,6 +266,8 @@ impl ClientPorts {
                 kafka: Arc::new(settings::kafka(config, node, &self.shared)),
             };
             server.migrations = Some(Arc::new(move |caller, body| migrations.handle(caller, body)));
+            let sessions = MemberSessions::start(engine.reports.clone(), auth.clone(), node.store.broker_id);
+            server.member_sessions = Some(sessions);
             let readiness = node.store.readiness(ready.subscribe());
             let console = settings::console(config)?;
             server.set_ready(

@@ -8,6 +8,7 @@ mod large_records;
 mod proxy;
 mod quotas;
 mod sasl;
+mod sessions;
 pub(crate) mod tenants;
 mod tls;
 mod users;

@@ -20,6 +20,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use storage::ids::BrokerId;
 use tokio::time::timeout;
 
 /// The maximum size of one member's report, as JSON.
@@ -86,10 +87,7 @@ impl Reports {
     pub async fn collect<R: DeserializeOwned>(&self, kind: &str, query: &impl Serialize) -> Vec<MemberReport<R>> {
         // A single node builds its report without ever waiting, so let other tasks run first.
         tokio::task::yield_now().await;
-        let query = ReportQuery {
-            kind: kind.to_owned(),
-            query: serde_json::to_vec(query).unwrap_or_default().into(),
-        };
+        let query = encode(kind, query);
         let view = self.broker.catalog().view();
         let requests: Vec<_> = view.members().map(|member| self.request(member, &query)).collect();
         let responses = join_all(requests).await;
@@ -102,6 +100,14 @@ impl Reports {
             report: response.and_then(decode),
         });
         reports.collect()
+    }
+
+    /// Like [`Self::collect`], for one member. `None` if there is no such member, or no report from it.
+    pub async fn ask<R: DeserializeOwned>(&self, broker: BrokerId, kind: &str, query: &impl Serialize) -> Option<R> {
+        let view = self.broker.catalog().view();
+        let member = view.members().find(|member| member.broker == broker)?;
+        let report = self.request(member, &encode(kind, query)).await.ok()?;
+        serde_json::from_slice(&report).ok()
     }
 
     async fn request(&self, member: &Member, query: &ReportQuery) -> Result<Bytes, String> {
@@ -127,5 +133,12 @@ impl Reports {
             return Err(format!("its report has more than {MAX_REPORT_BYTES} bytes"));
         }
         Ok(report.into())
+    }
+}
+
+fn encode(kind: &str, query: &impl Serialize) -> ReportQuery {
+    ReportQuery {
+        kind: kind.to_owned(),
+        query: serde_json::to_vec(query).unwrap_or_default().into(),
     }
 }
