@@ -92,6 +92,13 @@ fn run(config: &Config) -> anyhow::Result<u8> {
         Some(Task::Status(status)) => return Ok(shell_on(remote(&status.node)?).status(status.format)),
         Some(Task::Bundle(bundle)) => return Ok(shell_on(remote(&bundle.node)?).bundle(&bundle.arguments) as u8),
         Some(Task::Form(form)) => return form_store(form),
+        Some(Task::Advertise(what)) => {
+            let timeout = Duration::from_secs(what.timeout_seconds.into());
+            if let Err(why) = shell_on(remote(&what.node)?).advertise(&what.address, timeout) {
+                errln!("tessaridb: {why}");
+                return Ok(1);
+            }
+        }
         Some(Task::Check(what)) => {
             let faults = node::check(config, &what.path)?;
             faults.iter().for_each(|fault| outln!("{fault}"));

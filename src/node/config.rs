@@ -24,7 +24,7 @@ pub use generated::{Completions, Manual};
 pub use limits::Limits;
 pub use listeners::PerListener;
 pub use misspelled::misspelled_variables;
-pub use tasks::{Check, Connect, Form, GiveUp, NodeAccess, Ready, Status, Task, UnsafeRecover};
+pub use tasks::{Advertise, Check, Connect, Form, GiveUp, NodeAccess, Ready, Status, Task, UnsafeRecover};
 pub use tls::{Certs, Tls};
 
 use anyhow::{anyhow, bail, ensure};

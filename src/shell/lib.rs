@@ -9,6 +9,7 @@
 //! through its runtime's handle.
 
 mod admin;
+mod advertise;
 mod bundle;
 mod command;
 mod confirm;

@@ -1,6 +1,7 @@
 //! What operators use: the command line, the console, metrics, packages and the docs.
 
 mod admin;
+mod advertise;
 mod backup;
 mod bundle;
 pub(crate) mod console;

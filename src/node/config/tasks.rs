@@ -15,6 +15,7 @@ pub enum Task {
     Group(GroupTask),
     Certs(Certs),
     Form(Form),
+    Advertise(Advertise),
     Ready(Ready),
     Status(Status),
     Bundle(Bundle),
@@ -266,6 +267,25 @@ pub struct Form {
 
     /// Seconds after which the command gives up, with status 1.
     #[arg(long, value_name = "SECONDS", default_value_t = 120)]
+    pub timeout_seconds: u32,
+}
+
+/// Set the address that a running node gives to Kafka clients.
+///
+/// Use it if the address is known only after the start, such as the published port of a container for tests. The
+/// command waits until the node is ready. It declares a single node as the member "single".
+#[derive(Clone, Debug, Args)]
+pub struct Advertise {
+    /// The address at which clients reach the node's Kafka port.
+    #[arg(value_name = "HOST:PORT")]
+    pub address: String,
+
+    /// The node whose address is set.
+    #[command(flatten)]
+    pub node: NodeAccess,
+
+    /// Seconds after which the command gives up, with status 1.
+    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     pub timeout_seconds: u32,
 }
 
