@@ -15,8 +15,22 @@ members: 3
 # A Job declares pod N as the member tessaridb_N, and pods get no clients before that. Turn this off if you declare the
 # members yourself, or if they have other names.
 form: true
-# The Secret with ca.pem and each member's certificate and key. The default is RELEASE-peers.
+# The numbers of the pods whose member does not start, such as [0, 2]. Their volumes stay mounted, for `kubectl exec`.
+# A member that runs is stopped only when you delete its pod.
+hold: []
+
+# The members' certificates come from one of the next three values.
+# A Secret with ca.pem and each member's certificate and key, from `tessaridb certs`. The default is RELEASE-peers.
 peersSecret: ""
+# A Secret with tls.crt, tls.key and ca.crt, which all members share.
+peersTlsSecret: ""
+certManager:
+  # Asks cert-manager for a CA for this store, and for the members' certificate.
+  enabled: false
+  # A Secret with tls.crt and tls.key of the store's existing CA. The default is a new CA.
+  caSecret: ""
+  # More host names and IP addresses for the certificate. It already has outside.host.
+  extraNames: []
 
 # The volume of each member. The chart never deletes one.
 storage:
@@ -29,7 +43,7 @@ tls:
   enabled: false
   # Allows an upgrade to turn TLS off.
   allowDisabling: false
-  # A Secret with tls.crt, tls.key and ca.crt. The default is each member's certificate from peersSecret.
+  # A Secret with tls.crt, tls.key and ca.crt. The default is the members' own certificate.
   secret: ""
 
 # Creates the store's first user. The chart's Jobs authenticate as this user.

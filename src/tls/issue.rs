@@ -1,4 +1,4 @@
-//! `tessaridb certs`: a certificate authority for development and tests, and node certificates signed by it.
+//! `tessaridb certs`: a certificate authority for one store, and node certificates signed by it.
 //!
 //! ```text
 //!   DIR/ca.pem  DIR/ca.key        the CA; an existing one is reused

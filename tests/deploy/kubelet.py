@@ -58,7 +58,7 @@ class Pod(Container):
         return variables
 
     def mount(self):
-        """Fills the volumes, and returns the directory of each mount point."""
+        """Fills or updates the volumes, and returns the directory of each mount point."""
         volumes = {volume["name"]: volume for volume in self.spec.get("volumes", [])}
         directories = {}
         contents = {}
@@ -74,7 +74,9 @@ class Pod(Container):
                 case {"secret": {"secretName": name}}:
                     files = secret(name)
                 case {"configMap": {"name": name}}:
-                    files = request(f"configmaps/{name}")["data"]
+                    files = request(f"configmaps/{name}").get("data", {})
+                    for removed in set(directory.glob("*")) - {directory / name for name in files}:
+                        removed.unlink()
             assert "ca.key" not in files
             directory.mkdir(parents=True, exist_ok=True)
             directories[mount["mountPath"]] = os.path.abspath(directory)
@@ -82,7 +84,8 @@ class Pod(Container):
         for path, text in contents.items():
             for mount_point, directory in directories.items():
                 text = text.replace(mount_point, directory)
-            path.write_text(text)
+            if not path.exists() or path.read_text() != text:
+                path.write_text(text)
         return directories
 
     def probe(self, kind):
@@ -152,6 +155,7 @@ class Kubelet(threading.Thread):
                 pod.process.terminate()
         elif pod:
             pod.report(pod.process.poll())
+            pod.mount()
         elif "nodeName" in manifest["spec"]:
             self.pods[name] = Pod(manifest, self.programs)
         elif self.is_schedulable(name, manifest):

@@ -4,12 +4,14 @@ import json
 import os
 import re
 import shlex
+import ssl
 import sys
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import api_server
+import cert_manager
 import containers
 from api_server import objects
 from chart import blocks, refused, values
@@ -180,6 +182,57 @@ def grow_from_one():
     run(f"{UPGRADE} --wait --set members=3")
     until_voting(3)
     assert "kept" in script("READ FROM events", "tessaridb-2")
+
+
+def until_renewed(renew):
+    """Calls `renew`, and waits until the members show other certificates. None may restart."""
+
+    def shown(name):
+        return ssl.get_server_certificate((containers.addresses[pods[name].host], 9080))
+
+    before = {name: (pods[name], shown(name)) for name in MEMBERS}
+    renew()
+    for name, (pod, certificate) in before.items():
+        until(f"{name} has a new certificate", lambda: shown(name) != certificate)
+        assert pods[name] is pod
+
+
+def certificates_from_cert_manager():
+    start_cluster()
+    cert_manager.start(sys.argv[-1])
+    execute(blocks("Use cert-manager", "sh").replace("--wait", "--wait --set tls.enabled=true"))
+    script("DEFINE TOPIC IF NOT EXISTS events; CREATE events = { text: 'kept' }")
+    cert_manager.renew("tessaridb-ca")
+    until_renewed(lambda: cert_manager.renew("tessaridb-peers"))
+    until_renewed(lambda: execute(blocks("Add a pod", "sh").splitlines()[-1]))
+    until_voting(4)
+    assert "kept" in script("READ FROM events", "tessaridb-3")
+
+
+def certificates_by_hand_and_then_from_cert_manager():
+    start_cluster()
+    cert_manager.start(sys.argv[-1])
+    follow("Create the certificates", "Start a store with TLS and users")
+    until_renewed(lambda: follow("Renew the certificates"))
+    assert "trust another CA" in refused(f"{UPGRADE} --set certManager.enabled=true")
+    follow("Hand an existing CA to cert-manager")
+    until_voting(3)
+    assert "keep certManager.caSecret" in refused(f"{UPGRADE} --set certManager.caSecret=")
+
+
+def recover_from_a_lost_majority():
+    start_cluster()
+    follow("Create the certificates", "Start an open store")
+    script("DEFINE TOPIC IF NOT EXISTS events; CREATE events = { text: 'kept' }")
+    follow("Hold members stopped")
+    until_ready(*MEMBERS)
+    run("kubectl delete pvc data-tessaridb-0 data-tessaridb-1 --wait=false")
+    run("kubectl delete pod tessaridb-0 tessaridb-1")
+    until("no majority is left", lambda: not pods["tessaridb-2"].probe("readinessProbe"))
+    follow("Recover from a lost majority")
+    until_voting(3)
+    for name in MEMBERS:
+        assert "kept" in script("READ FROM events", name)
 
 
 class Scorer(BaseHTTPRequestHandler):

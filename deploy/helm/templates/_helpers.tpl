@@ -28,7 +28,17 @@ labels:
 {{- end }}
 
 {{- define "tessaridb.peersSecret" -}}
-{{ .Values.peersSecret | default (print .Release.Name "-peers") }}
+{{- $suffix := empty (.Values.certManager).enabled | ternary "-peers" "-peers-tls" -}}
+{{ .Values.peersTlsSecret | default .Values.peersSecret | default (print .Release.Name $suffix) }}
+{{- end }}
+
+{{/* A member's `certificate`, `key` and `ca`, as keys of that Secret. Takes the context, and the member's host name. */}}
+{{- define "tessaridb.peerFiles" -}}
+{{- if or (first .).Values.peersTlsSecret ((first .).Values.certManager).enabled -}}
+{ certificate: tls.crt, key: tls.key, ca: ca.crt }
+{{- else -}}
+{ certificate: "{{ last . }}.pem", key: "{{ last . }}.key", ca: ca.pem }
+{{- end }}
 {{- end }}
 
 {{- define "tessaridb.ownerSecret" -}}
@@ -37,8 +47,15 @@ labels:
 
 {{/* The Secret and key of the CA certificate that the store's clients trust. */}}
 {{- define "tessaridb.ca" -}}
-name: {{ .Values.tls.secret | default (include "tessaridb.peersSecret" .) | quote }}
-key: {{ empty .Values.tls.secret | ternary "ca.pem" "ca.crt" }}
+{{- if .Values.tls.secret -}}
+{ name: {{ quote .Values.tls.secret }}, key: ca.crt }
+{{- else if (.Values.certManager).caSecret -}}
+{{- /* A hook runs before cert-manager has issued the members' Secret. */ -}}
+{ name: {{ quote (.Values.certManager).caSecret }}, key: tls.crt }
+{{- else -}}
+name: {{ include "tessaridb.peersSecret" . | quote }}
+key: {{ (include "tessaridb.peerFiles" (list . "") | fromYaml).ca }}
+{{- end }}
 {{- end }}
 
 {{/* A volume with a CA certificate, and without the private keys of the same Secret. Takes `name` and `key`. */}}
@@ -90,6 +107,7 @@ securityContext:
 {{/* A member's arguments. They name only the first three members, so that growing restarts no pod. */}}
 {{- define "tessaridb.args" -}}
 {{- $host := print "$(POD_NAME)." .Release.Name "-peers" }}
+{{- $files := include "tessaridb.peerFiles" (list . $host) | fromYaml }}
 {{- $seeds := list }}
 {{- range until (min 3 .Values.members | int) }}
   {{- $seeds = append $seeds (print (include "tessaridb.host" (list $ .)) ":9180") }}
@@ -108,9 +126,9 @@ securityContext:
 {{- end }}
 - --lease-ms={{ int .Values.leaseMs }}
 - --cluster-address=0.0.0.0:9180
-- --cluster-credential=/etc/tessaridb/pki/{{ $host }}.pem
-- --cluster-key=/etc/tessaridb/pki/{{ $host }}.key
-- --cluster-authority=/etc/tessaridb/pki/ca.pem
+- --cluster-credential=/etc/tessaridb/pki/{{ $files.certificate }}
+- --cluster-key=/etc/tessaridb/pki/{{ $files.key }}
+- --cluster-authority=/etc/tessaridb/pki/{{ $files.ca }}
 - --cluster-members={{ join "," $seeds }}
 # As a variable, it would make each command of `kubectl exec` ask for the other cluster flags.
 - --rack=$(POD_ZONE)

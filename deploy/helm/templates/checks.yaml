@@ -10,6 +10,17 @@
 {{- if eq $members 2 }}
   {{- include "tessaridb.refuse" (list "members is 2, so each restart would stop the store: use 1, or 3 or more") }}
 {{- end }}
+{{- range .Values.hold }}
+  {{- if ge (int .) $members }}
+    {{- include "tessaridb.refuse" (list "hold lists " . ", but there is no pod " $name "-" .) }}
+  {{- end }}
+{{- end }}
+{{- if gt (len (compact (list .Values.peersSecret .Values.peersTlsSecret (.Values.certManager).enabled))) 1 }}
+  {{- include "tessaridb.refuse" (list "set only one of peersSecret, peersTlsSecret and certManager.enabled") }}
+{{- end }}
+{{- if and (.Values.certManager).caSecret (not (.Values.certManager).enabled) }}
+  {{- include "tessaridb.refuse" (list "certManager.caSecret is set, but not used: set certManager.enabled") }}
+{{- end }}
 {{- if and .Values.tls.secret (not .Values.tls.enabled) }}
   {{- include "tessaridb.refuse" (list "tls.secret is set, but TLS is off: set tls.enabled") }}
 {{- end }}
@@ -34,12 +45,19 @@
 
 {{- /* `helm template` has no cluster. There, even the lookup of a list is empty, and the other checks are skipped. */}}
 {{- if and $members (lookup "v1" "Service" $namespace "") }}
-  {{- $files := list "ca.pem" }}
+  {{- $files := list }}
   {{- range until $members }}
-    {{- $host := include "tessaridb.host" (list $ .) }}
-    {{- $files = concat $files (list (print $host ".pem") (print $host ".key")) }}
+    {{- $own := include "tessaridb.peerFiles" (list $ (include "tessaridb.host" (list $ .))) | fromYaml }}
+    {{- $files = concat $files (list $own.ca $own.certificate $own.key) }}
   {{- end }}
-  {{- $needs := list (list (include "tessaridb.peersSecret" .) $files "create it with `tessaridb certs`") }}
+  {{- $needs := list }}
+  {{- if not (.Values.certManager).enabled }}
+    {{- $advice := empty .Values.peersTlsSecret | ternary "create it with `tessaridb certs`" "add it" }}
+    {{- $needs = append $needs (list (include "tessaridb.peersSecret" .) $files $advice) }}
+  {{- end }}
+  {{- with (.Values.certManager).caSecret }}
+    {{- $needs = append $needs (list . (list "tls.crt" "tls.key") "create it from the store's CA") }}
+  {{- end }}
   {{- if .Values.auth.enabled }}
     {{- $needs = append $needs (list (include "tessaridb.ownerSecret" .) (list "password") "create it") }}
   {{- end }}
@@ -79,6 +97,25 @@
   {{- if or (not (has $.Values.storage.size $sizes)) (ne $class ($.Values.storage.className | default "")) }}
     {{- include "tessaridb.refuse" (list "Kubernetes can't change a StatefulSet's volumes: keep storage.size="
       (first $sizes) " and storage.className=" (quote $class) ", or follow \"Enlarge the volumes\"") }}
+  {{- end }}
+
+  {{- /* A member with another CA could not reach the others. */}}
+  {{- range .spec.template.spec.volumes }}
+    {{- $isReplaced := and (eq .name "pki") (ne .secret.secretName (include "tessaridb.peersSecret" $)) }}
+    {{- if and $isReplaced ($.Values.certManager).enabled (not ($.Values.certManager).caSecret) }}
+      {{- include "tessaridb.refuse" (list "the running members trust another CA: give it to cert-manager with "
+        "certManager.caSecret") }}
+    {{- end }}
+  {{- end }}
+  {{- $issuer := dict }}
+  {{- if ($.Values.certManager).enabled }}
+    {{- $issuer = lookup "cert-manager.io/v1" "Issuer" $namespace (print $name "-ca") }}
+  {{- end }}
+  {{- with dig "spec" "ca" "secretName" "" $issuer }}
+    {{- if ne . (($.Values.certManager).caSecret | default (print $name "-ca")) }}
+      {{- include "tessaridb.refuse" (list "the running members trust the CA in the Secret " . ": "
+        "keep certManager.caSecret") }}
+    {{- end }}
   {{- end }}
 
   {{- /* A takeover of the manifests of 0.1.0 must lose no setting. */}}

@@ -65,7 +65,8 @@ spec:
     {{- $check := list "sh" "-c" (.Files.Get "check-members.sh") "sh" .Release.Name (toString .Values.members) }}
     {{- include "tessaridb.jobPod" (merge (dict "name" "check-members" "command" $check) $job) | nindent 4 }}
 
-{{- if .Values.form }}
+{{- /* While the members with data are held, the Job would form a new store from those with empty volumes. */}}
+{{- if and .Values.form (not .Values.hold) }}
 {{- $form := list "tessaridb" "form" "--timeout-seconds=3600" }}
 {{- range until (int .Values.members) }}
   {{- $form = append $form (printf "tessaridb_%d=%s:9180" . (include "tessaridb.host" (list $ .))) }}
@@ -87,7 +88,7 @@ spec:
     {{- $pod | nindent 4 }}
 {{- end }}
 
-{{- if .Values.backup.enabled }}
+{{- if and .Values.backup.enabled (not .Values.hold) }}
 {{- $statement := "ALTER STORE BACKUP" }}
 {{- with .Values.backup.every }}
   {{- $statement = print $statement " EVERY " . }}

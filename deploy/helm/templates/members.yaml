@@ -1,5 +1,18 @@
 {{- if .Values.members }}
 {{- $scheme := empty .Values.tls.enabled | ternary "HTTP" "HTTPS" }}
+{{- $files := include "tessaridb.peerFiles" (list . (print "$(POD_NAME)." .Release.Name "-peers")) | fromYaml }}
+# A file for each member that must not start. The pods' template must not change for this: Kubernetes does not roll out
+# a template while pods are not ready.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "tessaridb.metadata" (list . "-held") | nindent 2 }}
+{{- $held := dict }}
+{{- range .Values.hold }}
+  {{- $_ := set $held (printf "%s-%d" $.Release.Name (int .)) "" }}
+{{- end }}
+data: {{ toJson $held }}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -49,6 +62,15 @@ spec:
         - name: tessaridb
           image: {{ include "tessaridb.image" . | quote }}
           {{- include "tessaridb.container" . | nindent 10 }}
+          command:
+            - sh
+            - -c
+            - |
+              trap exit TERM
+              [ ! -e "/etc/tessaridb/held/$POD_NAME" ] || echo "not starting while the value 'hold' lists this pod"
+              while [ -e "/etc/tessaridb/held/$POD_NAME" ]; do sleep 1; done
+              exec tessaridb "$@"
+            - sh
           args:
             {{- include "tessaridb.args" . | nindent 12 }}
           env:
@@ -71,9 +93,9 @@ spec:
             - { name: TESSARIDB_TLS_KEY, value: /etc/tessaridb/tls/tls.key }
             - { name: TESSARIDB_TLS_AUTHORITY, value: /etc/tessaridb/tls/ca.crt }
             {{- else if .Values.tls.enabled }}
-            - { name: TESSARIDB_TLS_CERT, value: /etc/tessaridb/pki/$(POD_NAME).{{ .Release.Name }}-peers.pem }
-            - { name: TESSARIDB_TLS_KEY, value: /etc/tessaridb/pki/$(POD_NAME).{{ .Release.Name }}-peers.key }
-            - { name: TESSARIDB_TLS_AUTHORITY, value: /etc/tessaridb/pki/ca.pem }
+            - { name: TESSARIDB_TLS_CERT, value: /etc/tessaridb/pki/{{ $files.certificate }} }
+            - { name: TESSARIDB_TLS_KEY, value: /etc/tessaridb/pki/{{ $files.key }} }
+            - { name: TESSARIDB_TLS_AUTHORITY, value: /etc/tessaridb/pki/{{ $files.ca }} }
             {{- end }}
             {{- if .Values.auth.enabled }}
             - { name: TESSARIDB_INITIAL_USER, value: {{ quote .Values.auth.user }} }
@@ -138,6 +160,7 @@ spec:
           resources: {{ toJson .Values.resources }}
           volumeMounts:
             - { name: data, mountPath: /var/lib/tessaridb }
+            - { name: held, mountPath: /etc/tessaridb/held, readOnly: true }
             - { name: pki, mountPath: /etc/tessaridb/pki, readOnly: true }
             {{- if .Values.tls.secret }}
             - { name: tls, mountPath: /etc/tessaridb/tls, readOnly: true }
@@ -146,6 +169,8 @@ spec:
             - {{ toJson . }}
             {{- end }}
       volumes:
+        - name: held
+          configMap: { name: {{ .Release.Name }}-held }
         - name: pki
           secret: { secretName: {{ include "tessaridb.peersSecret" . | quote }}, defaultMode: 0440 }
         {{- with .Values.tls.secret }}

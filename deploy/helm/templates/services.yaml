@@ -21,8 +21,8 @@ kind: Service
 metadata:
   {{- include "tessaridb.metadata" (list . "") | nindent 2 }}
 spec:
-  # A token of POST /session is valid only on the member that issued it.
-  sessionAffinity: ClientIP
+  # With affinity, a client would return to a silent member until Kubernetes gives up its node.
+  sessionAffinity: None
   selector:
     {{- include "tessaridb.memberLabels" . | nindent 4 }}
   ports:

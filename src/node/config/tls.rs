@@ -43,11 +43,11 @@ pub struct Tls {
     pub require_client_tls: bool,
 }
 
-/// Create a development certificate authority (CA) in DIR, and certificates for nodes.
+/// Create a certificate authority (CA) in DIR, and certificates for nodes.
 ///
 /// Writes ca.pem and ca.key if they are missing, and NAME.pem and NAME.key for each node. Node certificates are valid
 /// for NAME, localhost, 127.0.0.1 and ::1. Existing ones are replaced only with --renew. Clients and nodes need ca.pem
-/// to trust them. Keep ca.key away from nodes. In production, use your own CA.
+/// to trust them. Keep ca.key away from nodes.
 #[derive(Clone, Debug, Args)]
 pub struct Certs {
     /// Directory for the CA and the certificates. Created if it is missing.

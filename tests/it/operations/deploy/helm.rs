@@ -84,6 +84,30 @@ fn a_secured_installation_of_the_first_release_keeps_its_volumes_and_services() 
 }
 
 #[test]
+#[ignore = "needs Python, micromamba, user namespaces"]
+fn held_pods_can_be_checked_and_recover_from_a_lost_majority() {
+    run("pods.py", "recover_from_a_lost_majority", &cluster_tools());
+}
+
+fn run_with_cert_manager(scenario: &str) {
+    let mut directories = cluster_tools();
+    directories.push(go_module("github.com/cert-manager/cert-manager@v1.19.1"));
+    run("pods.py", scenario, &directories);
+}
+
+#[test]
+#[ignore = "needs Python, Go, micromamba, user namespaces"]
+fn with_cert_manager_renewals_and_new_pods_restart_no_member() {
+    run_with_cert_manager("certificates_from_cert_manager");
+}
+
+#[test]
+#[ignore = "needs Python, Go, micromamba, user namespaces"]
+fn certificates_are_renewed_by_hand_and_cert_manager_takes_over_their_ca() {
+    run_with_cert_manager("certificates_by_hand_and_then_from_cert_manager");
+}
+
+#[test]
 #[ignore = "needs Python, Go, micromamba, user namespaces"]
 fn the_objects_for_keda_and_prometheus_follow_their_definitions() {
     let mut directories = cluster_tools();
