@@ -120,7 +120,7 @@ pub enum UserChange {
     DiscardOldPassword,
     /// Removes all passwords, and ends the user's sessions. Needs store version 3.
     RemovePassword,
-    /// Sets or removes the subject of the user's certificates. A change ends the user's sessions. Needs store version 3.
+    /// Sets or removes the subject of the user's certificates. A change ends its sessions. Needs store version 3.
     Subject(Option<String>),
 }
 

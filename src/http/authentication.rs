@@ -88,16 +88,7 @@ pub(super) async fn caller(shared: &HttpContext, request: &Parts) -> Result<Call
     }
     let subject = match credentials(&request.headers) {
         Credentials::Basic(pair) => Subject::User(basic(shared, &pair, &origin).await?),
-        Credentials::Bearer(token) => {
-            match sessions::find(&shared.auth, shared.member_sessions.as_ref(), &token, false).await {
-                Some(principal) => Subject::User(principal),
-                None => {
-                    return Err(unauthenticated(
-                        "the session is unknown or has ended; authenticate again",
-                    ));
-                }
-            }
-        }
+        Credentials::Bearer(token) => Subject::User(bearer(shared, &token).await?),
         Credentials::None => return Err(unauthenticated("authentication required")),
         Credentials::Unknown => return Err(unauthenticated("use Basic, or Bearer with a token")),
     };
@@ -127,6 +118,17 @@ async fn basic(shared: &HttpContext, pair: &[u8], origin: &Origin) -> Result<Pri
     authenticated.map_err(|error| refusal(&error))
 }
 
+async fn bearer(shared: &HttpContext, token: &str) -> Result<Principal, Response> {
+    match sessions::find(&shared.auth, shared.member_sessions.as_ref(), token, false).await {
+        Ok(Some(user)) => Ok(user),
+        Ok(None) => Err(unauthenticated(
+            "the session is unknown or has ended; authenticate again",
+        )),
+        // That member may never return, so the client should not wait for it.
+        Err(unreachable) => Err(unauthenticated(&format!("{unreachable}; authenticate again"))),
+    }
+}
+
 /// `POST /session`: exchanges a name and a password for a token.
 pub(super) async fn open(State(shared): State<Arc<HttpContext>>, request: Parts) -> Result<Response, Response> {
     #[derive(serde::Serialize)]
@@ -154,14 +156,15 @@ pub(super) async fn open(State(shared): State<Arc<HttpContext>>, request: Parts)
 
 /// `DELETE /session`: invalidates the token.
 pub(super) async fn end(State(shared): State<Arc<HttpContext>>, headers: HeaderMap) -> Response {
-    if let Credentials::Bearer(token) = credentials(&headers)
-        && sessions::find(&shared.auth, shared.member_sessions.as_ref(), &token, true)
-            .await
-            .is_some()
-    {
-        return response::ok_status("ended");
+    let ended = match credentials(&headers) {
+        Credentials::Bearer(token) => sessions::find(&shared.auth, shared.member_sessions.as_ref(), &token, true).await,
+        _ => Ok(None),
+    };
+    match ended {
+        Ok(Some(_)) => response::ok_status("ended"),
+        Ok(None) => unauthenticated("the session is unknown or has ended"),
+        Err(unreachable) => response::refusal(Code::Unavailable, &unreachable.to_string()),
     }
-    unauthenticated("the session is unknown or has ended")
 }
 
 fn refusal(error: &AuthenticationError) -> Response {

@@ -3,7 +3,7 @@
 //! A session stays in the memory of the member that opened it. Its token ends with that member's broker id. Any other
 //! member asks it on each request, so a session that has ended is refused everywhere at once.
 
-use auth::{Auth, Principal};
+use auth::{Auth, Principal, TOKEN_LENGTH};
 use ql::exec::Reports;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -53,22 +53,32 @@ pub(super) fn token(members: Option<&MemberSessions>, secret: &str) -> Zeroizing
     Zeroizing::new(members.map_or_else(|| secret.to_owned(), |members| format!("{secret}.{}", members.own.0)))
 }
 
-/// The user of a session, which ends if `ends` is set. `None` also if the member that has it does not respond in time.
-pub(super) async fn find(auth: &Auth, members: Option<&MemberSessions>, token: &str, ends: bool) -> Option<Principal> {
+/// The session may or may not exist.
+#[derive(Debug, thiserror::Error)]
+#[error("the member that opened this session does not respond")]
+pub(super) struct IssuerUnreachable;
+
+/// The user of a session, if the session exists. Ends it if `ends` is set. Waits for at most `Timing::response`.
+pub(super) async fn find(
+    auth: &Auth,
+    members: Option<&MemberSessions>,
+    token: &str,
+    ends: bool,
+) -> Result<Option<Principal>, IssuerUnreachable> {
     let (secret, issuer) = token.split_once('.').unwrap_or((token, ""));
-    if let Some(user) = find_local(auth, secret, ends) {
-        return Some(user);
-    }
-    if secret.len() != auth::TOKEN_LENGTH {
-        return None;
-    }
-    let issuer = BrokerId(issuer.parse().ok()?);
+    let local = find_local(auth, secret, ends);
+    let (None, Some(members), Ok(issuer), TOKEN_LENGTH) = (&local, members, issuer.parse(), secret.len()) else {
+        return Ok(local);
+    };
     let secret = secret.to_owned();
     let query = SessionQuery { secret, ends };
-    let report = members?.reports.ask(issuer, REPORT_KIND, &query).await;
-    let SessionUser { name, id, credential } = report.flatten()?;
-    let name = name.into();
-    Some(Principal { name, id, credential })
+    let report = members.reports.ask(BrokerId(issuer), REPORT_KIND, &query).await;
+    let user: Option<SessionUser> = report.unwrap_or(Ok(None)).map_err(|_| IssuerUnreachable)?;
+    Ok(user.map(|user| Principal {
+        name: user.name.into(),
+        id: user.id,
+        credential: user.credential,
+    }))
 }
 
 fn find_local(auth: &Auth, secret: &str, ends: bool) -> Option<Principal> {

@@ -63,6 +63,7 @@ impl CaSeparation {
                     check_unrelated(&client_ca, &parse(of_members)?)?;
                 }
             }
+            members.exclude_clients(clients.verifier.clone());
         }
         *in_use = changed;
         Ok(())

@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 pub struct Expiry(Arc<AtomicI64>);
 
 impl Expiry {
-    /// Computes the expiry from the contents of PEM files: a certificate chain, its key, and then any CA files. A single
-    /// file is a CA file.
+    /// Computes the expiry from the contents of PEM files: a certificate chain, its key, and then any CA files. A
+    /// single file is a CA file.
     pub(super) fn of(contents: &[Vec<u8>]) -> Self {
         let expiry = Self::default();
         expiry.update(contents);

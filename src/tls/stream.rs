@@ -25,7 +25,9 @@ impl ClientStream {
     /// The subject of the client's certificate, which the handshake has verified. `None` if the client has sent none.
     pub fn certificate_subject(&self) -> Option<String> {
         let Self::Tls(stream) = self else { return None };
-        crate::fields::subject(stream.get_ref().1.peer_certificates()?.first()?)
+        let subject = crate::fields::subject(stream.get_ref().1.peer_certificates()?.first()?);
+        // No user can be declared for this text.
+        Some(subject.unwrap_or_else(|| "(malformed)".to_owned()))
     }
 }
 

@@ -174,7 +174,8 @@ def main():
     client = CLIENTS[sys.argv[1]]()
     besides = under_tls(sys.argv[1], sys.argv[3]) if len(sys.argv) > 3 else {}
     if len(sys.argv) > 4:
-        besides |= {"security.protocol": "SSL", "ssl.key.location": sys.argv[4], "ssl.certificate.location": sys.argv[4]}
+        besides |= {"security.protocol": "SSL"}
+        besides |= {"ssl.key.location": sys.argv[4], "ssl.certificate.location": sys.argv[4]}
     for line in sys.stdin:
         action, user, password, mechanism, topic, group = line.rstrip("\n").split("\t")
         settings = client.settings(sys.argv[2], user, password, mechanism) | besides

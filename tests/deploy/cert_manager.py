@@ -1,6 +1,6 @@
 """Takes the place of cert-manager: issues each Certificate of the namespace with openssl, as its fields describe it.
 
-Like cert-manager, it issues a certificate again if the specification has changed. `renew` stands for the passing of time.
+Like cert-manager, it issues a certificate again if the specification has changed.
 """
 
 import base64

@@ -215,6 +215,10 @@ def certificates_by_hand_and_then_from_cert_manager():
     follow("Create the certificates", "Start a store with TLS and users")
     until_renewed(lambda: follow("Renew the certificates"))
     assert "trust another CA" in refused(f"{UPGRADE} --set certManager.enabled=true")
+    run("tessaridb certs other --node all")
+    files = "tls.crt=other/all.pem,tls.key=other/all.key,ca.crt=other/ca.pem"
+    run(f"kubectl create secret generic other --from-file={files}")
+    assert "keep the CA" in refused(f"{UPGRADE} --set peersTlsSecret=other")
     follow("Hand an existing CA to cert-manager")
     until_voting(3)
     assert "keep certManager.caSecret" in refused(f"{UPGRADE} --set certManager.caSecret=")

@@ -32,7 +32,7 @@ impl Certificates {
     pub fn make() -> Self {
         let dir = Arc::new(tempfile::tempdir().expect("a temporary directory"));
         issue(dir.path(), "node");
-        let client = client_builder(dir.path(), &version::TLS13).with_no_client_auth();
+        let client = client_builder(dir.path(), &version::TLS13, None).with_no_client_auth();
         Self {
             dir,
             client: Arc::new(client),
@@ -54,9 +54,9 @@ impl Certificates {
         connect_with(self.client.clone(), port)
     }
 
-    /// The start of a client's configuration that trusts this CA.
-    pub fn client_builder(&self, version: &'static SupportedProtocolVersion) -> ClientBuilder {
-        client_builder(self.dir.path(), version)
+    /// The start of a client's configuration that trusts this CA, and the one in `also` (PEM).
+    pub fn client_builder(&self, version: &'static SupportedProtocolVersion, also: Option<&str>) -> ClientBuilder {
+        client_builder(self.dir.path(), version, also)
     }
 
     /// The certificate that a port presents.
@@ -74,10 +74,11 @@ impl Certificates {
     }
 }
 
-fn client_builder(dir: &Path, version: &'static SupportedProtocolVersion) -> ClientBuilder {
+fn client_builder(dir: &Path, version: &'static SupportedProtocolVersion, also: Option<&str>) -> ClientBuilder {
     let mut roots = RootCertStore::empty();
     let ca = CertificateDer::from_pem_file(dir.join("ca.pem")).expect("an authority");
     roots.add(ca).expect("a root");
+    roots.add_parsable_certificates(also.map(|pem| CertificateDer::from_pem_slice(pem.as_bytes()).expect("PEM")));
     ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_protocol_versions(&[version])
         .expect("a version")

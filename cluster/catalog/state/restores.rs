@@ -49,9 +49,11 @@ impl CatalogState {
                 groups,
                 report,
             } => {
-                self.add_to_report(id, report);
+                if self.add_to_report(id, report).is_some() {
+                    let differences = self.restore_users(&saved);
+                    self.add_to_report(id, RestoreReport::new(Vec::new(), differences));
+                }
                 if let Some(restore) = self.end_restore(id, RestoreState::Done) {
-                    self.restore_users(&saved);
                     self.restore_settings(&saved);
                     self.restore_groups(groups, queues);
                     self.change_restored(&restore, |topic| topic.is_restoring = false)?;
@@ -236,17 +238,21 @@ impl CatalogState {
         }
     }
 
-    fn restore_users(&mut self, saved: &Self) {
+    /// Returns a sentence for each user that differs from the saved one.
+    fn restore_users(&mut self, saved: &Self) -> Vec<String> {
+        let mut differences = Vec::new();
         for user in saved.users() {
             if self.user(&user.name).is_none()
                 && let Some(scope) = self.same_scope(saved, user.scope)
             {
-                // A subject belongs to one user, so a user of this store keeps it.
-                let is_free = |subject: &String| self.user_with_subject(subject).is_none();
+                let mut subject = user.subject.clone();
+                if let Some(taken) = subject.take_if(|subject| self.user_with_subject(subject).is_some()) {
+                    differences.push(format!("user {}: another user has its subject {taken}", user.name));
+                }
                 let user = User {
                     id: UserId(self.next.user),
                     scope,
-                    subject: user.subject.clone().filter(is_free),
+                    subject,
                     ..User::clone(user)
                 };
                 self.next.user += 1;
@@ -257,6 +263,7 @@ impl CatalogState {
                 self.users.insert(user.name.clone(), Arc::new(user));
             }
         }
+        differences
     }
 
     fn restore_settings(&mut self, saved: &Self) {
@@ -304,5 +311,31 @@ impl CatalogState {
         for (entity, rates) in quotas {
             self.quotas.entry(entity.clone()).or_insert_with(|| rates.clone());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{PasswordHash, Role, ScopeName};
+
+    fn with_subjects(users: &[(&str, &str)]) -> CatalogState {
+        let mut state = CatalogState::default();
+        for (name, subject) in users {
+            let subject = Some((*subject).to_owned());
+            let (scope, hash) = (ScopeName::Store, PasswordHash::none());
+            let defined = state.define_user((*name).to_owned(), false, &scope, Role::None, hash, subject);
+            defined.unwrap();
+        }
+        state
+    }
+
+    #[test]
+    fn a_restore_leaves_a_subject_with_its_user_and_reports_that() {
+        let mut state = with_subjects(&[("new", "CN=a")]);
+        let differences = state.restore_users(&with_subjects(&[("old", "CN=a"), ("other", "CN=b")]));
+        assert_eq!(differences, ["user old: another user has its subject CN=a"]);
+        let subjects = Vec::from_iter(state.users().map(|user| user.subject.as_deref()));
+        assert_eq!(subjects, [Some("CN=a"), None, Some("CN=b")]);
     }
 }

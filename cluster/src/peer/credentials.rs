@@ -1,9 +1,10 @@
 //! The certificates of connections between members.
 
+use parking_lot::Mutex;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
-use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{RootCertStore, ServerConfig, version};
 use std::fmt;
 use std::sync::Arc;
@@ -27,6 +28,8 @@ pub struct PeerCredentials {
     chain: Vec<CertificateDer<'static>>,
     ca_certificates: Vec<CertificateDer<'static>>,
     verifier: Arc<dyn ClientCertVerifier>,
+    /// Recognises the certificates of clients, if the node accepts any.
+    clients: Mutex<Option<Arc<dyn ClientCertVerifier>>>,
 }
 
 impl PeerCredentials {
@@ -55,6 +58,9 @@ impl PeerCredentials {
             .with_single_cert(chain.clone(), PrivateKeyDer::from_pem_slice(key).map_err(invalid)?)
             .map_err(invalid)?;
         server.alpn_protocols = vec![b"h2".to_vec()];
+        // A resumed session would skip the check of a certificate that has expired.
+        server.session_storage = Arc::new(NoServerSessionStorage {});
+        server.send_tls13_tickets = 0;
         let client = ClientTlsConfig::new()
             .ca_certificate(Certificate::from_pem(ca))
             .identity(Identity::from_pem(certificate, key));
@@ -65,6 +71,7 @@ impl PeerCredentials {
             chain,
             ca_certificates,
             verifier,
+            clients: Mutex::default(),
         })
     }
 
@@ -86,8 +93,22 @@ impl PeerCredentials {
     /// # Errors
     /// As for [`Self::verify`].
     pub fn verify_chain(&self, chain: &[CertificateDer<'_>]) -> Result<(), CredentialsError> {
-        let (own, intermediates) = chain.split_first().ok_or_else(|| invalid("no certificate"))?;
-        let verified = self.verifier.verify_client_cert(own, intermediates, UnixTime::now());
-        verified.map(drop).map_err(invalid)
+        verify(&*self.verifier, chain)
     }
+
+    /// Makes the port for members refuse each chain that `clients` accepts, even if the members' CA accepts it too.
+    pub fn exclude_clients(&self, clients: Arc<dyn ClientCertVerifier>) {
+        *self.clients.lock() = Some(clients);
+    }
+
+    pub(super) fn is_client(&self, chain: &[CertificateDer<'_>]) -> bool {
+        let clients = self.clients.lock().clone();
+        clients.is_some_and(|clients| verify(&*clients, chain).is_ok())
+    }
+}
+
+fn verify(verifier: &dyn ClientCertVerifier, chain: &[CertificateDer<'_>]) -> Result<(), CredentialsError> {
+    let (own, intermediates) = chain.split_first().ok_or_else(|| invalid("no certificate"))?;
+    let verified = verifier.verify_client_cert(own, intermediates, UnixTime::now());
+    verified.map(drop).map_err(invalid)
 }

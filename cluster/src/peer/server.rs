@@ -162,7 +162,8 @@ fn encrypted(
     credentials: Arc<ArcSwap<PeerCredentials>>,
 ) -> impl Stream<Item = io::Result<TlsStream<TcpStream>>> {
     let handshakes = incoming.map(move |accepted| {
-        let acceptor = TlsAcceptor::from(credentials.load().server.clone());
+        let credentials = credentials.load_full();
+        let acceptor = TlsAcceptor::from(credentials.server.clone());
         async move {
             let Ok(stream) = accepted else {
                 tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -174,6 +175,7 @@ fn encrypted(
             opened
                 .inspect_err(|error| tracing::debug!(%error, "no TLS handshake with a peer"))
                 .ok()
+                .filter(|stream| !credentials.is_client(stream.get_ref().1.peer_certificates().unwrap_or_default()))
                 .map(Ok)
         }
     });

@@ -25,7 +25,7 @@ const RETRY_TIME: Duration = Duration::from_secs(40);
 /// address is probably wrong.
 const FIRST_RETRY_TIME: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
-/// The minimum time between two requests for a session token. A token ends with the member that issued it.
+/// The minimum time between two requests for a session token. In 0.2.0, a token is valid only at one member.
 /// Behind a load balancer, other members keep refusing it, and without this limit each refusal would trigger a new
 /// request.
 const SESSION_INTERVAL: Duration = Duration::from_secs(30);

@@ -32,7 +32,7 @@ labels:
 {{ .Values.peersTlsSecret | default .Values.peersSecret | default (print .Release.Name $suffix) }}
 {{- end }}
 
-{{/* A member's `certificate`, `key` and `ca`, as keys of that Secret. Takes the context, and the member's host name. */}}
+{{/* A member's `certificate`, `key` and `ca` in that Secret. Takes the context, and the member's host name. */}}
 {{- define "tessaridb.peerFiles" -}}
 {{- if or (first .).Values.peersTlsSecret ((first .).Values.certManager).enabled -}}
 { certificate: tls.crt, key: tls.key, ca: ca.crt }

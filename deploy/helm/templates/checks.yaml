@@ -105,6 +105,16 @@
     {{- if and $isReplaced ($.Values.certManager).enabled (not ($.Values.certManager).caSecret) }}
       {{- include "tessaridb.refuse" (list "the running members trust another CA: give it to cert-manager with "
         "certManager.caSecret") }}
+    {{- else if $isReplaced }}
+      {{- $old := lookup "v1" "Secret" $namespace .secret.secretName | dig "data" dict }}
+      {{- $secret := ($.Values.certManager).caSecret | default (include "tessaridb.peersSecret" $) }}
+      {{- $new := lookup "v1" "Secret" $namespace $secret | dig "data" dict }}
+      {{- $oldCa := coalesce (get $old "ca.pem") (get $old "ca.crt") "" | default "" | b64dec | nospace }}
+      {{- $newCas := print (get $new "ca.pem" | b64dec) (get $new "ca.crt" | b64dec) (get $new "tls.crt" | b64dec) }}
+      {{- if not (contains $oldCa (nospace $newCas)) }}
+        {{- include "tessaridb.refuse" (list "the running members trust the CA in the Secret " .secret.secretName
+          ", which the Secret " $secret " lacks: keep the CA") }}
+      {{- end }}
     {{- end }}
   {{- end }}
   {{- $issuer := dict }}

@@ -273,7 +273,8 @@ pub struct Form {
 /// Set the address that a running node gives to Kafka clients.
 ///
 /// Use it if the address is known only after the start, such as the published port of a container for tests. The
-/// command waits until the node is ready. It declares a single node as the member "single".
+/// command waits until the node is ready. It declares a single node as the member "single", so do not use it
+/// before `form`.
 #[derive(Clone, Debug, Args)]
 pub struct Advertise {
     /// The address at which clients reach the node's Kafka port.

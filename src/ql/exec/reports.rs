@@ -91,7 +91,6 @@ impl Reports {
         let view = self.broker.catalog().view();
         let requests: Vec<_> = view.members().map(|member| self.request(member, &query)).collect();
         let responses = join_all(requests).await;
-        let decode = |json: Bytes| serde_json::from_slice(&json).map_err(|_| "its report can't be read".to_owned());
         let reports = view.members().zip(responses).map(|(member, response)| MemberReport {
             member: member
                 .label()
@@ -102,12 +101,16 @@ impl Reports {
         reports.collect()
     }
 
-    /// Like [`Self::collect`], for one member. `None` if there is no such member, or no report from it.
-    pub async fn ask<R: DeserializeOwned>(&self, broker: BrokerId, kind: &str, query: &impl Serialize) -> Option<R> {
+    /// Like [`Self::collect`], for one member. `None` if there is no such member.
+    pub async fn ask<R: DeserializeOwned>(
+        &self,
+        broker: BrokerId,
+        kind: &str,
+        query: &impl Serialize,
+    ) -> Option<Result<R, String>> {
         let view = self.broker.catalog().view();
         let member = view.members().find(|member| member.broker == broker)?;
-        let report = self.request(member, &encode(kind, query)).await.ok()?;
-        serde_json::from_slice(&report).ok()
+        Some(self.request(member, &encode(kind, query)).await.and_then(decode))
     }
 
     async fn request(&self, member: &Member, query: &ReportQuery) -> Result<Bytes, String> {
@@ -141,4 +144,8 @@ fn encode(kind: &str, query: &impl Serialize) -> ReportQuery {
         kind: kind.to_owned(),
         query: serde_json::to_vec(query).unwrap_or_default().into(),
     }
+}
+
+fn decode<R: DeserializeOwned>(json: Bytes) -> Result<R, String> {
+    serde_json::from_slice(&json).map_err(|_| "its report can't be read".to_owned())
 }

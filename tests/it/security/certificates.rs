@@ -13,6 +13,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, HandshakeKind, SupportedProtocolVersion};
 use std::fs;
+use std::io::{Read, Write};
 use std::sync::Arc;
 
 const PASSWORD: &str = "correct horse";
@@ -72,14 +73,16 @@ impl Store {
     }
 
     fn write_members(&self, ca: &Ca) {
-        let member = ca.issue(&named("member"));
+        let mut params = named("member");
+        params.subject_alt_names = vec![rcgen::SanType::DnsName("localhost".try_into().expect("a name"))];
+        let member = ca.issue(&params);
         self.write("cluster-credential", &member.chain);
         self.write("cluster-key", &member.key);
         self.write("cluster-authority", &ca.pem);
     }
 
     fn client(&self, version: &'static SupportedProtocolVersion, identity: Option<&Identity>) -> Arc<ClientConfig> {
-        let builder = self.files.client_builder(version);
+        let builder = self.files.client_builder(version, Some(&self.members_ca.pem));
         let Some(identity) = identity else {
             return Arc::new(builder.with_no_client_auth());
         };
@@ -97,6 +100,14 @@ impl Store {
 
     fn connect(&self, identity: Option<&Identity>) -> Option<Wire> {
         self.connect_by(&self.client(&TLS13, identity))
+    }
+
+    /// Begins HTTP/2 on the port for members. `None` unless the node responds.
+    fn greet_members(&self, client: &Arc<ClientConfig>) -> Option<HandshakeKind> {
+        let mut stream = connect_with(client.clone(), self.peer_port)?;
+        stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").ok()?;
+        stream.read_exact(&mut [0]).ok()?;
+        stream.conn.handshake_kind()
     }
 
     fn admits(&self, identity: &Identity) -> bool {
@@ -247,12 +258,25 @@ fn related_cas_are_refused_at_a_reload_of_either() {
 }
 
 #[test]
-fn a_chain_that_the_members_accept_makes_no_user() {
+fn a_chain_that_both_cas_accept_opens_neither_port() {
     let members = Ca::root("members");
     let clients = members.intermediate("unknown to the node").intermediate("clients");
     let store = Store::start(members, &clients, &[]);
-    assert!(!store.admits(&clients.issue(&named("billing"))));
+    let billing = clients.issue(&named("billing"));
+    assert!(!store.admits(&billing));
     store.node.until_logged("the members' CA accepts");
+    assert!(store.greet_members(&store.client(&TLS13, Some(&billing))).is_none());
+}
+
+#[test]
+fn the_port_for_members_refuses_clients_and_resumes_no_session() {
+    let (store, ca) = start();
+    let billing = store.client(&TLS13, Some(&ca.issue(&named("billing"))));
+    assert!(store.greet_members(&billing).is_none());
+    let member = store.client(&TLS13, Some(&store.members_ca.issue(&named("member"))));
+    for _ in 0..2 {
+        assert_eq!(store.greet_members(&member), Some(HandshakeKind::Full));
+    }
 }
 
 #[test]
@@ -260,8 +284,8 @@ fn only_the_kafka_port_asks_for_a_certificate() {
     let (store, _) = start();
     let stranger = store.client(&TLS13, Some(&Ca::root("other").issue(&named("billing"))));
     let mut redis = connect_with(stranger, store.node.resp).expect("a handshake");
-    std::io::Write::write_all(&mut redis, b"PING\r\n").expect("a request");
-    std::io::Read::read_exact(&mut redis, &mut [0]).expect("a response");
+    redis.write_all(b"PING\r\n").expect("a request");
+    redis.read_exact(&mut [0]).expect("a response");
 }
 
 #[test]

@@ -36,5 +36,8 @@ fn a_session_is_valid_at_every_member_until_it_ends() {
 
     let token = open_session(&cluster.nodes[2]);
     cluster.nodes[2].kill();
-    until("the session has ended", || status(&cluster.nodes[0], &token) == 401);
+    until("the client must authenticate again", || {
+        status(&cluster.nodes[0], &token) == 401
+    });
+    assert_eq!(send(&cluster.nodes[0], "DELETE /session", &token).0, 503);
 }
