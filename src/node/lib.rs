@@ -81,6 +81,7 @@ impl Node {
         reason: &NotReadyReason,
     ) -> anyhow::Result<Self> {
         let settings = StoreSettings {
+            is_for_shell: !config.is_node(),
             bucket: config.storage.bucket.as_deref().map(backup::open_bucket).transpose()?,
             ..settings::store(config, &data_dir.dir)
         };

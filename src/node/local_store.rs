@@ -45,6 +45,8 @@ pub struct StoreSettings {
     pub broker: BrokerConfig,
     /// The object storage that holds the backup, if one is configured.
     pub bucket: Option<Arc<dyn ObjectStorage>>,
+    /// Whether a shell opens the store. It needs no port for members that a forced recovery has declared lost.
+    pub is_for_shell: bool,
 }
 
 /// This node's part of a running store.
@@ -111,7 +113,8 @@ impl LocalStore {
         let peering = port.map(|port| Peering::new(port, id, adopted));
         let peers = peering.as_ref().map(|peering| peering.peers.clone());
         let storage = Storage::open(files.clone(), dir, id, settings, peers.clone()).await?;
-        if let Err(error) = start_checks::run(&storage, id, adopted, peering.as_ref(), reason).await {
+        let checked = start_checks::run(&storage, id, adopted, peering.as_ref(), settings.is_for_shell, reason);
+        if let Err(error) = checked.await {
             storage.close().await;
             return Err(error);
         }

@@ -24,6 +24,7 @@ pub fn store(config: &Config, dir: &Path) -> StoreSettings {
         log: log(config, dir),
         broker: broker(config),
         bucket: None,
+        is_for_shell: false,
     }
 }
 

@@ -32,12 +32,14 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 type Greetings = Vec<(String, Result<Greeting, PeerError>)>;
 
 /// Checks that a node with this data directory may still be a member of its store. Also reads the store's id and the
-/// members' addresses from the local catalog, and passes them to `peering`.
+/// members' addresses from the local catalog, and passes them to `peering`. Without `peering`, there must be no other
+/// members, except lost ones if `ignores_lost` is set.
 pub(crate) async fn run(
     storage: &Storage,
     node: NodeId,
     adopted: Option<Uuid>,
     peering: Option<&Peering>,
+    ignores_lost: bool,
     reason: &NotReadyReason,
 ) -> anyhow::Result<()> {
     let mut catalog = CatalogMachine::open(storage.meta.clone())?;
@@ -53,6 +55,7 @@ pub(crate) async fn run(
     }
     let has_other_members = state
         .members()
+        .filter(|member| !(ignores_lost && member.is_lost))
         .any(|member| member.phase == MemberPhase::Joined && member.node != Some(node));
     let is_joining = adopted.is_some() && state.member(node).is_none();
     let advice = if state.members().any(|member| member.is_lost) {

@@ -337,6 +337,36 @@ fn unsafe_recover_continues_from_one_of_three_members() {
     });
 }
 
+/// Regression: the shell refused the data directory, because the lost members were still in the catalog.
+#[test]
+fn a_shell_resets_a_password_after_a_forced_recovery() {
+    let mut cluster = Cluster::form(3);
+    cluster.define_topic("t", 3);
+    let script = "CREATE shop.orders.t = {id: 'kept'}; DEFINE USER root ROLE owner PASSWORD 'forgotten'";
+    cluster.nodes[2].script(script);
+    cluster.nodes[2].set_user("root", "forgotten");
+    cluster.until_members("no member lags", &[2], |info| info.has_no_lag());
+    cluster.nodes.iter_mut().for_each(Process::kill);
+    let data = cluster.nodes[2].data();
+    let reset = || harness::process::run(&[".", "-e", "ALTER USER root SET PASSWORD 'new'"], &data);
+    assert_eq!(reset().0, Some(2), "one member of three is no majority");
+    assert_eq!(recover(&cluster.nodes[2], &["--lost", "m0,m1"]).0, Some(0));
+    let (status, _, error) = reset();
+    assert_eq!(status, Some(0), "{error}");
+
+    cluster.nodes[2].restart();
+    cluster.nodes[..2].iter_mut().for_each(Process::wipe);
+    for node in &mut cluster.nodes {
+        node.set_user("root", "new");
+        node.remove_flags("--node-id");
+    }
+    cluster.nodes[..2].iter_mut().for_each(Process::begin);
+    cluster.until_members("all vote", &[0, 1, 2], |info| info.voting() == 3);
+    cluster.wait_for("all is there", &[0], "READ FROM shop.orders.t", |read| {
+        read.contains("kept")
+    });
+}
+
 /// Regression: new partitions were assigned to ranges without any replica, so a lost topic could not be declared again.
 #[test]
 #[ignore = "slow"]

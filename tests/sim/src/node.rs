@@ -302,6 +302,7 @@ pub fn store_settings(plan: &Plan, timing: Timing) -> StoreSettings {
         host: host_config(plan, timing),
         log: log_config(),
         bucket: None,
+        is_for_shell: false,
         broker: BrokerConfig {
             retention_interval: Duration::from_millis(400),
             transfer_step_bytes: 3_000,

@@ -78,7 +78,10 @@ pub(crate) async fn finish_pending(
         let drops = drops.unwrap_or_default();
         let drops = Vec::from_iter(drops.as_chunks().0.iter().map(|id| TopicId(u64::from_be_bytes(*id))));
         reconcile::after_recovery(broker, &survey, &drops, reason).await;
-        meta.write(vec![Change::delete(LOST, LOST), Change::delete(LOST, PENDING)])?;
+        // A shell has skipped the steps that need other members, so it leaves the rows to the next start.
+        if store.is_some() || catalog.members().count() == 1 {
+            meta.write(vec![Change::delete(LOST, LOST), Change::delete(LOST, PENDING)])?;
+        }
     }
     Ok(Some(survey))
 }

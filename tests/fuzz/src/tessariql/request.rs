@@ -147,6 +147,7 @@ async fn start(files: &MemoryFs) -> (LocalStore, Engine) {
         },
         broker: config(),
         bucket: None,
+        is_for_shell: false,
     };
     let data_dir = DataDir { files, dir, lock };
     let store = Box::pin(LocalStore::open(&data_dir, &settings, None, &Default::default()))
