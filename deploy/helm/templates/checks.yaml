@@ -122,7 +122,9 @@
     {{- $issuer = lookup "cert-manager.io/v1" "Issuer" $namespace (print $name "-ca") }}
   {{- end }}
   {{- with dig "spec" "ca" "secretName" "" $issuer }}
-    {{- if ne . (($.Values.certManager).caSecret | default (print $name "-ca")) }}
+    {{- /* The chart's own CA has a Certificate. An operator's CA has none, and must not be overwritten. */}}
+    {{- $own := lookup "cert-manager.io/v1" "Certificate" $namespace (print $name "-ca") | dig "spec" "secretName" "" }}
+    {{- if ne . ($.Values.certManager.caSecret | default $own) }}
       {{- include "tessaridb.refuse" (list "the running members trust the CA in the Secret " . ": "
         "keep certManager.caSecret") }}
     {{- end }}
