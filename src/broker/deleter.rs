@@ -8,6 +8,7 @@ use cluster::catalog::{
     Catalog, CatalogCommand, CatalogError, CatalogFailure, CatalogReply, CatalogState, MemberCommand, Requester, Scope,
     ScopeKey, Topic,
 };
+use cluster::liveness::LivenessState;
 use futures::future::join_all;
 use partition_log::Offset;
 use std::collections::BTreeSet;
@@ -143,11 +144,12 @@ impl Deleter {
             let rows = ranges.iter().filter_map(|range| catalog.range(*range));
             let mut rows = rows.filter(|row| row.may_have_replica(node));
             let Some(voting) = voting else {
-                let is_down = self.ranges.forward.liveness().state(node).is_down();
-                if let Some(row) = rows.next().filter(|_| !is_down) {
+                // A member that was lost before this node's start is never reported as down.
+                let is_up = self.ranges.forward.liveness().state(node) == LivenessState::Up;
+                if let Some(row) = rows.next().filter(|_| is_up) {
                     return refuse(format!(
-                        "{} may have a replica of range {}. It has not responded, but is not known to be down. Try \
-                         again in a few seconds",
+                        "{} may have a replica of range {}. It is up, but has not responded. Try again in a few \
+                         seconds",
                         catalog.member_name(node),
                         row.id
                     ));
