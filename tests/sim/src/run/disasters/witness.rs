@@ -4,9 +4,10 @@ use crate::history::History;
 use crate::invariants::survival::{Records, Witness};
 use crate::node::Node;
 use crate::workload::disasters::{GROUP, decode};
-use cluster::catalog::Scope;
+use cluster::catalog::{CatalogState, RangeRow, Scope};
 use partition_log::{Offset, PartitionLog};
 use std::collections::{BTreeMap, BTreeSet};
+use storage::ids::PartitionId;
 
 /// What `node` has applied so far.
 pub fn witness(node: &Node, history: &History) -> Witness {
@@ -16,7 +17,10 @@ pub fn witness(node: &Node, history: &History) -> Witness {
     let mut records = BTreeSet::new();
     for log in node.logs.all() {
         let Some(topic) = name(log.id().topic) else { continue };
-        records.extend(read(&log).values().map(|record| (topic.clone(), record.serial)));
+        // A replica stores the records of a snapshot before it installs that snapshot, which may never happen.
+        let term = last_term(node, &catalog, log.id());
+        let committed = read(&log).into_values().filter(|record| record.epoch as u64 <= term);
+        records.extend(committed.map(|record| (topic.clone(), record.serial)));
     }
     let namespaces = catalog.namespaces();
     let scopes = namespaces.map(|namespace| (Scope::Namespace(namespace.id), format!("@{}:{GROUP}", namespace.name)));
@@ -36,6 +40,19 @@ pub fn witness(node: &Node, history: &History) -> Witness {
         records,
         commits,
     }
+}
+
+/// The newest term in the Raft logs of `node` that may have written to `partition`. Its catalog may have missed splits.
+fn last_term(node: &Node, catalog: &CatalogState, partition: PartitionId) -> u64 {
+    let Some(own) = catalog.range_of(partition).and_then(|range| catalog.range(range)) else {
+        return u64::MAX;
+    };
+    let is_related =
+        |row: &RangeRow| row.id == own.id || own.ancestors.contains(&row.id) || row.ancestors.contains(&own.id);
+    let ranges = node.host.ranges_in_log().into_iter();
+    let related = ranges.filter(|range| catalog.range(*range).is_none_or(|row| is_related(row)));
+    let terms = related.filter_map(|range| node.host.last(range)).map(|(term, _)| term);
+    terms.max().unwrap_or(0)
 }
 
 /// The records of a replica, up to the first that cannot be read.
