@@ -139,11 +139,10 @@ def test_the_recipe_with_testcontainers(tmp_path):
 
 def test_the_recipe_with_a_script(tmp_path):
     script, fixture = blocks("With a script")
-    script = renamed(script).replace("--node-id $node", "--node-id $node --kafka inside=0.0.0.0:9093")
+    script = renamed(script).replace(f"{IMAGE})", f"{IMAGE} --kafka inside=0.0.0.0:9093)")
     restart = """docker restart $store
-        docker exec $store timeout 60 sh -c 'until tessaridb ready; do sleep 0.1; done'
         address=$(docker port $store 9092)
-        docker exec $store tessaridb --at localhost:9080 -e "ALTER REPLICA test KAFKA AT '$address'"
+        docker exec $store tessaridb advertise $address
         BOOTSTRAP_SERVERS=$address pytest
         BOOTSTRAP_SERVERS=$(docker exec $store hostname -i):9093 pytest"""
     run_example(tmp_path, fixture, script + restart)
