@@ -114,9 +114,17 @@ impl ScriptRun<'_> {
 
     /// Runs one statement of the script under its [`Contract`].
     pub(super) async fn run(&mut self, statement: Statement) -> Result<Outcome, ErrorKind> {
-        match statement {
+        let needs_client = Contract::of(&statement).needs_client;
+        let outcome = match statement {
             Statement::Copy(copy) => self.copy_groups(copy).boxed().await,
             statement => self.run_atomic(statement).await,
+        };
+        match outcome {
+            // A disconnect in the middle of a read must not end the script either: its writes still run.
+            Err(ErrorKind::Unavailable(_)) if needs_client && self.caller.disconnected.is_cancelled() => {
+                Ok(Outcome::Done)
+            }
+            outcome => outcome,
         }
     }
 
