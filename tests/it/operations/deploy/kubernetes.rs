@@ -35,7 +35,8 @@ fn container(members: &Value) -> &Value {
 /// The configuration of the member with this ordinal.
 fn member(members: &Value, ordinal: u64) -> Config {
     let container = container(members);
-    assert_eq!(container["command"], Value::Null, "the image's entrypoint runs");
+    let script = container["command"][2].as_str().expect("a script");
+    assert!(script.ends_with("exec tessaridb \"$@\"\n"), "{script}");
     let arguments: Vec<String> = strings(&container["args"])
         .into_iter()
         .map(|a| {
@@ -57,6 +58,7 @@ fn the_manifests_are_those_that_are_known_and_follow_their_schemas() {
     assert_eq!(
         all,
         [
+            "ConfigMap tessaridb-held",
             "ConfigMap tessaridb-members",
             "Job tessaridb-check-members",
             "PodDisruptionBudget tessaridb",
@@ -125,7 +127,10 @@ fn each_member_has_its_name_its_certificate_and_its_ports() {
         .iter()
         .map(|m| m["mountPath"].as_str().expect("a path"))
         .collect();
-    assert_eq!(mounts, ["/var/lib/tessaridb", "/etc/tessaridb/pki"]);
+    assert_eq!(
+        mounts,
+        ["/var/lib/tessaridb", "/etc/tessaridb/held", "/etc/tessaridb/pki"]
+    );
     let path = config.path.expect("a directory");
     assert!(path.starts_with(mounts[0]), "{}", path.display());
 }
