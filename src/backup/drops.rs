@@ -180,10 +180,9 @@ impl Drops {
     /// The bucket can't be read, or a range of a topic that the backup lists does not respond.
     pub async fn repeated_in(&self, chain: &Chain) -> Result<BTreeSet<TopicId>> {
         let mut repeated = BTreeSet::new();
-        for kept in self.kept.iter().filter(|kept| !chain.point.has_topic(&kept.topic)) {
-            let (id, name) = (kept.topic.id, kept.topic.full_name());
-            let mut listed = chain.point.dropped.iter();
-            let Some(earlier) = listed.rfind(|dropped| dropped.closed == Some(id.0) && dropped.name == name) else {
+        for kept in &self.kept {
+            let id = kept.topic.id;
+            let Some(earlier) = chain.point.earlier_drop(&kept.topic) else {
                 continue;
             };
             if !self.is_closed(kept) {

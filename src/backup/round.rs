@@ -99,6 +99,10 @@ impl Round {
             if !overwrites && !catalog.follows(&point.declarations) {
                 return Err(BackupError::diverged("the backup has topics that the store has lost"));
             }
+            if !overwrites && let Some(topic) = point.undone_drop(&catalog) {
+                let name = topic.full_name();
+                return Err(BackupError::diverged(format!("the drop of {name} was undone")));
+            }
             changes.declarations = changed_declarations(point, catalog.clone()).await?;
         }
 

@@ -6,8 +6,9 @@ use crate::error::{BackupError, Result};
 use crate::generated::{ClosedTopic, DroppedTopic, Manifest, PartitionLag, TopicCommittedOffsets};
 use crate::restore_point::RestorePoint;
 use broker::ConsumerOffsets;
-use cluster::catalog::{SavedRows, ScopeKey, Topic};
+use cluster::catalog::{CatalogState, SavedRows, ScopeKey, Topic};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use storage::ids::TopicId;
 
 impl ClosedTopic {
@@ -53,6 +54,24 @@ fn merge<T: Clone, K: Ord>(saved: &[T], found: Vec<T>, key: impl Fn(&T) -> K) ->
 impl RestorePoint {
     pub fn closed_topic(&self, topic: &Topic) -> Option<&ClosedTopic> {
         self.closed.get(&topic.id).filter(|closed| closed.is(topic))
+    }
+
+    /// The entry that lists `topic` as dropped, if only earlier restore points have the topic.
+    pub(super) fn earlier_drop(&self, topic: &Topic) -> Option<&DroppedTopic> {
+        if self.has_topic(topic) {
+            return None;
+        }
+        let mut listed = self.dropped.iter();
+        listed.rfind(|dropped| dropped.closed == Some(topic.id.0) && dropped.name == topic.full_name())
+    }
+
+    /// A topic that is back in `catalog` after the backup has saved its drop. The store has then returned to an earlier
+    /// state, in which the topic may have fewer records than in the backup.
+    pub fn undone_drop<'a>(&self, catalog: &'a CatalogState) -> Option<&'a Arc<Topic>> {
+        let kept = catalog.kept_topics().map(|kept| &kept.topic);
+        let mut stored = catalog.topics().chain(kept);
+        let reopened = catalog.topics().find(|topic| self.closed_topic(topic).is_some());
+        reopened.or_else(|| stored.find(|topic| self.earlier_drop(topic).is_some()))
     }
 
     /// The dropped topics that are saved in this restore point or in an earlier one, oldest first.

@@ -2,6 +2,7 @@
 //! the two histories.
 
 use super::deletion::delete_records;
+use super::drops::dropped_times;
 use super::{DirectoryBucket, assert_fails, assert_says, offsets};
 use crate::support::requests::{fetch_one, records};
 use harness::install::run;
@@ -60,6 +61,18 @@ fn an_undone_deletion_stops_the_backup() {
     assert_fails(&node, "BACKUP STORE", "BACKUP STORE FORCE");
     node.script("BACKUP STORE FORCE; RESTORE TOPIC paid AS copy");
     assert_eq!(offsets(&node, "copy"), [0, 3]);
+}
+
+#[test]
+fn an_undone_drop_stops_the_backup_and_does_not_hide_the_saved_records() {
+    let bucket = DirectoryBucket::new();
+    let mut node = bucket.node();
+    lose(&mut node, "CREATE paid = { n: 'lost' }; DROP TOPIC paid; BACKUP STORE");
+    node.script("DROP TOPIC paid");
+    assert_fails(&node, "BACKUP STORE", "was undone");
+    node.script("BACKUP STORE FORCE");
+    assert_eq!(dropped_times(&node).len(), 1);
+    assert_says(&node, "RESTORE TOPIC paid; READ FROM paid", "'lost'");
 }
 
 #[test]
