@@ -17,6 +17,8 @@ pub enum Bug {
     RepeatsStored,
     /// The appends of a merged entry get each other's results.
     SwapsMergedResults,
+    /// The write-ahead log waits a minute for appends that it expects to share a sync.
+    GathersForLong,
     /// A replica skips some appends.
     SkippedAppend,
     /// The leader epoch that is stamped on a batch differs between replicas.

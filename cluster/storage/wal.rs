@@ -44,7 +44,7 @@ pub use extents::{Claim, Extent, Extents, Pinned};
 pub use group::GroupLog;
 pub use recover::{reset_anchor, salvage_extents};
 pub use reservation::SpaceReservation;
-pub use schedule::{SMALL_BYTES, WritePermit, WriteScheduler, is_small};
+pub use schedule::{WritePermit, WriteScheduler};
 pub use segment::Space;
 
 use crate::anchor::{Anchor, AnchorPoint};
@@ -183,6 +183,10 @@ pub struct WalConfig {
     /// Large batches become extents only while they are about this share of the log's recent bytes, from 0 to 1.
     /// Default three quarters, at which a byte is written at most 2.25 times.
     pub extent_share: f64,
+    /// A command with records is small if it has fewer bytes than this. Small commands are merged, and the
+    /// [`WriteScheduler`] keeps their latency low. Default 12 KiB, so that a bulk producer's last, partly filled batch
+    /// rarely counts as small.
+    pub small_bytes: usize,
     /// The [`WriteScheduler`] treats a command or write of at least this size as large, and may delay it in favor of
     /// small ones. Default 64 KiB.
     pub large_bytes: usize,
@@ -199,6 +203,7 @@ impl Default for WalConfig {
             other_dirs: Vec::new(),
             extent_bytes: 64 << 10,
             extent_share: 0.75,
+            small_bytes: 12 << 10,
             large_bytes: 64 << 10,
         }
     }
@@ -305,7 +310,7 @@ impl Wal {
             groups,
         } = recover::recover(files, dir, &config)?;
         let shared = Arc::new(WalShared {
-            scheduler: WriteScheduler::new(config.large_bytes),
+            scheduler: WriteScheduler::new(&config),
             config,
             segments: Arc::new(segments),
             groups: RwLock::new(groups.iter().map(|(id, group)| (*id, group.log.clone())).collect()),

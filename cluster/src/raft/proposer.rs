@@ -19,7 +19,7 @@ use smallvec::{SmallVec, smallvec};
 use std::sync::Arc;
 use storage::ids::{NodeId, RangeId};
 use storage::machine::{CommandMerger, LogIndex, Payload};
-use storage::wal::{SMALL_BYTES, Wal, WritePermit, is_small};
+use storage::wal::{Wal, WritePermit};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
 /// The most bytes that merging adds for each command.
@@ -66,9 +66,10 @@ pub(super) struct Proposer {
 impl Proposer {
     /// Proposes the commands of `queue` until the range stops.
     pub async fn run(self, mut queue: mpsc::UnboundedReceiver<Proposal>, wal: Arc<Wal>) {
+        let scheduler = wal.scheduler();
         let mut waiting = Vec::new();
         while queue.recv_many(&mut waiting, usize::MAX).await > 0 {
-            let may_merge = waiting.iter().any(|proposal| is_small(&proposal.command))
+            let may_merge = waiting.iter().any(|proposal| scheduler.is_small(&proposal.command))
                 && self.merger.as_ref().is_some_and(|merger| merger.is_supported());
             if may_merge {
                 // Let the connections whose requests have already arrived submit them.
@@ -79,12 +80,12 @@ impl Proposer {
             let mut proposals = std::mem::take(&mut waiting).into_iter().peekable();
             while let Some(first) = proposals.next() {
                 let mut entry = Vec::new();
-                if may_merge && is_small(&first.command) {
+                if may_merge && scheduler.is_small(&first.command) {
                     // The merged entry stays small, so that it keeps the priority of small appends.
                     let mut bytes = first.command.size() + MERGE_OVERHEAD;
                     let mut fits = |next: &Proposal| {
                         bytes += next.command.size() + MERGE_OVERHEAD;
-                        next.command.has_records() && bytes < SMALL_BYTES
+                        next.command.has_records() && bytes < scheduler.small_bytes()
                     };
                     entry.extend(std::iter::from_fn(|| proposals.next_if(&mut fits)));
                 }

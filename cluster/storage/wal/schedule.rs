@@ -14,8 +14,8 @@ mod priority;
 
 pub use in_flight::WritePermit;
 
-use super::Body;
 use super::queue::{Job, LogOperation};
+use super::{Body, WalConfig};
 use crate::machine::Payload;
 use crate::threads;
 use in_flight::InFlightLimit;
@@ -24,10 +24,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
-/// A command with records is small if it has fewer bytes than this. While small commands arrive, the scheduler limits
-/// the large commands in flight, to keep the latency of the small ones low. The threshold is low, so that a bulk
-/// producer's last, partly filled batch rarely counts as small.
-pub const SMALL_BYTES: usize = 12 << 10;
 /// After a small command with records, the scheduler limits the large commands in flight for this long. That keeps the
 /// latency of small commands low.
 const APPLIES_FOR: Duration = Duration::from_secs(1);
@@ -53,8 +49,9 @@ const PERMIT_WRITES: u32 = 8;
 /// Schedules the writes of one node's write-ahead log: when large commands are proposed, and in which order
 /// the queued jobs are written.
 pub struct WriteScheduler {
-    /// The size in bytes from which a command or a WAL write counts as large. A copy of
-    /// [`WalConfig::large_bytes`](super::WalConfig::large_bytes).
+    /// A copy of [`WalConfig::small_bytes`].
+    small_bytes: usize,
+    /// A copy of [`WalConfig::large_bytes`].
     large_bytes: usize,
     in_flight: Arc<InFlightLimit>,
     measured: Mutex<Measured>,
@@ -73,7 +70,7 @@ struct Measured {
 }
 
 impl WriteScheduler {
-    pub(super) fn new(large_bytes: usize) -> Self {
+    pub(super) fn new(config: &WalConfig) -> Self {
         let measured = Measured {
             last_small: None,
             last_large: None,
@@ -82,11 +79,22 @@ impl WriteScheduler {
             large_write_bytes: 1_000_000,
         };
         Self {
-            large_bytes,
+            small_bytes: config.small_bytes,
+            large_bytes: config.large_bytes,
             in_flight: Arc::default(),
             measured: Mutex::new(measured),
             is_in_short_write: AtomicBool::new(false),
         }
+    }
+
+    /// See [`WalConfig::small_bytes`].
+    pub fn small_bytes(&self) -> usize {
+        self.small_bytes
+    }
+
+    /// Whether a command has records, and fewer bytes than [`Self::small_bytes`].
+    pub fn is_small(&self, command: &Payload) -> bool {
+        command.has_records() && command.size() < self.small_bytes
     }
 
     /// Waits until a leader may propose `command`, but at most half a second. Only large commands wait, and only while
@@ -106,7 +114,7 @@ impl WriteScheduler {
     pub(super) fn order(&self, jobs: &mut Vec<Job>) -> usize {
         let mut measured = self.measured.lock();
         let now = Instant::now();
-        if commands(jobs).any(is_small) {
+        if commands(jobs).any(|command| self.is_small(command)) {
             measured.last_small = Some(now);
         }
         if commands(jobs).any(|command| command.size() >= self.large_bytes) {
@@ -195,11 +203,6 @@ fn commands(jobs: &[Job]) -> impl Iterator<Item = &Payload> {
     })
 }
 
-/// Whether a command has records, and fewer than [`SMALL_BYTES`].
-pub fn is_small(command: &Payload) -> bool {
-    command.has_records() && command.size() < SMALL_BYTES
-}
-
 /// The shortest of the recently measured durations. Samples are grouped into periods, and only the current and the
 /// previous period count. The minimum estimates the duration without load, because load can only lengthen a sample.
 struct RecentMinimum {
@@ -245,7 +248,7 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     fn beside_small_records() -> Measured {
-        let mut measured = WriteScheduler::new(64 << 10).measured.into_inner();
+        let mut measured = WriteScheduler::new(&WalConfig::default()).measured.into_inner();
         assert_eq!(measured.in_flight_limit(), None);
         measured.last_small = Some(Instant::now() + 3_600_000 * MS);
         measured
@@ -254,13 +257,15 @@ mod tests {
     #[test]
     fn the_last_batch_of_a_bulk_producer_does_not_switch_the_limit_on() {
         let records = |size| Payload::new("", [vec![0; size].into()]);
-        assert!(is_small(&records(300)));
-        assert!(!is_small(&records(29_000)) && !is_small(&Payload::head("a commit")));
+        let scheduler = WriteScheduler::new(&WalConfig::default());
+        assert!(scheduler.is_small(&records(300)));
+        assert!(!scheduler.is_small(&records(29_000)));
+        assert!(!scheduler.is_small(&Payload::head("a commit")));
     }
 
     #[test]
     fn the_writer_gathers_appends_only_on_a_slow_disk_without_small_or_large_ones() {
-        let scheduler = WriteScheduler::new(64 << 10);
+        let scheduler = WriteScheduler::new(&WalConfig::default());
         let now = Instant::now();
         let times = [MS / 10, 3 * MS / 4, 30 * MS].map(|write| {
             scheduler.set_least_write(write);

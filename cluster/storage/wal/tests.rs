@@ -16,6 +16,7 @@ fn small() -> WalConfig {
     WalConfig {
         extent_bytes: 3000,
         extent_share: 0.0,
+        small_bytes: 12 << 10,
         large_bytes: 3000,
         segment_bytes: 64 << 10,
         spare_segments: 2,

@@ -346,7 +346,8 @@ fn host_config(plan: &Plan, timing: Timing) -> HostConfig {
             extent_bytes: 400,
             // Most seeds make all large batches extents. In the others, files with and without extents alternate.
             extent_share: if plan.partitions == 4 { 0.3 } else { 0.0 },
-            large_bytes: 400,
+            small_bytes: if plan.shares_syncs() { 0 } else { 12 << 10 },
+            large_bytes: if plan.shares_syncs() { 64 << 10 } else { 400 },
         },
         checkpoint_bytes: plan.checkpoint_bytes,
         checkpoint_interval: Duration::from_millis(plan.checkpoint),

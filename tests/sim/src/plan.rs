@@ -478,6 +478,11 @@ impl Plan {
         self.partitions != 4 && self.links.is_none() && self.absent.is_none() && self.backup.lasting.is_none()
     }
 
+    /// Whether no command counts as small or large, so that the log waits for further appends after a slow sync.
+    pub fn shares_syncs(&self) -> bool {
+        self.partitions == 3 && self.slow_sync == 10
+    }
+
     /// Whether the plan makes a member give up replicas.
     pub fn reassigns_ranges(&self) -> bool {
         self.grows

@@ -46,7 +46,7 @@ fn noticed_by(bug: Bug) -> &'static str {
         Bug::UnsavedOffsets => "positions",
         Bug::SkippedDeclaration => "catalog",
         Bug::UnconfirmedCatalog | Bug::ComparesLocally => "registers",
-        Bug::NeverReady => "liveness",
+        Bug::NeverReady | Bug::GathersForLong => "liveness",
         Bug::OldIdReturns | Bug::ForgetsQuietly | Bug::StartsOutdated => "promises",
         Bug::KeepsIncarnation | Bug::AdoptsAnyDataDir => "identity",
         Bug::ReusesIds => "ids",
@@ -167,6 +167,7 @@ fn may_show(bug: Bug, plan: &Plan) -> bool {
                 .is_some_and(|first| first.fault == Fault::Blackout);
             begins_with_blackout && plan.slow_sync >= 40
         }
+        Bug::GathersForLong => plan.shares_syncs(),
         Bug::SweptExtent => !plan.damages(),
         _ => true,
     }

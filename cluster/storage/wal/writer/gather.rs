@@ -4,7 +4,7 @@
 //! the other is on its way back. A lone request never waits, because it is all that the writer expects.
 
 use super::Writer;
-use crate::wal::SMALL_BYTES;
+use crate::planted::{self, Bug};
 use crate::wal::queue::{Job, LogOperation};
 use std::time::Instant;
 
@@ -19,8 +19,9 @@ impl Writer {
     /// Call this after a sync of `bytes` that has ended at `now`, before its jobs complete.
     pub(super) fn begin_gathering(&mut self, bytes: usize, now: Instant) {
         // Short entries, such as commits of offsets, come from clients that do not take turns.
-        let has_batches = bytes >= SMALL_BYTES * self.written.len();
+        let has_batches = bytes >= self.shared.config.small_bytes * self.written.len();
         let time = self.shared.scheduler.gathering_time(now).filter(|_| has_batches);
+        let time = time.map(|time| time * if planted::has(Bug::GathersForLong) { 60_000 } else { 1 });
         self.gathering = time.map(|time| Gathering {
             entries: self.written.len() + count_entries(&self.shared.queue.lock().jobs),
             until: now + time,
