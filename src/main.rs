@@ -122,6 +122,7 @@ fn run(config: &Config) -> anyhow::Result<u8> {
             written => written?,
         },
         Some(Task::Manual(manual)) => manual.write()?,
+        Some(Task::Version) => outln!("tessaridb {VERSION}"),
         None if config.is_node() => node::run(config)?,
         None => return Ok(node::shell(config)? as u8),
     }

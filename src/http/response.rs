@@ -3,7 +3,7 @@
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ql::exec::Outcome;
-use ql::{Code, Error, parts};
+use ql::{Code, Error, ErrorDetails, parts};
 use serde::Serialize;
 use std::borrow::Cow;
 use std::fmt::Write;
@@ -58,7 +58,7 @@ pub(super) fn outcomes(result: Result<Vec<Outcome>, Error>, form: Representation
             out.into_response()
         }
         Ok(outcomes) => json(StatusCode::OK, &Results { results: &outcomes }),
-        Err(error) => refusal(error.code(), &error.to_string()),
+        Err(error) => detailed_refusal(error.code(), &(&error).into()),
     }
 }
 
@@ -72,7 +72,11 @@ fn escaped(body: String) -> String {
 
 /// An error response with the usual HTTP status for `code`.
 pub(super) fn refusal(code: Code, error: &str) -> Response {
-    let mut response = failure(status_of(code), error, code.into());
+    detailed_refusal(code, &error.into())
+}
+
+fn detailed_refusal(code: Code, details: &ErrorDetails) -> Response {
+    let mut response = detailed_failure(status_of(code), details, code.into());
     if code == Code::Unauthenticated {
         let basic = HeaderValue::from_static("Basic realm=\"tessaridb\", charset=\"UTF-8\"");
         response.headers_mut().insert(header::WWW_AUTHENTICATE, basic);
@@ -86,12 +90,19 @@ pub(super) fn invalid(status: StatusCode, error: &str) -> Response {
 }
 
 pub(super) fn failure(status: StatusCode, error: &str, code: &str) -> Response {
+    detailed_failure(status, &error.into(), code)
+}
+
+fn detailed_failure(status: StatusCode, details: &ErrorDetails, code: &str) -> Response {
     #[derive(Serialize)]
     struct Failure<'a> {
-        error: &'a str,
+        error: String,
         code: &'a str,
+        #[serde(flatten)]
+        details: &'a ErrorDetails,
     }
-    json(status, &Failure { error, code })
+    let error = details.to_string();
+    json(status, &Failure { error, code, details })
 }
 
 /// A response with status 200 and the body `{"status": word}`.

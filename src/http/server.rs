@@ -152,10 +152,12 @@ impl Protocol for HttpPort {
     const CONNECTION: &'static str = "HTTP connection";
     const FULL: &'static [u8] =
         b"HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/json\r\nConnection: close\r\n\
-        Content-Length: 62\r\n\r\n{\"error\":\"too many connections are open\",\"code\":\"unavailable\"}";
+        Content-Length: 121\r\n\r\n{\"error\":\"too many connections are open\",\"code\":\"unavailable\",\
+        \"reason\":\"other\",\"message\":\"too many connections are open\"}";
     const NEEDS_TLS: &'static [u8] =
         b"HTTP/1.1 400 Bad Request\r\nContent-Type: application/json\r\nConnection: close\r\n\
-        Content-Length: 59\r\n\r\n{\"error\":\"this port needs TLS: use https\",\"code\":\"invalid\"}";
+        Content-Length: 123\r\n\r\n{\"error\":\"this port needs TLS: use https\",\"code\":\"invalid\",\
+        \"reason\":\"needs_tls\",\"message\":\"this port needs TLS: use https\"}";
 
     type ConnectionEnd = HttpEnd;
 

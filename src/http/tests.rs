@@ -248,11 +248,10 @@ async fn failures_have_one_shape() {
             r#"{"error":"\"1\" is not a parameter name","code":"invalid"}"#,
         ),
     ] {
-        assert_eq!(
-            status_and_body(node.address, &post(body, "text/plain")).await,
-            (status, expected.to_owned()),
-            "{body}"
-        );
+        let (found, text) = status_and_body(node.address, &post(body, "text/plain")).await;
+        let (start, details) = text.split_once(r#","reason":"#).expect("a reason");
+        assert_eq!((found, format!("{start}}}")), (status, expected.to_owned()), "{body}");
+        assert!(details.contains(r#""message":"#), "{text}");
     }
     let (status, body) = status_and_body(node.address, &post("{nonsense", "")).await;
     assert_eq!((status, body.contains("not a script in JSON")), (400, true), "{body}");

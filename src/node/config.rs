@@ -36,7 +36,7 @@ use kafka::KafkaConfig;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use storage::wal::WalConfig;
-use values::{address, bare_address, database, parameter, rack, size, user};
+use values::{address, bare_addresses, database, parameter, rack, size, user};
 use zeroize::Zeroizing;
 
 /// A durable, clustered message store that unchanged Kafka clients use as their broker.
@@ -388,8 +388,9 @@ pub struct Storage {
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "TessariQL")]
 pub struct Script {
-    /// Run on the node at this HTTP address instead of a local store. Default for -e without PATH: 127.0.0.1:9080.
-    #[arg(long, value_name = "HOST:PORT", env = "TESSARIDB_AT", value_parser = bare_address)]
+    /// Run on the node at this HTTP address instead of a local store. Default for -e without PATH: 127.0.0.1:9080. Of
+    /// several members, one that responds is used.
+    #[arg(long, value_name = "HOST:PORT,..", env = "TESSARIDB_AT", value_parser = bare_addresses)]
     pub at: Option<String>,
 
     /// With --at: use TLS, and trust this CA certificate (PEM file).

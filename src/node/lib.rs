@@ -139,11 +139,13 @@ impl Node {
             // free for other scripts and health checks.
             .with_max_waiting_reads(config.limits.max_http_connections.div_ceil(2));
         monitoring::resources::start(&store, &engine.reports)?;
+        let engine = Arc::new(engine.with_members(membership, load.source()));
+        tasks::spawn_in(&mut tasks, "traffic-history", engine.clone().record_history());
         Ok(Self {
             store,
             auth,
             broker,
-            engine: Arc::new(engine.with_members(membership, load.source())),
+            engine,
             groups,
             load,
             tasks,

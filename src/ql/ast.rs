@@ -277,6 +277,8 @@ pub enum ResetTarget {
     Latest,
     /// Resets to just before the first message that was appended at this time or later.
     Time(PointInTime),
+    /// Resets to just before the first record whose own timestamp is this time or later, as Kafka's tools do.
+    Timestamp(PointInTime),
     /// Resets a single partition to just after the message at this position.
     Position(MessagePosition),
 }
@@ -292,6 +294,7 @@ pub enum Info {
     Node,
     Health,
     Load,
+    History,
     Diagnostics,
     Quotas,
     /// `INFO FOR BACKUP`, with the time of its optional `AT` clause.

@@ -1,10 +1,14 @@
 //! Errors of scripts.
 
+mod details;
+
+pub use details::{ErrorDetails, Reason};
+
 use cluster::catalog::ObjectKind;
 use std::fmt;
 
 /// Bytes `start..end` of the script.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Span {
     /// First byte.
     pub start: usize,
@@ -90,7 +94,15 @@ pub enum ErrorKind {
     TopicIsAppendOnly(String),
     #[error("a message is larger than the {limit} bytes the topic {topic} accepts")]
     TopicMessageTooLarge { topic: String, limit: u64 },
-    /// A position or a partition that the topic doesn't have.
+    /// PRODUCE has refused the record with this number, from 1.
+    #[error("record {number}: {cause}")]
+    RefusedRecord { number: usize, cause: Box<ErrorKind> },
+    /// A batch of an idempotent producer does not continue the producer's earlier batches.
+    #[error("{0}")]
+    OutOfSequence(String),
+    #[error("the partition {index} of {topic} does not exist")]
+    NoSuchPartition { index: u32, topic: String },
+    /// A position that the topic doesn't have.
     #[error("{0}")]
     InvalidPosition(String),
     #[error("the group {0} does not exist")]
@@ -173,6 +185,8 @@ pub enum ErrorKind {
     /// The statement may or may not have been applied.
     #[error("it is not known whether this was done: {0}")]
     OutcomeUnknown(String),
+    #[error("{}", auth::AboveQuota)]
+    AboveQuota,
     /// The store can't execute the statement at present.
     #[error("{0}")]
     Unavailable(String),
@@ -195,6 +209,7 @@ impl ErrorKind {
             | Self::GroupInUse(_)
             | Self::GroupHasOffsets(_)
             | Self::OffsetsMoved(_)
+            | Self::OutOfSequence(_)
             | Self::NodeTombstoned(_)
             | Self::NoCapacity(_)
             | Self::Backup(_)
@@ -202,7 +217,7 @@ impl ErrorKind {
             | Self::FirstUserNotOwner => Code::Conflict,
             Self::NoLeader(_) | Self::Retry(_) => Code::Retry,
             Self::OutcomeUnknown(_) => Code::Unknown,
-            Self::NotWritable | Self::Unavailable(_) => Code::Unavailable,
+            Self::NotWritable | Self::AboveQuota | Self::Unavailable(_) => Code::Unavailable,
             Self::Internal(_) => Code::Internal,
             // All other kinds are mistakes in the script.
             _ => Code::Invalid,
@@ -238,14 +253,7 @@ impl Error {
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.kind.fmt(f)?;
-        if let Some(suggestion) = &self.suggestion {
-            write!(f, "; did you mean {suggestion}?")?;
-        }
-        if let Some(Span { start, end }) = self.span {
-            write!(f, " (at {start}..{end})")?;
-        }
-        Ok(())
+        ErrorDetails::from(self).fmt(f)
     }
 }
 

@@ -22,6 +22,7 @@ mod grant_notes;
 mod grants;
 mod groups;
 mod health;
+mod history;
 mod implied_database;
 mod info;
 mod leader_retry;
@@ -53,7 +54,7 @@ pub use leader_retry::{retry_without_leader, with_commit_timeout};
 pub use load::{CpuLoad, DiskLoad, LinkLoad, LoadReport};
 pub use message::{memory as record_memory, record_value};
 pub use outcome::{Cut, Note, Outcome, ResultRecord};
-pub use produce::refused_record;
+pub use placement::partition_of;
 pub use queues::check_group_name;
 pub use read::DEFAULT_LIMIT;
 pub use reports::{MemberReport, Reports};
@@ -78,6 +79,7 @@ use declare::DeclarationGroup;
 use detached_groups::ScopeChange;
 use futures::future::{BoxFuture, FutureExt};
 use groups::GroupDirectory;
+use history::TrafficHistory;
 use implied_database::ImpliedDatabase;
 
 use connections::{NoMemory, ResponseReservation, SharedLimit};
@@ -209,6 +211,7 @@ pub struct Engine {
     reader: MessageReader,
     groups: GroupDirectory,
     members: MemberDirectory,
+    history: TrafficHistory,
     backup: Option<Arc<Backup>>,
     checks_header_names: bool,
     response_bytes: usize,
@@ -261,6 +264,7 @@ impl Engine {
                 membership: None,
                 load: None,
             },
+            history: TrafficHistory::default(),
             groups,
             broker,
             auth,

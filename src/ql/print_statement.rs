@@ -94,6 +94,7 @@ impl Display for Statement {
                 Info::Node => f.write_str("INFO FOR NODE"),
                 Info::Health => f.write_str("INFO FOR HEALTH"),
                 Info::Load => f.write_str("INFO FOR LOAD"),
+                Info::History => f.write_str("INFO FOR HISTORY"),
                 Info::Diagnostics => f.write_str("INFO FOR DIAGNOSTICS"),
                 Info::Clients(None) => f.write_str("INFO FOR CLIENTS"),
                 Info::Clients(Some(limit)) => write!(f, "INFO FOR CLIENTS LIMIT {limit}"),
@@ -185,6 +186,7 @@ impl Display for ResetTarget {
             Self::Earliest => f.write_str("EARLIEST"),
             Self::Latest => f.write_str("LATEST"),
             Self::Time(time) => write!(f, "TIME {time}"),
+            Self::Timestamp(time) => write!(f, "TIMESTAMP {time}"),
             Self::Position(position) => write!(f, "POSITION {position}"),
         }
     }

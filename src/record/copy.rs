@@ -50,8 +50,8 @@ impl<'a> CopiedRecord<'a> {
     }
 }
 
-/// A batch of records that are copied from another cluster. It has at least one record, leader epoch 0 and no producer
-/// id. Its offsets may have gaps.
+/// A batch of records that are copied from another cluster. It has at least one record, leader epoch 0 and by default
+/// no producer id. Its offsets may have gaps.
 #[derive(Debug)]
 pub struct CopiedBatch {
     header: BatchHeader,
@@ -116,6 +116,19 @@ impl CopiedBatch {
         self.header.last_offset_delta = offset_delta;
         self.header.max_timestamp = self.header.max_timestamp.max(record.timestamp);
         self.header.record_count += 1;
+    }
+
+    /// Whether the uncompressed batch would certainly have at most `max_bytes` with this further record.
+    pub fn has_space(&self, record: &CopiedRecord<'_>, max_bytes: usize) -> bool {
+        // `size` leaves out the record's numbers, and the lengths of its header names.
+        self.plain.len() + record.size() + 32 + 5 * record.headers.len() <= max_bytes
+    }
+
+    /// Makes this a batch of the idempotent producer `id`, in its epoch 0. Its offsets must have no gaps.
+    pub fn set_producer(&mut self, id: i64, base_sequence: i32) {
+        self.header.producer_id = id;
+        self.header.producer_epoch = 0;
+        self.header.base_sequence = base_sequence;
     }
 
     /// Current size of the batch in bytes.

@@ -4,22 +4,28 @@
 
 mod group;
 mod settings;
+mod tables;
 mod topic;
 
 pub use group::GroupArgs;
 pub(crate) use group::statement_name;
+pub(crate) use tables::is_compacted;
 pub use topic::TopicArgs;
 
 use crate::store::{JSON, ScriptTarget, StoreError};
 use crate::view::{Format, ReportFormat, View};
 use crate::{Shell, ShellOutcome, can_ask};
 use cluster::catalog::{ObjectKind, check_name};
-use ql::Value;
 use ql::ast::{PointInTime, TopicName};
 use ql::json::Document;
 use ql::value::{parse_duration, parse_rfc3339};
+use ql::{Reason, Value};
 use std::io::{self, Write};
+use tables::Tables;
 use terminal::{errln, escape};
+
+/// Advice if the node does not know a statement that a command has built.
+const OLDER_MEMBER: &str = "the member runs an older release: upgrade it, or choose another one with --at";
 
 /// The flags of all commands for topics and groups.
 #[derive(Clone, Copy, Debug, clap::Args)]
@@ -35,19 +41,40 @@ struct AdminFlags {
     )]
     admin_format: ReportFormat,
 
-    /// Delete without asking. The command asks only on a terminal.
-    #[arg(long, short, global = true)]
+    /// Every command accepts this flag. Those that use it show it, with [`Confirmation`].
+    #[arg(long, short, global = true, hide = true)]
     yes: bool,
+}
+
+/// The flag of the commands that delete something. Clap copies its value to [`AdminFlags`].
+#[derive(Clone, Debug, clap::Args)]
+struct Confirmation {
+    /// Delete without asking. The command asks only on a terminal.
+    #[arg(id = "yes", long, short)]
+    _yes: bool,
 }
 
 /// The result of a command.
 enum AdminResult {
-    Value(Value),
+    Report(Value, Tables),
+    /// The rows that a change would return.
+    DryRun(Value, Tables),
     /// A change of the topic or group `name`. `status` is a word such as `created`.
     Changed {
         name: String,
         status: &'static str,
     },
+}
+
+impl AdminResult {
+    /// The result of a change that returns `rows`.
+    fn of_change(rows: Value, tables: Tables, is_dry_run: bool) -> Self {
+        if is_dry_run {
+            Self::DryRun(rows, tables)
+        } else {
+            Self::Report(rows, tables)
+        }
+    }
 }
 
 /// A running command.
@@ -66,26 +93,35 @@ impl Admin {
         let Err(error) = result.and_then(|result| self.print(result)) else {
             return ShellOutcome::Done;
         };
-        // The user has not seen the script, so a byte range in it means nothing.
-        let text = error.to_string();
-        let message = text.rsplit_once(" (at ").map_or(&*text, |(message, _)| message);
-        let advice = match &self.shell.store {
-            ScriptTarget::Remote(remote) if message.starts_with("expected ") && remote.is_old_release() => {
-                ". The node runs tessaridb 0.1.0; upgrade it, or choose another member with --at"
-            }
-            _ => "",
+        let error = match error.without_span() {
+            error if error.reason() == Reason::Syntax => error.with_advice(OLDER_MEMBER),
+            error => error,
         };
-        errln!("tessaridb: {message}{advice}");
+        errln!("tessaridb: {error}");
         error.into()
     }
 
     fn print(&self, result: AdminResult) -> Result<(), StoreError> {
+        let layout = View::of_process(Some(Format::Table)).layout();
         let mut text = String::new();
         match (result, self.flags.admin_format) {
-            (AdminResult::Value(value), ReportFormat::Table) => {
-                View::of_process(Some(Format::Table)).layout().value(&mut text, value);
+            (AdminResult::Report(mut value, tables), ReportFormat::Table) => {
+                tables(&mut text, &value, layout);
+                if rows_of(&mut value).iter().any(|row| row.contains_key("unconfirmed")) {
+                    text += "This member reaches no majority, so the result may be outdated.\n";
+                }
             }
-            (AdminResult::Value(value), ReportFormat::Json) => text = format!("{}\n", serde_json::json!(value)),
+            (AdminResult::DryRun(rows, tables), ReportFormat::Table) => {
+                tables(&mut text, &rows, layout);
+                text += "This was a dry run: nothing has changed.\n";
+            }
+            (AdminResult::Report(value, _), ReportFormat::Json) => text = format!("{}\n", serde_json::json!(value)),
+            (AdminResult::DryRun(mut rows, _), ReportFormat::Json) => {
+                for row in rows_of(&mut rows) {
+                    row.insert("dry_run".to_owned(), Value::Bool(true));
+                }
+                text = format!("{}\n", serde_json::json!(rows));
+            }
             (AdminResult::Changed { name, status }, ReportFormat::Table) => {
                 text = format!("{}: {status}\n", escape(&name));
             }
@@ -105,7 +141,7 @@ impl Admin {
     fn execute(&self, script: impl ToString) -> Result<Value, StoreError> {
         let script = script.to_string();
         if can_ask() && !self.flags.yes && !self.shell.questions(&script).iter().all(|text| is_confirmed(text)) {
-            return Err(StoreError::Failed("nothing was deleted".to_owned()));
+            return Err(StoreError::Failed("nothing was deleted".into()));
         }
         // JSON, because the parser of TessariQL refuses a result with over a million values.
         let response = self.shell.ask(JSON, &script)?;
@@ -116,16 +152,6 @@ impl Admin {
                 None => Some(Value::None),
             });
         value.ok_or_else(|| StoreError::Unusable("the node's response can't be read".to_owned()))
-    }
-
-    /// Keeps only these fields in the rows of a table, so that it fits on a screen. JSON keeps all fields.
-    fn narrow(&self, mut rows: Value, columns: &[&str]) -> AdminResult {
-        if self.flags.admin_format == ReportFormat::Table {
-            for row in rows_of(&mut rows) {
-                row.retain(|name, _| name == "unconfirmed" || columns.contains(&name.as_str()));
-            }
-        }
-        AdminResult::Value(rows)
     }
 }
 
@@ -164,7 +190,7 @@ impl Shell {
 
 /// A valid name has no character that could end it in a statement.
 fn checked(kind: ObjectKind, name: &str) -> Result<String, StoreError> {
-    check_name(kind, name).map_err(|error| StoreError::Failed(error.to_string()))?;
+    check_name(kind, name).map_err(|error| StoreError::Failed(error.to_string().into()))?;
     Ok(name.to_owned())
 }
 

@@ -73,13 +73,14 @@ impl Shell {
         let mut left_out = Map::new();
         let mut bundle = match self.bundle_part("diagnostics") {
             Ok(part) => part,
-            Err(StoreError::Temporary(why) | StoreError::Unusable(why)) => {
-                left_out.insert("diagnostics".to_owned(), why.into());
+            Err(error @ (StoreError::Temporary(_) | StoreError::Unusable(_))) => {
+                left_out.insert("diagnostics".to_owned(), error.to_string().into());
                 json!({ "members": [], "missing": [] })
             }
-            Err(StoreError::Failed(why)) => {
-                let needs = "a bundle needs an owner of the whole store, and a member newer than 0.1.0 at --at";
-                return Err(StoreError::Failed(format!("{why}; {needs}")));
+            Err(error @ StoreError::Failed(_)) => {
+                return Err(error
+                    .without_span()
+                    .with_advice("a bundle needs an owner of the whole store"));
             }
             Err(error) => return Err(error),
         };

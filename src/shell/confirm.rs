@@ -1,7 +1,8 @@
 //! Asks for confirmation before a command at a terminal deletes messages or committed offsets.
 
 use super::Shell;
-use super::store::StoreError;
+use super::admin::is_compacted;
+use ql::Reason::{UnknownDatabase, UnknownNamespace, UnknownTopic};
 use ql::ast::{Declaration, Info, Statement, TrimTopic};
 
 impl Shell {
@@ -15,15 +16,16 @@ impl Shell {
             match located.statement {
                 statement @ Statement::Use { .. } => selection += &format!("{statement}; "),
                 Statement::Declare(Declaration::DropTopic(topic)) => {
-                    let contents = match self
-                        .info(&format!("{selection}{}", Statement::Info(Info::Topic(topic.clone()))))
-                        .map(|info| messages(&info))
-                    {
-                        Ok(Some(0)) => continue,
-                        Err(StoreError::Failed(why)) if why.contains("does not exist") => continue,
-                        Ok(Some(1)) => "its 1 message".to_owned(),
-                        Ok(Some(count)) => format!("its {count} messages"),
-                        Ok(None) | Err(_) => "all its messages".to_owned(),
+                    let info = self.info(&format!("{selection}{}", Statement::Info(Info::Topic(topic.clone()))));
+                    let contents = match info.map(|info| (messages(&info), is_compacted(&info))) {
+                        Ok((Some(0), _)) => continue,
+                        Err(error) if matches!(error.reason(), UnknownNamespace | UnknownDatabase | UnknownTopic) => {
+                            continue;
+                        }
+                        Ok((Some(1), _)) => "its 1 message".to_owned(),
+                        Ok((Some(count), false)) => format!("its {count} messages"),
+                        Ok((Some(count), true)) => format!("up to {count} messages"),
+                        Ok((None, _)) | Err(_) => "all its messages".to_owned(),
                     };
                     questions.push(format!("Drop {topic} and {contents}? [y/N] "));
                 }

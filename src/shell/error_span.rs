@@ -2,28 +2,20 @@
 
 use super::grammar;
 use super::text::width;
-use ql::{SourceWordKind, source_words};
+use ql::{ErrorDetails, SourceWordKind, source_words};
 use std::ops::Range;
 use terminal::escape;
 
 /// How many characters of a long line are shown on each side of the error.
 const CONTEXT_CHARS: usize = 40;
 
-/// Splits an error message into its text and its byte range in the script. Returns `None` if the message has no range.
-pub(super) fn split_span(message: &str) -> Option<(&str, Range<usize>)> {
-    let (what, span) = message.strip_suffix(')')?.rsplit_once(" (at ")?;
-    let (from, to) = span.split_once("..")?;
-    Some((what, from.parse().ok()?..to.parse().ok()?))
-}
-
 /// Formats the error, and below it the script's line with the faulty part underlined.
-pub(super) fn underlined(script: &str, message: &str) -> String {
-    let Some((what, span)) = split_span(message) else {
-        return escape(message).into_owned();
-    };
-    match lines(script, what, span) {
-        Some(lines) => format!("{}\n{lines}", escape(what)),
-        None => escape(what).into_owned(),
+pub(super) fn underlined(script: &str, mut error: ErrorDetails) -> String {
+    let span = error.span.take();
+    let what = error.to_string();
+    match span.and_then(|span| lines(script, &what, span.start..span.end)) {
+        Some(lines) => format!("{}\n{lines}", escape(&what)),
+        None => escape(&what).into_owned(),
     }
 }
 
@@ -81,36 +73,47 @@ fn named(script: &str, what: &str, place: Range<usize>) -> Option<Range<usize>> 
 mod tests {
     use super::*;
 
+    fn at(message: &str, start: usize, end: usize) -> ErrorDetails {
+        ErrorDetails {
+            span: Some(ql::Span { start, end }),
+            ..message.into()
+        }
+    }
+
     #[test]
     fn the_place_of_an_error_is_underlined() {
         for (script, message, shown) in [
             (
                 "READ FORM t;",
-                "expected FROM, found `FORM` (at 5..9)",
+                at("expected FROM, found `FORM`", 5, 9),
                 "expected FROM, found `FORM`\n  READ FORM t;\n       ^^^^",
             ),
             (
                 "USE NAMESPACE é;\nREAD FROM ordes\n LIMIT 5;",
-                "the topic ordes does not exist; did you mean LIMIT? (at 18..42)",
+                at("the topic ordes does not exist; did you mean LIMIT?", 18, 42),
                 "the topic ordes does not exist; did you mean LIMIT?\n  READ FROM ordes\n            ^^^^^",
             ),
             (
                 "GRANT read ON `a-b` TO ada;",
-                "the topic a-b does not exist (at 0..26)",
+                at("the topic a-b does not exist", 0, 26),
                 "the topic a-b does not exist\n  GRANT read ON `a-b` TO ada;\n                ^^^^^",
             ),
             (
                 "READ",
-                "expected FROM, found the end (at 4..4)",
+                at("expected FROM, found the end", 4, 4),
                 "expected FROM, found the end\n  READ\n      ^",
             ),
             (
                 "READ FROM t;",
-                "authentication required (at 0..11)",
+                at("authentication required", 0, 11),
                 "authentication required",
             ),
-            ("READ FROM t;", "authentication required", "authentication required"),
-            ("x", "another script (at 7..9)", "another script\n  x\n   ^"),
+            (
+                "READ FROM t;",
+                "authentication required".into(),
+                "authentication required",
+            ),
+            ("x", at("another script", 7, 9), "another script\n  x\n   ^"),
         ] {
             assert_eq!(underlined(script, message), shown);
         }
@@ -119,8 +122,8 @@ mod tests {
     #[test]
     fn a_long_line_is_shown_in_part() {
         let script = format!("CREATE t = {{ a: '{}' }} FORM;", "x".repeat(1000));
-        let at = script.find("FORM").unwrap();
-        let shown = underlined(&script, &format!("wrong (at {at}..{})", at + 4));
+        let start = script.find("FORM").unwrap();
+        let shown = underlined(&script, at("wrong", start, start + 4));
         let lines: Vec<&str> = shown.lines().collect();
         assert!(lines[1].ends_with("xx' } FORM;") && lines[1].len() < 100, "{shown}");
         assert_eq!(lines[1].find("FORM"), lines[2].find('^'), "{shown}");

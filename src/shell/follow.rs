@@ -1,11 +1,9 @@
 //! `READ FROM .. FOLLOW`: shows the last messages, then new ones as they arrive. The shell repeats
 //! `READ .. AFTER [..] WAIT ..` to get the new messages.
 
-use super::error_span::split_span;
 use super::output::Output;
 use super::paging::Page;
 use super::response::JsonResponse;
-use super::script::reworded;
 use super::store::JSON;
 use super::{ScriptTarget, Shell, StoreError};
 use ql::{SourceWord, SourceWordKind, source_words};
@@ -70,7 +68,7 @@ impl Follow {
                 "FOLLOW waits for new messages until Ctrl-C: leave out UNTIL, LIMIT and WAIT (at {}..{})",
                 follow.start, follow.end
             );
-            return Some(Err(StoreError::Failed(message)));
+            return Some(Err(StoreError::Failed(message.into())));
         }
         let end = statement.last()?.span.end;
         let has_reader = has(&["FOR"]);
@@ -143,8 +141,7 @@ impl Shell {
         // Request JSON, because only that format has the positions at which the next read continues.
         let mut response = self.execute(JSON, &follow.first)?;
         loop {
-            let unknown =
-                || StoreError::Failed("the node sent a response that this shell does not understand".to_owned());
+            let unknown = || StoreError::Failed("the node sent a response that this shell does not understand".into());
             let read = JsonResponse::from_json(&response).ok_or_else(unknown)?;
             let positions = read.next.ok_or_else(unknown)?;
             let (earlier, last) = read.text.split_at(read.last_result);
@@ -163,10 +160,9 @@ impl Shell {
                 response = self
                     .within_quota(|| self.ask(JSON, &format!("{}{take}", self.selected.prefix())))
                     .map_err(|error| {
-                        reworded(error, |message| {
-                            let what = split_span(message).map_or(message, |(what, _)| what);
-                            format!("{what}; check whether the reader's position has moved")
-                        })
+                        error
+                            .without_span()
+                            .with_advice("check whether the reader's position has moved")
                     })?;
             }
         }
@@ -178,12 +174,7 @@ impl Shell {
         loop {
             let error = match self.execute(JSON, script) {
                 Err(error @ (StoreError::Temporary(_) | StoreError::Unusable(_))) => error,
-                // Remove the error's span. It refers to the generated `script`, which the user has never seen.
-                Err(StoreError::Failed(message)) => {
-                    let what = split_span(&message).map(|(what, _)| what.to_owned());
-                    return Err(StoreError::Failed(what.unwrap_or(message)));
-                }
-                response => return response,
+                response => return response.map_err(StoreError::without_span),
             };
             if !reported {
                 output.warn(&format!("{error}; trying again"));

@@ -166,11 +166,7 @@ impl Shell {
         if response.is_ok() {
             self.selected.follow(script, &self.parameters);
         }
-        response.map_err(|error| match error {
-            StoreError::Failed(message) => StoreError::Failed(self.selected.explain(message, prefix.len())),
-            StoreError::Temporary(message) => StoreError::Temporary(self.selected.explain(message, prefix.len())),
-            error => error,
-        })
+        response.map_err(|error| error.edited(|details| self.selected.explain(details, prefix.len())))
     }
 
     /// Waits until the store responds, and authenticates if the store requires it.

@@ -81,7 +81,7 @@ impl<'w> Output<'w> {
                 Part::Value(value) => self.push(&plain::json(value)),
                 Part::Note(_) | Part::Other(_) => {
                     let why = "the node sent a line that this shell does not understand; use --format tessariql";
-                    return Err(StoreError::Failed(why.to_owned()));
+                    return Err(StoreError::Failed(why.into()));
                 }
             },
         }

@@ -3,13 +3,12 @@
 //! The pages of a read with LAST arrive newest first, but are shown oldest first. The shell keeps the newest pages if
 //! they are small. It only counts the others, and reads them again in order once it knows where the result begins.
 
-use super::error_span::split_span;
 use super::follow::RETRY_PAUSE;
 use super::interrupt::{Interrupts, run_within};
 use super::output::Output;
-use super::script::reworded;
-use super::store::{ParameterSources, TEXT, is_above_quota};
+use super::store::{ParameterSources, TEXT};
 use super::{ScriptTarget, Shell, StoreError};
+use ql::Reason;
 use ql::ast::{Read, ReadStart, Statement};
 use ql::exec::{DEFAULT_LIMIT, Note};
 use ql::{MessagePosition, Parameters};
@@ -18,8 +17,6 @@ use std::time::{Duration, Instant};
 
 /// How many bytes of pages a read with LAST keeps.
 const KEPT_BYTES: usize = 8 << 20;
-/// A response with less text is not full, even if its messages are tiny.
-const MIN_FULL_BYTES: usize = 512 << 10;
 /// How long a page is retried after its first transient error. That covers a failover.
 const RETRY_TIME: Duration = Duration::from_secs(15);
 /// How long the shell waits for a page, including the delay of a quota and the transfer over a slow link.
@@ -98,32 +95,18 @@ impl Shell {
         let mut result = self.complete(read, Page::parse(response), output);
         if result.is_ok() && output.lacks_messages {
             result = Err(StoreError::Failed(
-                "messages were deleted during the read, or are too large".to_owned(),
+                "messages were deleted during the read, or are too large".into(),
             ));
         }
         result.map_err(|error| match error {
-            StoreError::Interrupted => StoreError::Failed("stopped; the result is incomplete".to_owned()),
-            // Remove the error's span. It refers to a statement that the user has never seen.
-            error => reworded(error, |message| {
-                let what = split_span(message).map_or(message, |(what, _)| what);
-                format!("{what}; the result is incomplete")
-            }),
+            StoreError::Interrupted => StoreError::Failed("stopped; the result is incomplete".into()),
+            error => error.without_span().with_advice("the result is incomplete"),
         })
     }
 
     fn complete(&self, read: &Read, first: Page, output: &mut Output<'_>) -> Result<(), StoreError> {
         let Some(rest) = first.rest.clone() else {
-            let may_be_full = first.text.len() >= MIN_FULL_BYTES;
-            let count = self.show_pages(first, output)?;
-            if may_be_full
-                && count < read.last.or(read.limit).unwrap_or(DEFAULT_LIMIT)
-                && matches!(&self.store, ScriptTarget::Remote(remote) if remote.is_old_release())
-            {
-                output.warn(
-                    "this node runs 0.1.0, which cuts a result at 16 MiB without a note: messages may be missing",
-                );
-            }
-            return Ok(());
+            return self.show_pages(first, output).map(drop);
         };
         let ends = if read.last.is_some() {
             Some(first.next.clone())
@@ -244,7 +227,7 @@ impl Shell {
                 Ok(text) => return Ok(Page::parse(text)),
                 Err(error @ (StoreError::Failed(_) | StoreError::NotAuthenticated(_))) => return Err(error),
                 // One page can exceed a small quota by minutes. The refusals end once that time has passed.
-                Err(error) if is_above_quota(&error.to_string()) => failed_at = None,
+                Err(error) if error.reason() == Reason::AboveQuota => failed_at = None,
                 Err(error) => {
                     if failed_at.get_or_insert_with(Instant::now).elapsed() >= RETRY_TIME {
                         return Err(error);
@@ -259,7 +242,7 @@ impl Shell {
     pub(super) fn within_quota(&self, request: impl Fn() -> Result<String, StoreError>) -> Result<String, StoreError> {
         loop {
             match request() {
-                Err(StoreError::Temporary(message)) if is_above_quota(&message) => {}
+                Err(error) if error.reason() == Reason::AboveQuota => {}
                 response => return response,
             }
             self.interruptible(|| thread::sleep(RETRY_PAUSE))?;

@@ -1,7 +1,7 @@
 //! `tessaridb produce` and `tessaridb consume`: records as the lines of a pipe.
 //!
 //! ```text
-//!   standard input -> input -> PRODUCE .. BATCHES          READ BATCHES -> output -> COMMIT GROUP
+//!   standard input -> input -> producer -> PRODUCE .. BATCHES          READ BATCHES -> output -> COMMIT GROUP
 //! ```
 
 mod client;
@@ -9,8 +9,11 @@ mod consume;
 mod consumer;
 mod input;
 mod json;
+mod line;
 mod output;
 mod produce;
+mod producer;
+mod start;
 
 pub use consume::ConsumeArgs;
 pub use produce::ProduceArgs;
@@ -20,10 +23,18 @@ use terminal::errln;
 /// How a line represents a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum LineFormat {
-    /// Only the record's value, unchanged.
+    /// The record's value, unchanged. Flags can add its key.
     Raw,
     /// A JSON object with the key, value, headers, timestamp and partition.
     Json,
+}
+
+/// Parses a separator. A tab is hard to type, so `\t` means one, as in kcat.
+fn separator(text: &str) -> Result<String, &'static str> {
+    if text.is_empty() {
+        return Err("give at least one character");
+    }
+    Ok(text.replace("\\t", "\t"))
 }
 
 /// Prints a message on standard error, unless that is closed.

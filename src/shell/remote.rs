@@ -1,21 +1,23 @@
-//! A node at an HTTP address.
+//! A node at an HTTP address, or any of several members.
 
+mod addresses;
 mod attempt;
+mod network;
+mod previous_release;
 
 pub(crate) use attempt::AttemptError;
 
-use super::error_span::split_span;
 use super::store::{ParameterSources, StoreError};
+use addresses::Addresses;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
+use ql::{ErrorDetails, Reason};
 use std::fmt::Display;
-use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tls::CertificateError;
-use ureq::tls::{RootCerts, TlsConfig};
 use zeroize::Zeroizing;
 
 /// The timeout of the requests that check the node's readiness, ask whether the members have joined, or end a session.
@@ -23,13 +25,11 @@ const CONTROL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of a script's response, in bytes. A response may be larger than its messages, because each byte of
 /// binary data is written as two hex digits.
 const MAX_RESPONSE_BYTES: u64 = 1 << 30;
-/// The text that a node's TLS port puts at the start of its response to a client without TLS.
-const NEEDS_TLS: &str = "this port needs TLS";
 
-/// A node at an HTTP address.
+/// A node at an HTTP address, or any of several members.
 pub struct Remote {
     agent: ureq::Agent,
-    address: String,
+    addresses: Addresses,
     scheme: &'static str,
     user: Mutex<Credentials>,
     /// Whether the node has ever responded. If it has, a failed request is reported as a broken connection. If not, the
@@ -67,9 +67,15 @@ struct NodeResponse {
 }
 
 impl NodeResponse {
+    /// The error in the body, if it has one.
+    fn error(&self) -> Option<ErrorDetails> {
+        let error = self.field("error")?;
+        Some(serde_json::from_str(&self.text).unwrap_or_else(|_| previous_release::details(&error)))
+    }
+
     /// Whether an authentication error names a statement. Earlier statements have then run, and must not be repeated.
     fn has_run(&self) -> bool {
-        self.field("error").is_some_and(|error| split_span(&error).is_some())
+        self.error().is_some_and(|error| error.span.is_some())
     }
 
     /// Returns the string in the field `name`, if the body is a JSON object with such a field.
@@ -80,29 +86,16 @@ impl NodeResponse {
 }
 
 impl Remote {
-    /// Creates a client for the node whose HTTP port is at `address` (`host:port`). If `ca` names a PEM file, the
-    /// client uses TLS, and a CA in that file must have issued the node's certificate. `user` is a user name, with its
-    /// password if that is known.
+    /// Creates a client for the node whose HTTP port is at `address` (`host:port`). With several addresses, separated
+    /// by commas, it uses a member that responds. If `ca` names a PEM file, the client uses TLS, and a CA in that file
+    /// must have issued the node's certificate. `user` is a user name, with its password if that is known.
     ///
     /// # Errors
     /// The file contains no certificate.
     pub fn new(address: &str, ca: Option<&Path>, user: Option<(&str, Option<&str>)>) -> Result<Self, CertificateError> {
-        let mut config = ureq::Agent::config_builder()
-            .http_status_as_error(false)
-            .timeout_connect(Some(Duration::from_secs(10)))
-            .user_agent(concat!("tessaridb/", env!("CARGO_PKG_VERSION")))
-            // Ignore proxy settings in the environment, because a proxy may not be able to reach the node's address.
-            .proxy(None);
-        if let Some(ca) = ca {
-            let ca_certificates = tls::read_certificates(ca)?;
-            let roots = ca_certificates
-                .iter()
-                .map(|der| ureq::tls::Certificate::from_der(der).to_owned());
-            config = config.tls_config(TlsConfig::builder().root_certs(RootCerts::from(roots)).build());
-        }
         let remote = Self {
-            agent: config.build().into(),
-            address: address.to_owned(),
+            agent: network::agent(ca)?,
+            addresses: Addresses::new(address),
             scheme: if ca.is_some() { "https" } else { "http" },
             user: Mutex::default(),
             responded: AtomicBool::new(false),
@@ -116,7 +109,7 @@ impl Remote {
     }
 
     pub(super) fn address(&self) -> &str {
-        &self.address
+        self.addresses.current()
     }
 
     /// The name of the user, if it is known.
@@ -223,24 +216,53 @@ impl Remote {
     }
 
     fn refusal(&self, response: &NodeResponse) -> StoreError {
-        match (response.field("error"), response.field("code").as_deref()) {
+        let error = match (response.error(), response.field("code").as_deref()) {
             (Some(error), Some("unauthenticated")) if response.has_run() => StoreError::Failed(error),
             (Some(error), Some("unauthenticated")) if self.user().is_none() => StoreError::NotAuthenticated(format!(
                 "{error} (--user NAME, with the password in TESSARIDB_PASSWORD)"
             )),
-            (Some(error), Some("unauthenticated")) => StoreError::NotAuthenticated(error),
+            (Some(error), Some("unauthenticated")) => StoreError::NotAuthenticated(error.to_string()),
             (Some(error), Some("retry" | "unknown" | "unavailable")) => StoreError::Temporary(error),
             (Some(error), _) => StoreError::Failed(error),
             (None, _) => self.unusable(format_args!("not a tessaridb node ({})", response.status)),
+        };
+        if matches!(error, StoreError::Temporary(_) | StoreError::Unusable(_)) && error.reason() != Reason::AboveQuota {
+            self.addresses.note_failure();
         }
+        error
+    }
+
+    /// Chooses the member for the next request, if there are several.
+    fn choose(&self) -> Result<(), StoreError> {
+        let (agent, scheme) = (self.agent.clone(), self.scheme);
+        let probe = move |address: &str| {
+            let request = agent.get(format!("{scheme}://{address}/ready")).config();
+            match request.timeout_global(Some(CONTROL_TIMEOUT)).build().call() {
+                Ok(response) => Ok(response.status() == 200),
+                Err(error) => Err(format!("{address}: {}", network::explain(&error, false))),
+            }
+        };
+        let is_ready = self.addresses.choose(probe).map_err(StoreError::Unusable)?;
+        self.responded.fetch_or(is_ready, Ordering::Relaxed);
+        Ok(())
     }
 
     fn url(&self, path: &str) -> String {
-        format!("{}://{}/{path}", self.scheme, self.address)
+        format!("{}://{}/{path}", self.scheme, self.address())
     }
 
+    /// Posts `body`. It goes to a second member only if the first has certainly not received it.
     fn send(&self, path: &str, body: &str, accept: &str) -> Result<NodeResponse, StoreError> {
-        self.read(self.post(path, "application/json", accept).send(body))
+        let post = || {
+            self.choose()
+                .map(|()| self.post(path, "application/json", accept).send(body))
+        };
+        let mut response = post()?;
+        if self.addresses.has_several() && response.as_ref().is_err_and(network::was_not_sent) {
+            self.addresses.note_failure();
+            response = post()?;
+        }
+        self.read(response)
     }
 
     fn post(&self, path: &str, content_type: &str, accept: &str) -> ureq::RequestBuilder<ureq::typestate::WithBody> {
@@ -263,7 +285,7 @@ impl Remote {
         &self,
         response: Result<ureq::http::Response<ureq::Body>, ureq::Error>,
     ) -> Result<NodeResponse, StoreError> {
-        let mut response = response.map_err(|error| self.explain(&error))?;
+        let mut response = response.map_err(|error| self.network_error(&error))?;
         let text = response
             .body_mut()
             .with_config()
@@ -271,13 +293,9 @@ impl Remote {
             .read_to_string();
         let response = NodeResponse {
             status: response.status().as_u16(),
-            text: text.map_err(|error| self.explain(&error))?,
+            text: text.map_err(|error| self.network_error(&error))?,
         };
-        if response.status == 400
-            && response
-                .field("error")
-                .is_some_and(|error| error.starts_with(NEEDS_TLS))
-        {
+        if response.status == 400 && response.error().is_some_and(|error| error.reason == Reason::NeedsTls) {
             let advice = "it needs TLS: add --tls-authority with its CA certificate";
             return Err(self.unusable(advice));
         }
@@ -286,36 +304,12 @@ impl Remote {
     }
 
     fn unusable(&self, error: impl Display) -> StoreError {
-        StoreError::Unusable(format!("{}: {error}", self.address))
+        StoreError::Unusable(format!("{}: {error}", self.address()))
     }
 
-    /// Converts a failed request into an error that explains the likely cause and what to do.
-    fn explain(&self, error: &ureq::Error) -> StoreError {
-        let io = match error {
-            ureq::Error::Io(io) => Some(io),
-            _ => None,
-        };
-        let tls = io.and_then(|io| io.get_ref()?.downcast_ref::<rustls::Error>());
-        let advice = match error {
-            _ if io.is_some_and(|io| io.kind() == ErrorKind::ConnectionRefused) => {
-                return self.unusable("nothing is listening there; is this the --serve address of a running node?");
-            }
-            ureq::Error::HostNotFound => return self.unusable("the host is not known"),
-            ureq::Error::Timeout(_) => return self.unusable("no response in time"),
-            _ if matches!(tls, Some(rustls::Error::InvalidCertificate(_))) => {
-                "its certificate is for another host, or not from the CA in --tls-authority"
-            }
-            _ if self.responded.load(Ordering::Relaxed) => {
-                "the connection broke, so it is not known whether this was done"
-            }
-            ureq::Error::Io(_) | ureq::Error::Protocol(_) if self.scheme == "https" => {
-                "it does not speak HTTPS; if it has no TLS, leave out --tls-authority"
-            }
-            ureq::Error::Io(_) | ureq::Error::Protocol(_) => {
-                "it does not speak HTTP; is this the --serve address, and not the Kafka port?"
-            }
-            _ => return self.unusable(error),
-        };
-        self.unusable(format_args!("{advice} ({error})"))
+    /// Explains a failed request. The next request may go to another member.
+    fn network_error(&self, error: &ureq::Error) -> StoreError {
+        self.addresses.note_failure();
+        self.unusable(network::explain(error, self.has_responded()))
     }
 }

@@ -81,7 +81,7 @@ impl JsonResponse {
                 // FOLLOW continues its own read. It can't go back for older messages without a statement for them.
                 let is_partial = matches!(note.get("kind")?.as_str()?, "unfinished" | "limited");
                 let statement = note.get("rest").and_then(Json::as_str);
-                if is_last && is_partial && (statement.is_some() || !message.contains("only the newest")) {
+                if is_last && is_partial && (statement.is_some() || note.get("newest").is_none()) {
                     rest = statement.map(str::to_owned);
                 } else {
                     text += &format!("-- {message}\n");

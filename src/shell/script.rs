@@ -1,12 +1,12 @@
 //! Runs a script in steps. Each READ is a request of its own, so that it is read to its end before the next statement
 //! runs. No step ever runs twice. A READ can't stand between BEGIN and COMMIT, so such a block stays in one step.
 
-use super::error_span::split_span;
 use super::output::Output;
 use super::selection::Selection;
 use super::store::TEXT;
 use super::{ScriptTarget, Shell, StoreError};
 use ql::ast::{LocatedStatement, Statement};
+use ql::{ErrorDetails, Span};
 
 fn is_read(located: &LocatedStatement) -> bool {
     matches!(located.statement, Statement::Read(_))
@@ -45,10 +45,10 @@ impl Shell {
                 let Some(change) = step.iter().find(|located| is_change(&located.statement)) else {
                     continue;
                 };
-                return Err(StoreError::Failed(format!(
-                    "the output was closed, so this and all later statements did not run (at {}..{})",
-                    change.span.start, change.span.end
-                )));
+                return Err(StoreError::Failed(ErrorDetails {
+                    span: Some(change.span),
+                    .."the output was closed, so this and all later statements did not run".into()
+                }));
             }
             if let (2, ScriptTarget::Remote(remote)) = (index, &self.store) {
                 remote.open_session();
@@ -88,25 +88,21 @@ impl Shell {
         };
         let in_script = |at: usize| first.start + at - prefix.len();
         let request = || self.ask(TEXT, &format!("{prefix}{source}"));
-        let response = self.within_quota(request).map_err(|error| {
-            reworded(error, |message| match split_span(message) {
-                Some((what, at)) if at.start >= prefix.len() => {
-                    format!("{what} (at {}..{})", in_script(at.start), in_script(at.end))
-                }
-                Some((what, _)) => format!("{what}, but USE has selected it (at {}..{})", first.start, first.end),
-                None => message.to_owned(),
-            })
-        })?;
+        let locate = |error: &mut ErrorDetails| match error.span {
+            Some(Span { start, end }) if start >= prefix.len() => {
+                error.span = Some(Span {
+                    start: in_script(start),
+                    end: in_script(end),
+                });
+            }
+            Some(_) => {
+                error.span = Some(first);
+                error.message += ", but USE has selected it";
+            }
+            None => {}
+        };
+        let response = self.within_quota(request).map_err(|error| error.edited(locate))?;
         self.selected.follow(source, &self.parameters);
         Ok(response)
-    }
-}
-
-/// Replaces the message of an error that ends a script, and keeps its exit status.
-pub(super) fn reworded(error: StoreError, reword: impl FnOnce(&str) -> String) -> StoreError {
-    match error {
-        StoreError::Unusable(message) => StoreError::Unusable(reword(&message)),
-        StoreError::Interrupted => StoreError::Interrupted,
-        other => StoreError::Failed(reword(&other.to_string())),
     }
 }

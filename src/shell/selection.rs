@@ -1,7 +1,7 @@
 //! The namespace and database that `USE` selected. Each script starts with them, as the server keeps no session.
 
-use super::error_span::split_span;
 use ql::ast::{Declaration, Statement};
+use ql::{ErrorDetails, Span};
 use std::collections::BTreeMap;
 
 /// The namespace and database that `USE` has selected.
@@ -55,16 +55,20 @@ impl Selection {
     ///
     /// If the prefix itself failed, the selected namespace or database was dropped, or the user may no longer see it.
     /// The selection is then cleared.
-    pub(super) fn explain(&mut self, message: String, prefix: usize) -> String {
-        match split_span(&message) {
-            Some((what, at)) if at.start >= prefix => {
-                format!("{what} (at {}..{})", at.start - prefix, at.end - prefix)
+    pub(super) fn explain(&mut self, error: &mut ErrorDetails, prefix: usize) {
+        match error.span {
+            Some(Span { start, end }) if start >= prefix => {
+                error.span = Some(Span {
+                    start: start - prefix,
+                    end: end - prefix,
+                });
             }
-            Some((what, at)) if at.start == 0 && at.end < prefix => {
+            Some(Span { start: 0, end }) if end < prefix => {
                 *self = Self::default();
-                format!("{what}; nothing was run, and the selection of USE has ended")
+                error.span = None;
+                error.message += "; nothing was run, and the selection of USE has ended";
             }
-            _ => message,
+            _ => {}
         }
     }
 }

@@ -5,7 +5,7 @@ mod load;
 use super::interrupt::run_within;
 use super::store::{ParameterSources, TEXT};
 use super::table::Row;
-use super::text::shown;
+use super::text::{bytes, shown};
 use super::{ReportFormat, Shell, StoreError, response};
 use ql::Value;
 use std::fmt::Write;
@@ -65,10 +65,12 @@ impl Shell {
 
     fn health_and_node(&self) -> Result<[Value; 2], StoreError> {
         let health = self.info("INFO FOR HEALTH")?;
-        // If `INFO FOR NODE` fails, show the health without the list of members. Only users whose scope is the whole
-        // store may run that statement.
-        let node = self.info("INFO FOR NODE");
-        Ok([health, node.unwrap_or_default()])
+        let node = match self.info("INFO FOR NODE") {
+            // Only users whose scope is the whole store may run that statement.
+            Err(StoreError::Failed(_)) => Value::None,
+            node => node?,
+        };
+        Ok([health, node])
     }
 
     /// The result of `INFO FOR LOAD`, or an object with the field `error`.
@@ -77,7 +79,6 @@ impl Shell {
         let request = move || store.execute(TEXT, "INFO FOR LOAD", &ParameterSources::new());
         let error = match run_within(LOAD_TIMEOUT, request) {
             Some(Ok(text)) => return response::values(&text).next().unwrap_or_default(),
-            Some(Err(StoreError::Failed(why))) if why.starts_with("expected") => "the member needs an upgrade".into(),
             Some(Err(error)) => error.to_string(),
             None => format!("no response within {} seconds", LOAD_TIMEOUT.as_secs()),
         };
@@ -108,6 +109,9 @@ impl Shell {
                 ""
             };
             out += &format!("\nstore version {}{held}\n", escape(&text(node, "store_version")));
+        }
+        if *node == Value::None {
+            out += "Members and their load are shown only to users of the whole store.\n";
         }
         if *health.field("backup_lag") != Value::None {
             out += &format!("last backup {} ago\n", escape(&text(health, "backup_lag")));
@@ -209,29 +213,6 @@ fn time(value: &Value) -> Option<String> {
         Value::Int(seconds) => Some(age(seconds.unsigned_abs())),
         _ => None,
     }
-}
-
-/// Formats the byte count in the field `name`, such as `55.9 GB`. The web console uses the same format.
-fn bytes(load: &Value, name: &str) -> Option<String> {
-    let Value::Int(bytes) = load.field(name) else {
-        return None;
-    };
-    let mut number = *bytes as f64;
-    let mut unit = "B";
-    for larger in ["kB", "MB", "GB", "TB", "PB"] {
-        if number < 1000.0 {
-            break;
-        }
-        number /= 1000.0;
-        unit = larger;
-    }
-    // Round to three significant digits.
-    let scale = match number {
-        ..10.0 => 100.0,
-        ..100.0 => 10.0,
-        _ => 1.0,
-    };
-    Some(format!("{} {unit}", (number * scale).round() / scale))
 }
 
 /// Formats a duration in its two largest units, such as `3d 4h`.

@@ -3,6 +3,7 @@
 use super::remote::Remote;
 use auth::Caller;
 use ql::exec::{Outcome, Scripts};
+use ql::{ErrorDetails, Reason};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -32,10 +33,10 @@ pub enum ScriptTarget {
 pub enum StoreError {
     /// The script was refused, or one of its statements failed.
     #[error("{0}")]
-    Failed(String),
+    Failed(ErrorDetails),
     /// Like `Failed`, but the reason is transient. The statement may have been applied.
     #[error("{0}")]
-    Temporary(String),
+    Temporary(ErrorDetails),
     /// The store has users, and the client is not authenticated. Nothing was done.
     #[error("{0}")]
     NotAuthenticated(String),
@@ -50,15 +51,49 @@ pub enum StoreError {
 impl From<ql::Error> for StoreError {
     fn from(error: ql::Error) -> Self {
         match error.code() {
-            ql::Code::Retry | ql::Code::Unknown | ql::Code::Unavailable => Self::Temporary(error.to_string()),
-            _ => Self::Failed(error.to_string()),
+            ql::Code::Retry | ql::Code::Unknown | ql::Code::Unavailable => Self::Temporary((&error).into()),
+            _ => Self::Failed((&error).into()),
         }
     }
 }
 
-/// Whether a temporary error says that a quota has refused a script, which happens before any statement runs.
-pub(crate) fn is_above_quota(message: &str) -> bool {
-    message.contains(&auth::AboveQuota.to_string())
+impl StoreError {
+    /// The details of the store's error. Any other error has only a message.
+    pub(crate) fn into_details(self) -> ErrorDetails {
+        match self {
+            Self::Failed(details) | Self::Temporary(details) => details,
+            other => other.to_string().into(),
+        }
+    }
+
+    pub(crate) fn reason(&self) -> Reason {
+        match self {
+            Self::Failed(details) | Self::Temporary(details) => details.reason,
+            _ => Reason::Other,
+        }
+    }
+
+    /// Changes the details, if the error has any.
+    pub(crate) fn edited(mut self, edit: impl FnOnce(&mut ErrorDetails)) -> Self {
+        if let Self::Failed(details) | Self::Temporary(details) = &mut self {
+            edit(details);
+        }
+        self
+    }
+
+    /// Removes the error's place in a script that the user has not written.
+    pub(crate) fn without_span(self) -> Self {
+        self.edited(|details| details.span = None)
+    }
+
+    /// Appends `advice` to the message, and keeps the exit status.
+    pub(crate) fn with_advice(self, advice: &str) -> Self {
+        match self {
+            Self::Unusable(message) => Self::Unusable(format!("{message}; {advice}")),
+            Self::NotAuthenticated(message) => Self::NotAuthenticated(format!("{message}; {advice}")),
+            other => other.edited(|details| details.message = format!("{}; {advice}", details.message)),
+        }
+    }
 }
 
 /// Parameter values as TessariQL literals, by name.

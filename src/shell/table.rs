@@ -95,7 +95,8 @@ impl Layout {
         }
     }
 
-    fn counted(self, out: &mut String, rows: &[Row]) {
+    /// Writes rows, and their number below them.
+    pub(super) fn counted(self, out: &mut String, rows: &[Row]) {
         self.rows(out, rows);
         out.push_str(&row_count(rows.len()));
     }
@@ -163,7 +164,7 @@ fn pad(text: &str, to: usize, alignment: Alignment) -> String {
 }
 
 /// Writes one line for each field.
-fn list(out: &mut String, fields: &[(String, Value)]) {
+pub(super) fn list(out: &mut String, fields: &[(String, Value)]) {
     let mut flat = Vec::new();
     fields.iter().for_each(|(name, value)| flatten(name, value, &mut flat));
     let most = flat.iter().map(|(name, _)| width(name)).max().unwrap_or(0);

@@ -1,6 +1,7 @@
 //! Values as text for a terminal.
 
 use ql::{Object, Value};
+use std::time::Duration;
 
 /// How many bytes of a binary value are shown in hex.
 const MAX_HEX_BYTES: usize = 32;
@@ -36,6 +37,52 @@ pub(super) fn shown(value: &Value) -> String {
         }
         Value::Array(_) | Value::Object(_) => with_texts(value).to_string(),
         Value::Bool(_) | Value::Int(_) | Value::Float(_) | Value::Duration(_) => value.to_string(),
+    }
+}
+
+/// Formats the byte count in the field `name`, such as `55.9 GB`. The web console uses the same format.
+pub(super) fn bytes(of: &Value, name: &str) -> Option<String> {
+    let Value::Int(bytes) = of.field(name) else {
+        return None;
+    };
+    let mut number = *bytes as f64;
+    let mut unit = "B";
+    for larger in ["kB", "MB", "GB", "TB", "PB"] {
+        if number < 1000.0 {
+            break;
+        }
+        number /= 1000.0;
+        unit = larger;
+    }
+    // Round to three significant digits.
+    let scale = match number {
+        ..10.0 => 100.0,
+        ..100.0 => 10.0,
+        _ => 1.0,
+    };
+    Some(format!("{} {unit}", (number * scale).round() / scale))
+}
+
+/// Formats a duration without rounding, such as `7d` or `1h 30m`.
+pub(super) fn exact_duration(time: Duration) -> String {
+    let mut left = time.as_millis();
+    let mut parts = Vec::new();
+    for (unit, millis) in [
+        ("d", 86_400_000),
+        ("h", 3_600_000),
+        ("m", 60_000),
+        ("s", 1_000),
+        ("ms", 1),
+    ] {
+        if left >= millis {
+            parts.push(format!("{}{unit}", left / millis));
+            left %= millis;
+        }
+    }
+    if parts.is_empty() {
+        "0s".to_owned()
+    } else {
+        parts.join(" ")
     }
 }
 

@@ -88,7 +88,7 @@ impl View {
     /// Formats an error that `script` caused.
     pub(super) fn error(self, script: &str, error: &StoreError) -> String {
         if self.errors_on_terminal {
-            underlined(script, &error.to_string())
+            underlined(script, error.clone().into_details())
         } else {
             escape(&error.to_string()).into_owned()
         }

@@ -193,11 +193,8 @@ fn interpret<T: DeserializeOwned>(store: &str, status: StatusCode, body: Bytes) 
     match status.as_u16() {
         200 => migration_api::decode(body).map_err(|_| no_route()),
         300..=399 | 404 | 405 => Err(no_route()),
-        400 if error_text(status, &body).starts_with("this port needs TLS") => Err(StepError::Failed(format!(
+        400 if json_field(&body, "reason").as_deref() == Some("needs_tls") => Err(StepError::Failed(format!(
             "{store} needs TLS: set move.authority to its CA certificate"
-        ))),
-        400 if error_text(status, &body).starts_with("malformed request: unknown") => Err(StepError::Failed(format!(
-            "{store} is older than this program: upgrade all its members first"
         ))),
         409 => Err(StepError::Changed(error_text(status, &body))),
         401 | 403 => Err(StepError::Failed(format!(

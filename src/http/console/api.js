@@ -4,12 +4,11 @@ import { bytesOrString, groupName, name, string, topicName } from "./tessariql.j
 
 /** A refusal by the store. `code` is its class, `span` the bytes of the script that it is about. */
 export class Refusal extends Error {
-  constructor(status, { error, code }) {
-    const at = /^([^]*) \(at (\d+)\.\.(\d+)\)$/.exec(error ?? "");
-    super(at ? at[1] : error ?? `the response had the status ${status}`);
+  constructor(status, { error, message, code, span, record }) {
+    super(`${record ? `record ${record}: ` : ""}${message ?? error ?? `the response had the status ${status}`}`);
     this.status = status;
     this.code = code;
-    this.span = at && [Number(at[2]), Number(at[3])];
+    this.span = span && [span.start, span.end];
   }
 }
 
@@ -108,6 +107,7 @@ const remembered = (key, what) => async (signal) => (last[key] = await info(what
 export const store = remembered("store", "STORE");
 export const health = remembered("health", "HEALTH");
 export const node = remembered("node", "NODE");
+export const history = (signal) => info("HISTORY", signal);
 export const load = remembered("load", "LOAD");
 export const topics = remembered("topics", "TOPICS");
 export const groups = remembered("groups", "GROUPS");

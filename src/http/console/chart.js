@@ -52,7 +52,7 @@ export function chart(view, { title, points, format, note, floor = 0 }) {
       h("small", null, at ? clock(at.time, 0) : note)),
     h("svg", {
       viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", role: "img",
-      "aria-label": `${title}: ${value}, at most ${format(most)} in five minutes`,
+      "aria-label": `${title}: ${value}, at most ${format(most)} in the time shown`,
       onpointermove: point, onpointerleave: leave,
     },
     h("path", { class: "fill", d: filled }), h("path", { class: "line", d: drawn }),

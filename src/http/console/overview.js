@@ -3,7 +3,7 @@
 import * as api from "./api.js";
 import { chart } from "./chart.js";
 import { h } from "./dom.js";
-import { bytes, clock, count, duration, plural, rate, seconds } from "./format.js";
+import { bytes, clock, count, duration, milliseconds, plural, rate, seconds } from "./format.js";
 import { groupId, groupLink, lagged, oldestUnread, shortNames } from "./groups.js";
 import { allProblems, loadTables } from "./load.js";
 import { address, dim, empty, facts, clientName, link, note, status, table, title, topicPath } from "./parts.js";
@@ -50,13 +50,25 @@ const mostInteresting = (topics) => [...topics].sort((a, b) =>
   (b.leaderless - a.leaderless) || (b.under_replicated - a.under_replicated) ||
     Number(b.bytes) - Number(a.bytes)).slice(0, DRAWN);
 
+const loadsOf = (members) => new Map(members.filter((one) => one.load).map((one) => [memberId(one), one.load]));
+
+/** Adds the samples that the member took while this view was not shown. A member of 0.2.0 has none. */
+async function loadHistory(signal) {
+  const history = await api.history(signal).catch(() => []);
+  const now = Date.now(), last = loads.all.at(-1)?.time ?? 0;
+  for (const { age, members } of history) {
+    const time = now - milliseconds(age);
+    if (time > last) loads.add(loadsOf(members), time);
+  }
+}
+
 export function overview(view) {
   let hidden = false;
   view.every(2000, async () => {
     if (hidden) return;
     try {
-      const { members } = await api.node(view.signal);
-      loads.add(new Map(members.filter((one) => one.load).map((one) => [memberId(one), one.load])));
+      const [{ members }] = await Promise.all([api.node(view.signal), loads.isOutdated && loadHistory(view.signal)]);
+      loads.add(loadsOf(members));
     } catch (error) {
       if (error.status !== 403) throw error;
       hidden = true;

@@ -3,7 +3,7 @@
 import { milliseconds } from "./format.js";
 
 /** How far back charts look. */
-export const SPAN = 5 * 60_000;
+export const SPAN = 15 * 60_000;
 /** The time that a chart of these points shows: less at first, so that they fill it. */
 export const shownSpan = (points) =>
   Math.min(SPAN, Math.max(30_000, (points.at(-1)?.time ?? 0) - (points[0]?.time ?? 0)));
@@ -27,6 +27,11 @@ export class Samples {
   add(values, time = Date.now()) {
     this.all.push({ time, values });
     while (this.all[0].time < time - this.span) this.all.shift();
+  }
+
+  /** Whether there is no recent sample, so that a chart would have a gap. */
+  get isOutdated() {
+    return Date.now() - (this.all.at(-1)?.time ?? 0) > GAP;
   }
 
   /** Points of one value for each sample. `pick` may answer `undefined`. */

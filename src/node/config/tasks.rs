@@ -1,8 +1,8 @@
 //! The subcommands, and their flags.
 
-use super::values::{bare_address, member, user};
+use super::values::{bare_address, bare_addresses, member, user};
 use super::{Certs, Completions, Manual};
-use clap::{Args, Subcommand};
+use clap::{Arg, Args, Subcommand};
 use std::ffi::OsString;
 use std::path::PathBuf;
 
@@ -28,6 +28,8 @@ pub enum Task {
     Connect(Connect),
     Completions(Completions),
     Manual(Manual),
+    /// Print the version of this program.
+    Version,
 }
 
 /// Deliver each record of Kafka topics to your code.
@@ -44,7 +46,7 @@ pub struct Connect {
 /// Store each line of standard input as a record of a topic.
 ///
 /// Exits with status 0 only if every record was acknowledged. Otherwise it reports which lines were stored. It never
-/// stores a line twice.
+/// stores a line twice. If a member fails, it continues: give several members in --at, or a load balancer.
 #[derive(Clone, Debug, Args)]
 pub struct ProduceTask {
     /// What to write.
@@ -183,8 +185,8 @@ pub struct UnsafeRecover {
 /// Exits with status 0 if it is, 1 if it is not or can't be reached. Needs no credentials. For health checks in
 /// environments without an HTTP client.
 #[derive(Clone, Debug, Args)]
-#[command(mut_arg("at", |at| at.env(None).global(false).help("HTTP address. TESSARIDB_AT is not read")))]
-#[command(mut_arg("user", |user| user.env(None).help("Accepted as in other commands. The check needs no user")))]
+#[command(mut_arg("at", |at| one_node(at).env(None).global(false).help("HTTP address. TESSARIDB_AT is not read")))]
+#[command(mut_arg("user", |user| user.env(None).hide(true)))]
 pub struct Ready {
     /// The same as --at.
     #[arg(value_name = "HOST:PORT", value_parser = bare_address, conflicts_with = "at")]
@@ -251,6 +253,7 @@ pub struct Bundle {
 /// --user, it authenticates as TESSARIDB_INITIAL_USER, if that is set. It is safe to repeat: if all members have
 /// already joined, it changes nothing and succeeds, even without a user or while a member is down.
 #[derive(Clone, Debug, Args)]
+#[command(mut_arg("at", one_node))]
 pub struct Form {
     /// All members, including the one at --at. Each has a name, and the address at which the others reach its
     /// --cluster-address.
@@ -276,6 +279,7 @@ pub struct Form {
 /// command waits until the node is ready. It declares a single node as the member "single", so do not use it
 /// before `form`.
 #[derive(Clone, Debug, Args)]
+#[command(mut_arg("at", one_node))]
 pub struct Advertise {
     /// The address at which clients reach the node's Kafka port.
     #[arg(value_name = "HOST:PORT")]
@@ -290,12 +294,18 @@ pub struct Advertise {
     pub timeout_seconds: u32,
 }
 
+/// Restricts `--at` to one address, for a command that is about a certain node.
+fn one_node(at: Arg) -> Arg {
+    let at = at.value_name("HOST:PORT").value_parser(bare_address);
+    at.help("HTTP address of the node")
+}
+
 /// How a command reaches a running node.
 #[derive(Clone, Debug, Args)]
 pub struct NodeAccess {
-    /// HTTP address of any member.
-    #[arg(long, global = true, value_name = "HOST:PORT", env = "TESSARIDB_AT", default_value = "127.0.0.1:9080",
-          value_parser = bare_address)]
+    /// HTTP address of any member. Of several members, one that responds is used.
+    #[arg(long, global = true, value_name = "HOST:PORT,..", env = "TESSARIDB_AT", default_value = "127.0.0.1:9080",
+          value_parser = bare_addresses)]
     pub at: String,
 
     /// Use TLS, and trust this CA certificate (PEM file).

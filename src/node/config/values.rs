@@ -29,8 +29,15 @@ pub(super) fn bare_address(text: &str) -> Result<String, String> {
     match text.split_once("://") {
         Some(("https", _)) => Err("give HOST:PORT alone; for TLS, add --tls-authority FILE".to_owned()),
         Some(_) => Err("give HOST:PORT alone".to_owned()),
+        None if text.contains(',') => Err("this command is about one node: give a single HOST:PORT".to_owned()),
         None => address(text),
     }
+}
+
+/// Like [`bare_address`], for one or more addresses with commas between them.
+pub(super) fn bare_addresses(text: &str) -> Result<String, String> {
+    let all: Result<Vec<_>, _> = text.split(',').map(str::trim).map(bare_address).collect();
+    Ok(all?.join(","))
 }
 
 /// Parses an address that other hosts can connect to: no wildcard, and no port 0.

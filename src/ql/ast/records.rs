@@ -19,6 +19,10 @@ pub struct Produce {
 impl Produce {
     /// Maximum number of records in one statement.
     pub const MAX_RECORDS: usize = 100_000;
+    /// A batch with several records has at most this many bytes, because consumers fetch whole batches.
+    pub const MAX_SHARED_BATCH_BYTES: usize = 1 << 20;
+    /// Maximum number of a producer's batches for one partition in one statement. A partition remembers no more.
+    pub const MAX_BATCHES_PER_PARTITION: usize = 5;
 }
 
 /// The records of `PRODUCE INTO`.
@@ -30,6 +34,10 @@ pub enum ProducedRecords {
     Many(Vec<ProducedRecord>),
     /// `BATCHES`: uncompressed Kafka batches, each with the partition of its records, if that is given.
     Batches(Vec<(Option<u32>, Bytes)>),
+    /// `NEW PRODUCER`: stores nothing, and issues the id of an idempotent producer.
+    NewProducer,
+    /// `ID .. BATCHES`: uncompressed batches of an idempotent producer, each with its partition.
+    Idempotent { topic_id: Uuid, batches: Vec<(u32, Bytes)> },
 }
 
 /// A record as Kafka clients send it.
@@ -121,6 +129,13 @@ impl Display for Produce {
                     Value::Array(vec![(*partition).into(), Value::Bytes(batch.clone())])
                 });
                 write!(f, "BATCHES {rows}")
+            }
+            ProducedRecords::NewProducer => f.write_str("NEW PRODUCER"),
+            ProducedRecords::Idempotent { topic_id, batches } => {
+                let rows = array(batches, |(partition, batch)| {
+                    Value::Array(vec![(*partition).into(), Value::Bytes(batch.clone())])
+                });
+                write!(f, "ID {} BATCHES {rows}", Value::Uuid(*topic_id))
             }
         }
     }

@@ -4,9 +4,10 @@ use super::permissions::StatementPermissions;
 use super::reports::{MemberReport, Reports};
 use crate::print_statement::quota_entity;
 use crate::value::Value;
-use auth::{ANONYMOUS, Action, Auth, ClientFilter, ClientQuery, ClientReport, ClientRow, MAX_CLIENTS};
+use auth::{ANONYMOUS, Action, Auth, ClientFilter, ClientQuery, ClientRates, ClientReport, ClientRow, MAX_CLIENTS};
 use cluster::catalog::{QuotaEntity, QuotaName, Scope};
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::future::ready;
 use std::sync::Arc;
 
@@ -73,23 +74,66 @@ pub(super) async fn info_clients(
     ])
 }
 
+/// Adds up the `rows` of INFO FOR CLIENTS that one client has at different members. The busiest client comes first. In
+/// its row, `members` lists those members, and `member` is the one with most of its traffic.
+pub(super) fn totals(rows: &[Value]) -> Vec<Value> {
+    let mut clients = BTreeMap::<_, Vec<&Value>>::new();
+    for row in rows {
+        let identity = ["user", "address", "protocol", "client_id", "others"].map(|name| row.field(name).to_string());
+        clients.entry(identity).or_default().push(row);
+    }
+    let total = |rows: Vec<&Value>| {
+        let sum = |name| rows.iter().map(|row| count(row, name)).sum();
+        let rates = ClientRates {
+            requests: sum("requests_per_second"),
+            received: sum("received_per_second"),
+            sent: sum("sent_per_second"),
+            errors: sum("errors"),
+            throttled_ms: sum("throttled_ms"),
+        };
+        let members = Value::Array(rows.iter().map(|row| row.field("member").clone()).collect());
+        let mut total = rows[0].clone();
+        if let Value::Object(fields) = &mut total {
+            let sums = rate_fields(&rates).into_iter().chain([("members", members)]);
+            fields.extend(sums.map(|(name, value)| (name.to_owned(), value)));
+        }
+        (rates.load(), total)
+    };
+    let mut totals = Vec::from_iter(clients.into_values().map(total));
+    totals.sort_by_key(|(load, _)| Reverse(*load));
+    totals.into_iter().map(|(_, total)| total).collect()
+}
+
+fn count(row: &Value, name: &str) -> u64 {
+    match row.field(name) {
+        Value::Int(count) => count.unsigned_abs(),
+        _ => 0,
+    }
+}
+
+fn rate_fields(rates: &ClientRates) -> [(&'static str, Value); 5] {
+    [
+        ("errors", rates.errors.into()),
+        ("received_per_second", rates.received.into()),
+        ("requests_per_second", rates.requests.into()),
+        ("sent_per_second", rates.sent.into()),
+        ("throttled_ms", rates.throttled_ms.into()),
+    ]
+}
+
 fn describe(member: &str, row: &ClientRow) -> Value {
-    Value::object([
+    let fields = [
         ("address", row.address.map(|address| address.to_string()).into()),
         ("client_id", row.client_id.as_deref().into()),
-        ("errors", row.rates.errors.into()),
         ("last_error", row.last_error.as_deref().into()),
         ("library", row.library.as_deref().into()),
         ("member", member.into()),
         ("others", row.is_sum.then_some(Value::Bool(true)).into()),
         ("protocol", row.protocol.as_str().into()),
         ("quota_for", quota_entity(&narrowest_quota(row)).into()),
-        ("received_per_second", row.rates.received.into()),
-        ("requests_per_second", row.rates.requests.into()),
-        ("sent_per_second", row.rates.sent.into()),
-        ("throttled_ms", row.rates.throttled_ms.into()),
         ("user", row.user.as_deref().into()),
-    ])
+    ];
+    Value::object(fields.into_iter().chain(rate_fields(&row.rates)))
 }
 
 /// The most specific quota that would apply to a client. Only Kafka's client ids count, and only if shown unchanged.

@@ -74,9 +74,9 @@ impl Contract {
                 QueueAction::Define(_) => command(ReadAndWrite, Confirmed, Catalog),
                 QueueAction::Alter(_) | QueueAction::Drop => command(Free, Confirmed, Catalog),
             },
-            Statement::Info(Info::Node | Info::Health | Info::Load | Info::Diagnostics | Info::Clients(_)) => {
-                query(Free, Local)
-            }
+            Statement::Info(
+                Info::Node | Info::Health | Info::Load | Info::History | Info::Diagnostics | Info::Clients(_),
+            ) => query(Free, Local),
             Statement::Info(_) => query(Free, Diagnostic),
             // The check for keys in ALTER TOPIC .. COMPACT pays for each partition that it reads.
             Statement::Declare(_) | Statement::Administer(_) => command(Free, Confirmed, Catalog),

@@ -88,10 +88,9 @@ impl From<AppendError> for ErrorKind {
             AppendError::Propose(error) => error.into(),
             AppendError::Gone | AppendError::NotEnoughReplicas => Self::Retry(error.to_string()),
             AppendError::StorageQuota => Self::NoCapacity(error.to_string()),
-            // Only idempotent producers get these errors, and scripts do not append idempotently.
             AppendError::OutOfOrderSequence { .. }
             | AppendError::InvalidProducerEpoch { .. }
-            | AppendError::DuplicateSequence => Self::Internal(error.to_string()),
+            | AppendError::DuplicateSequence => Self::OutOfSequence(error.to_string()),
         }
     }
 }

@@ -49,6 +49,8 @@ pub(super) struct GroupRow {
     pub(super) topics: Vec<String>,
     /// The number of unread messages, in the partitions whose leaders respond.
     pub(super) lag: i64,
+    /// Whether the leader of a partition does not respond, so that the true lag may be higher.
+    pub(super) is_lag_incomplete: bool,
     /// Append time of the oldest unread message, in milliseconds since the epoch.
     pub(super) behind_since: Option<i64>,
 }
@@ -175,6 +177,10 @@ impl GroupDirectory {
                 ("behind_since", row.behind_since.map(Value::from_millis).into()),
                 ("connector", row.is_connector.then_some(Value::Bool(true)).into()),
                 ("lag", row.lag.into()),
+                (
+                    "lag_incomplete",
+                    row.is_lag_incomplete.then_some(Value::Bool(true)).into(),
+                ),
                 ("members", row.members.into()),
                 ("name", row.name.into()),
                 ("namespace", row.namespace.into()),
@@ -434,6 +440,7 @@ fn row(group: &GroupSummary, parts: &[Backlog<'_>], permissions: &StatementPermi
         is_connector: group.is_connector,
         topics: topics.map(|parts| name(parts[0].topic)).collect(),
         lag: parts.iter().filter_map(|part| part.lag).sum(),
+        is_lag_incomplete: parts.iter().any(|part| part.lag.is_none()),
         behind_since: parts.iter().filter_map(|part| part.behind_since).min(),
     }
 }

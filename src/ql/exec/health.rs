@@ -133,6 +133,10 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
             what: with_contents(permissions, &problem.what),
             ..problem
         }));
+    } else if state == "degraded" && problems.is_empty() {
+        let what = "a member or the backup needs attention; only users of the whole store may see why";
+        let advice = "Your partitions are not affected so far. Tell the store's operator.";
+        problems.push(Problem::new(WARNING, "store", what.to_owned(), advice));
     }
     match no_majority {
         Some(missing) => {

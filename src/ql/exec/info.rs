@@ -10,6 +10,7 @@ use super::diagnostics::info_diagnostics;
 use super::grant_notes::effective_permissions;
 use super::grants::describe_grants;
 use super::health::info_health;
+use super::history;
 use super::load::info_load;
 use super::permissions::StatementPermissions;
 use super::queues::info_queues;
@@ -57,6 +58,7 @@ fn declared_objects(info: &Info, permissions: &StatementPermissions<'_>) -> usiz
             .topic(name, Action::Describe)
             .map_or(0, |topic| topic.partitions.len()),
         Info::Node | Info::Health => state.members().count(),
+        Info::History if permissions.sees(AccessTarget::Store) => state.members().count() * history::SAMPLES,
         // Each member reports its clients, and its links to all others.
         Info::Load => state.members().count() * (rows_per_member(None) + state.members().count()),
         // It reserves all its memory itself, because only a script's first reservation can wait.
@@ -69,7 +71,7 @@ fn declared_objects(info: &Info, permissions: &StatementPermissions<'_>) -> usiz
             .map(|user| of_user(user))
             .sum(),
         Info::User(name) => permissions.own_user(name).map_or(0, of_user),
-        Info::Backup(_) | Info::Groups | Info::Group(_) | Info::Queues => 0,
+        Info::History | Info::Backup(_) | Info::Groups | Info::Group(_) | Info::Queues => 0,
     }
 }
 
@@ -151,6 +153,10 @@ pub(super) async fn info(
         }
         Info::Health => info_health(engine, permissions).await,
         Info::Load => info_load(engine, permissions).await,
+        Info::History => {
+            permissions.may(Action::Describe, AccessTarget::Store, "the store")?;
+            engine.history.info()
+        }
         Info::Diagnostics => info_diagnostics(engine, permissions).await?,
         Info::Backup(at) => info_backup(engine, at, permissions).await?,
         Info::Quotas => {

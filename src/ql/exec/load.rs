@@ -9,7 +9,7 @@ mod report;
 pub use report::{CpuLoad, DiskLoad, LinkLoad, LoadReport};
 
 use super::Engine;
-use super::clients::info_clients;
+use super::clients::{info_clients, totals};
 use super::permissions::StatementPermissions;
 use crate::json::Document;
 use crate::value::Value;
@@ -55,7 +55,7 @@ pub(super) async fn info_load(engine: &Engine, permissions: &StatementPermission
         ])
     });
     let members = reports.iter().filter_map(|(name, report)| describe(name, report));
-    let busiest = clients.iter().take(SHOWN_CLIENTS).cloned();
+    let busiest = totals(clients).into_iter().take(SHOWN_CLIENTS);
     Value::object([
         ("bottlenecks", Value::Array(found.collect())),
         ("clients", Value::Array(busiest.collect())),

@@ -1,6 +1,7 @@
 //! INFO FOR NODE: the members of the store, and their state.
 
 use super::super::value::Value;
+use super::history::Traffic;
 use cluster::catalog::{CatalogState, KafkaAddress, Member, MemberPhase};
 use cluster::membership::{LoadSource, MemberState, Membership, Overview};
 use cluster::routes::{MemberStatus, Reassignment, Routes};
@@ -161,24 +162,31 @@ fn load_of(load: &MemberLoad) -> Value {
     // first pass, and 100 % afterwards.
     let scrub_percent = (100 * load.scrub_done_bytes).checked_div(load.scrub_total_bytes);
     let scrub_percent = scrub_percent.unwrap_or_else(|| 100 * load.scrub_rounds.min(1));
-    Value::object([
-        ("append_seconds", Value::Float(load.append_micros as f64 / 1e6)),
+    let fields = [
         ("appended_bytes", load.appended_bytes.into()),
-        ("appended_records", load.appended_records.into()),
-        ("appends", load.appends.into()),
         ("damaged_segments", load.damaged_segments.into()),
         ("disk_free", load.disk_free.into()),
         ("disk_headroom", load.disk_headroom.into()),
         ("disk_size", load.disk_size.into()),
         ("memory", Some(load.memory).filter(|bytes| *bytes > 0).into()),
-        ("received_bytes", load.received_bytes.into()),
         ("repaired_segments", load.repaired_segments.into()),
         ("scrub_percent", scrub_percent.into()),
         ("scrub_rounds", load.scrub_rounds.into()),
-        ("sent_bytes", load.sent_bytes.into()),
-        ("uptime", Value::Duration(Duration::from_millis(load.uptime_ms))),
         ("version", load.version.as_str().into()),
-    ])
+    ];
+    Value::object(fields.into_iter().chain(traffic_of(load.into())))
+}
+
+/// The fields of a member's load from which the console draws its charts.
+pub(super) fn traffic_of(traffic: Traffic) -> [(&'static str, Value); 6] {
+    [
+        ("append_seconds", Value::Float(traffic.append_micros as f64 / 1e6)),
+        ("appended_records", traffic.appended_records.into()),
+        ("appends", traffic.appends.into()),
+        ("received_bytes", traffic.received_bytes.into()),
+        ("sent_bytes", traffic.sent_bytes.into()),
+        ("uptime", Value::Duration(Duration::from_millis(traffic.uptime_ms))),
+    ]
 }
 
 fn host_and_port((host, port): &(String, u16)) -> String {

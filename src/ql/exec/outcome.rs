@@ -156,7 +156,7 @@ pub enum Note {
         #[serde(skip_serializing_if = "Option::is_none")]
         rest: Option<String>,
         /// Whether the read began with the newest messages (LAST).
-        #[serde(skip)]
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
         newest: bool,
     },
     /// A READ without LIMIT or LAST has reached the default limit, and there may be more messages.

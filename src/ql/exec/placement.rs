@@ -38,8 +38,9 @@ impl Placement {
     }
 }
 
-/// The partition of a key according to the Java client and librdkafka's `murmur2_random`.
-fn partition_of(key: &[u8], partitions: u32) -> u32 {
+/// The partition of a key according to the Java client and librdkafka's `murmur2_random`. `partitions` is the
+/// topic's number of partitions, and must not be 0.
+pub fn partition_of(key: &[u8], partitions: u32) -> u32 {
     (murmur2(key) & 0x7fff_ffff) % partitions
 }
 

@@ -2,6 +2,8 @@
 //!
 //! All records are checked before any is stored. Those of one partition are stored atomically, and in order.
 
+mod idempotent;
+
 use super::compaction::key_required;
 use super::message::{self, key_bytes, record_value};
 use super::outcome::{Outcome, ResultRecord};
@@ -12,25 +14,27 @@ use crate::ast::{Produce, ProducedRecord, ProducedRecords};
 use crate::error::{Code, ErrorKind};
 use crate::value::Value;
 use broker::{AppendBatch, Appended, MAX_AHEAD_MS};
-use bytes::BufMut;
+use bytes::{BufMut, Bytes};
 use cluster::catalog::Topic;
 use connections::{NoMemory, ResponseReservation};
 use record::{
     BatchHeader, BatchLimits, Compression, CopiedBatch, CopiedRecord, HeaderView, Offset, RecordBatchError,
-    RecordReader, TimestampType,
+    RecordReader, TimestampType, Validated,
 };
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 use storage::ids::PartitionId;
 
-/// A batch with several records has at most this many bytes, because consumers fetch whole batches.
-const MAX_SHARED_BATCH_BYTES: usize = 1 << 20;
-
-/// If `error` says that PRODUCE refused one of several records, returns that record's number, from 1, and the reason.
-pub fn refused_record(error: &str) -> Option<(usize, &str)> {
-    let (number, reason) = error.strip_prefix("record ")?.split_once(": ")?;
-    Some((number.parse().ok()?, reason))
+/// Names the record that has caused `error`, if its content has. `accepted` records come before it.
+fn refusal_at(accepted: usize, error: ErrorKind) -> ErrorKind {
+    if error.code() != Code::Invalid {
+        return error;
+    }
+    ErrorKind::RefusedRecord {
+        number: accepted + 1,
+        cause: Box::new(error),
+    }
 }
 
 /// Encodes a TessariQL value as a record's key, value or header value. Returns `None` for `NULL` and `NONE`. Subtracts
@@ -62,7 +66,7 @@ pub(super) async fn produce(
 ) -> Result<Outcome, ErrorKind> {
     check_writable(&engine.broker)?;
     let now_ms = engine.broker.confirmed_now_ms().await;
-    let batcher = ProduceBatcher {
+    let mut batcher = ProduceBatcher {
         writer: engine.writer.clone(),
         topic: topic.clone(),
         memory: memory.clone(),
@@ -72,23 +76,53 @@ pub(super) async fn produce(
         batches: BTreeMap::new(),
         count: 0,
     };
-    if matches!(records, ProducedRecords::One(_)) {
-        let batches = batcher.build(&records)?;
-        let mut reader = RecordReader::new(&batches[0].bytes, 0).map_err(invalid)?;
-        let record = reader.next().map_err(invalid)?;
-        memory
-            .reserve(record.map_or(0, |record| message::memory(&record, &batches[0].header)))
-            .await?;
-        let value = record.map(|record| record_value(&record, &batches[0].header));
-        let appended = engine.writer.store(&batches).await?.remove(0);
-        let partition = (topic.partitions.len() > 1).then_some(batches[0].partition.index);
-        let record = ResultRecord::message(topic, partition, appended.base_offset, appended.append_ms, value.into());
-        return Ok(Outcome::messages(vec![record]));
-    }
-    let built = storage::threads::blocking(move || batcher.build(&records)).await;
-    let batches = built.map_err(|error| ErrorKind::Internal(format!("the records were not encoded: {error}")))??;
+    let add: Box<dyn FnOnce(&mut ProduceBatcher) -> Result<(), ErrorKind> + Send> = match records {
+        ProducedRecords::NewProducer => return idempotent::new_producer(engine, topic).await,
+        ProducedRecords::Idempotent { topic_id, batches } => {
+            return idempotent::append(engine, batcher, topic_id, batches).await;
+        }
+        ProducedRecords::One(record) => return produce_one(engine, batcher, &record).await,
+        ProducedRecords::Many(records) => {
+            Box::new(move |batcher| records.iter().try_for_each(|record| batcher.add_literal(record)))
+        }
+        ProducedRecords::Batches(batches) => Box::new(move |batcher| {
+            let mut batches = batches.iter();
+            batches.try_for_each(|(index, batch)| batcher.add_batch(*index, batch))
+        }),
+    };
+    let built = storage::threads::blocking(move || {
+        add(&mut batcher).map_err(|error| refusal_at(batcher.count, error))?;
+        batcher.build()
+    });
+    let batches = storage::threads::finished(built).await?;
     let appended = engine.writer.store(&batches).await?;
     Ok(Outcome::Value(positions(&batches, &appended)))
+}
+
+async fn produce_one(
+    engine: &Engine,
+    mut batcher: ProduceBatcher,
+    record: &ProducedRecord,
+) -> Result<Outcome, ErrorKind> {
+    batcher.add_literal(record)?;
+    let batches = batcher.build()?;
+    let ProduceBatcher { topic, memory, .. } = batcher;
+    let mut reader = RecordReader::new(&batches[0].bytes, 0).map_err(invalid)?;
+    let record = reader.next().map_err(invalid)?;
+    memory
+        .reserve(record.map_or(0, |record| message::memory(&record, &batches[0].header)))
+        .await?;
+    let value = record.map(|record| record_value(&record, &batches[0].header));
+    let appended = engine.writer.store(&batches).await?.remove(0);
+    let partition = (topic.partitions.len() > 1).then_some(batches[0].partition.index);
+    let record = ResultRecord::message(
+        &topic,
+        partition,
+        appended.base_offset,
+        appended.append_ms,
+        value.into(),
+    );
+    Ok(Outcome::messages(vec![record]))
 }
 
 /// The first and last position that the batches got in each partition.
@@ -127,33 +161,25 @@ struct ProduceBatcher {
 }
 
 impl ProduceBatcher {
-    fn build(mut self, records: &ProducedRecords) -> Result<Vec<AppendBatch>, ErrorKind> {
-        let added = match records {
-            ProducedRecords::One(record) => self.add_literal(record),
-            ProducedRecords::Many(records) => records.iter().try_for_each(|record| self.add_literal(record)),
-            ProducedRecords::Batches(all) => all.iter().try_for_each(|(index, batch)| self.add_batch(*index, batch)),
-        };
-        match added {
-            Err(error) if error.code() == Code::Invalid && !matches!(records, ProducedRecords::One(_)) => {
-                return Err(invalid(format_args!("record {}: {error}", self.count + 1)));
-            }
-            added => added?,
-        }
+    fn build(&mut self) -> Result<Vec<AppendBatch>, ErrorKind> {
         let mut built = Vec::new();
-        for (index, batches) in self.batches {
+        for (index, batches) in std::mem::take(&mut self.batches) {
             for (batch, _) in batches {
-                let bytes = batch.build();
-                built.push(AppendBatch {
-                    partition: PartitionId::new(self.topic.id.0, index),
-                    range: self.topic.partitions[index as usize],
-                    header: BatchHeader::parse(&bytes).map_err(invalid)?,
-                    bytes,
-                    log_append_time: self.topic.log_append_time,
-                    resumes: false,
-                });
+                built.push(self.append_batch(index, batch.build())?);
             }
         }
         Ok(built)
+    }
+
+    fn append_batch(&self, index: u32, bytes: Bytes) -> Result<AppendBatch, ErrorKind> {
+        Ok(AppendBatch {
+            partition: PartitionId::new(self.topic.id.0, index),
+            range: self.topic.partitions[index as usize],
+            header: BatchHeader::parse(&bytes).map_err(invalid)?,
+            bytes,
+            log_append_time: self.topic.log_append_time,
+            resumes: false,
+        })
     }
 
     fn add_literal(&mut self, record: &ProducedRecord) -> Result<(), ErrorKind> {
@@ -207,15 +233,15 @@ impl ProduceBatcher {
         Ok(())
     }
 
-    /// Checks a batch's form as the Kafka port does. It may have any size, because its records get new batches.
-    fn validate(&mut self, batch: &[u8]) -> Result<(), ErrorKind> {
+    /// Checks a batch's form as the Kafka port does, but not its size.
+    fn validate(&mut self, batch: &[u8]) -> Result<Validated, ErrorKind> {
         let limits = BatchLimits {
             max_batch_bytes: usize::MAX,
             utf8_header_keys: self.checks_header_names,
             ..BatchLimits::default()
         };
         match record::validate(batch, &limits) {
-            Ok(_) => Ok(()),
+            Ok(valid) => Ok(valid),
             Err(RecordBatchError::Record { index, fault }) => {
                 self.count += index as usize;
                 Err(invalid(fault))
@@ -225,7 +251,7 @@ impl ProduceBatcher {
     }
 
     fn add(&mut self, partition: Option<u32>, mut record: CopiedRecord<'_>) -> Result<(), ErrorKind> {
-        self.check(&record)?;
+        self.check(record.key, record.timestamp)?;
         let topic = &self.topic;
         let place = || self.writer.placement.partition_of_key(topic, record.key);
         let partition = match (partition, record.key) {
@@ -234,13 +260,11 @@ impl ProduceBatcher {
             (None, None) => *self.keyless_partition.get_or_insert_with(place),
         };
         let limit = self.writer.max_message_bytes(topic);
-        // `size` leaves out the record's numbers, and the lengths of its header names.
-        let max_size = record.size() + 32 + 5 * record.headers.len();
         let batches = self.batches.entry(partition).or_default();
         let is_added = batches.last_mut().is_some_and(|(batch, next)| {
             record.offset = *next;
             *next += 1;
-            batch.uncompressed_len() + max_size <= limit.min(MAX_SHARED_BATCH_BYTES) && batch.try_push(&record)
+            batch.has_space(&record, limit.min(Produce::MAX_SHARED_BATCH_BYTES)) && batch.try_push(&record)
         });
         if !is_added {
             self.memory.try_reserve(OBJECT_BYTES)?;
@@ -256,7 +280,7 @@ impl ProduceBatcher {
     }
 
     /// Applies the rules that the Kafka port has for a record.
-    fn check(&self, record: &CopiedRecord<'_>) -> Result<(), ErrorKind> {
+    fn check(&self, key: Option<&[u8]>, timestamp: i64) -> Result<(), ErrorKind> {
         let topic = &self.topic;
         if self.count == Produce::MAX_RECORDS {
             return Err(invalid(format_args!(
@@ -264,10 +288,9 @@ impl ProduceBatcher {
                 self.count
             )));
         }
-        if record.key.is_none() && topic.cleanup.policy.compacts() {
+        if key.is_none() && topic.cleanup.policy.compacts() {
             return Err(key_required(topic, "give the field key a value"));
         }
-        let timestamp = record.timestamp;
         if topic.log_append_time || timestamp == -1 {
             return Ok(());
         }

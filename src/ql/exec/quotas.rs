@@ -62,7 +62,7 @@ impl Throttle<'_> {
         let mut delay = Duration::ZERO;
         for kind in cost.quotas() {
             let admitted = self.engine.auth.quotas.admit(self.client(), *kind);
-            delay = delay.max(admitted.map_err(|above| ErrorKind::Unavailable(above.to_string()))?);
+            delay = delay.max(admitted.map_err(|_| ErrorKind::AboveQuota)?);
         }
         Ok(delay)
     }

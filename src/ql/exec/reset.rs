@@ -9,7 +9,7 @@ use super::groups::{GroupDirectory, group_name, resolve};
 use super::leader_retry::{retry_without_leader, wait_for_leaders, with_commit_timeout};
 use super::permissions::StatementPermissions;
 use super::readers::committed_offset_at;
-use super::start::{offsets_since, partitions};
+use super::start::{epoch_ms, find_offsets, partitions};
 use crate::MessagePosition;
 use auth::Action;
 use broker::{Broker, OffsetQuery, PartitionOffsets, PartitionQuery, ReaderChange};
@@ -121,10 +121,13 @@ pub(super) async fn resolve_target(
 ) -> Result<Vec<PartitionTarget>, ErrorKind> {
     let partitions = partitions(topic, partition)?;
     wait_for_leaders(broker, topic, partitions.clone()).await?;
+    let find = |query| find_offsets(broker, topic, partitions.clone(), query);
     let targets = match clause {
         ResetTarget::Earliest => vec![Offset(0); partitions.len()],
         ResetTarget::Latest => vec![Offset::MAX; partitions.len()],
-        ResetTarget::Time(time) => offsets_since(broker, topic, partitions.clone(), time).await?,
+        ResetTarget::Time(time) => find(OffsetQuery::Since(epoch_ms(broker, time))).await?,
+        // A negative timestamp means that a record has none.
+        ResetTarget::Timestamp(time) => find(OffsetQuery::ByTimestamp(epoch_ms(broker, time).max(0))).await?,
         ResetTarget::Position(position) if partitions.len() == 1 => vec![position.next_offset()],
         ResetTarget::Position(_) => {
             let name = &topic.name;

@@ -15,10 +15,10 @@ pub(super) fn partitions(topic: &Topic, partition: Option<u32>) -> Result<Range<
     match partition {
         None => Ok(0..count),
         Some(index) if index < count => Ok(index..index + 1),
-        Some(index) => {
-            let message = format!("the partition {index} of {} does not exist", topic.name);
-            Err(ErrorKind::InvalidPosition(message))
-        }
+        Some(index) => Err(ErrorKind::NoSuchPartition {
+            index,
+            topic: topic.name.clone(),
+        }),
     }
 }
 
@@ -46,20 +46,21 @@ pub(super) async fn start_offsets(
             let position = |index: u32| positions.get(index as usize).copied().unwrap_or_default();
             Ok(partitions.map(|index| position(index).next_offset()).collect())
         }
-        ReadStart::Since(time) => offsets_since(broker, topic, partitions, *time).await,
+        ReadStart::Since(time) => {
+            let query = OffsetQuery::Since(epoch_ms(broker, *time));
+            find_offsets(broker, topic, partitions, query).await
+        }
     }
 }
 
-/// The offset of each partition's first message that was appended at this time or later. Without such a message, the
-/// partition's end.
-pub(super) async fn offsets_since(
+/// The offset that `query` finds in each partition. If it finds none, the partition's end.
+pub(super) async fn find_offsets(
     broker: &Broker,
     topic: &Arc<Topic>,
     partitions: Range<u32>,
-    time: PointInTime,
+    query: OffsetQuery,
 ) -> Result<Vec<Offset>, ErrorKind> {
-    let append_ms = epoch_ms(broker, time);
-    let queries = partitions.map(|index| PartitionQuery::new(topic, index, OffsetQuery::Since(append_ms)));
+    let queries = partitions.map(|index| PartitionQuery::new(topic, index, query));
     let results = broker.queries.query_offsets(queries.collect()).await;
     let offsets = results.into_iter().map(|result| {
         let result = result?;

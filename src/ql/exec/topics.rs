@@ -64,8 +64,8 @@ pub(super) async fn info_topics(broker: &Broker, permissions: &StatementPermissi
         let replicas: Vec<_> = ranges.map(|range| RangeReplicas::new(*range, state, &routes)).collect();
         let count = |is: fn(&RangeReplicas) -> bool| replicas.iter().filter(|range| is(range)).count() as u64;
         // Add up the figures of the topic's partitions. The response's field `written` is the sum of their high
-        // watermarks. Clients compute the write rate from it, so it must never decrease. It is therefore omitted if the
-        // offsets of any partition are unavailable.
+        // watermarks. Clients compute the write rate from it, so it must never decrease. If the offsets of any partition
+        // are unavailable, no sum is known.
         let mut messages = 0;
         let mut bytes = 0;
         let mut written = Some(0);
@@ -78,13 +78,14 @@ pub(super) async fn info_topics(broker: &Broker, permissions: &StatementPermissi
             bytes += offsets.size;
             written = written.map(|written| written + offsets.high_watermark.0);
         }
+        let if_known = |sum: Value| if written.is_some() { sum } else { Value::Null };
         let replication = replicas.iter().map(|range| range.wanted as u64).max();
         Value::object([
-            ("bytes", bytes.into()),
+            ("bytes", if_known(bytes.into())),
             ("compact", describe(&topic.cleanup)),
             ("database", topic.database_name.as_str().into()),
             ("leaderless", count(|range| range.leader.is_none()).into()),
-            ("messages", messages.into()),
+            ("messages", if_known(messages.into())),
             ("name", topic.name.as_str().into()),
             ("namespace", topic.namespace_name.as_str().into()),
             ("partitions", (replicas.len() as u64).into()),

@@ -168,12 +168,15 @@ impl Parser<'_> {
         if !self.eat("TO")? {
             return Err(self.unexpected("TO and a target, such as TO LATEST"));
         }
-        Ok(match self.one_of(&["EARLIEST", "LATEST", "TIME", "POSITION"])? {
-            "EARLIEST" => ResetTarget::Earliest,
-            "LATEST" => ResetTarget::Latest,
-            "TIME" => ResetTarget::Time(self.point_in_time()?),
-            _ => ResetTarget::Position(MessagePosition(self.count(0, MAX_INT)?)),
-        })
+        Ok(
+            match self.one_of(&["EARLIEST", "LATEST", "TIME", "TIMESTAMP", "POSITION"])? {
+                "EARLIEST" => ResetTarget::Earliest,
+                "LATEST" => ResetTarget::Latest,
+                "TIMESTAMP" => ResetTarget::Timestamp(self.point_in_time()?),
+                "TIME" => ResetTarget::Time(self.point_in_time()?),
+                _ => ResetTarget::Position(MessagePosition(self.count(0, MAX_INT)?)),
+            },
+        )
     }
 
     pub(super) fn reset(&mut self) -> Result<Statement, Error> {

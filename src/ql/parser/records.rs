@@ -5,16 +5,26 @@ use super::literal::{MAX_INT, whole_number, wrong};
 use crate::ast::{Consume, ConsumeStep, OffsetMove, Produce, ProducedRecord, ProducedRecords, Statement};
 use crate::error::{Error, ErrorKind, Span};
 use crate::value::Value;
+use bytes::Bytes;
 use std::collections::BTreeSet;
+use uuid::Uuid;
 
 impl Parser<'_> {
     pub(super) fn produce(&mut self) -> Result<Statement, Error> {
         self.expect("INTO")?;
         let topic = self.topic()?;
-        let records = if self.eat("BATCHES")? {
-            ProducedRecords::Batches(self.rows("[partition, batch]", |[index, batch], span| match batch {
-                Value::Bytes(batch) => Ok((optional(index, span, partition)?, batch)),
-                other => Err(wrong("the bytes of a batch", &(other, span))),
+        let records = if self.eat("NEW")? {
+            self.expect("PRODUCER")?;
+            ProducedRecords::NewProducer
+        } else if let Some(topic_id) = self.topic_id()? {
+            self.expect("BATCHES")?;
+            let batches = self.rows("[partition, batch]", |[index, bytes], span| {
+                Ok((partition(index, span)?, batch(bytes, span)?))
+            })?;
+            ProducedRecords::Idempotent { topic_id, batches }
+        } else if self.eat("BATCHES")? {
+            ProducedRecords::Batches(self.rows("[partition, batch]", |[index, bytes], span| {
+                Ok((optional(index, span, partition)?, batch(bytes, span)?))
             })?)
         } else {
             match self.spanned()? {
@@ -89,13 +99,19 @@ impl Parser<'_> {
     ) -> Result<Statement, Error> {
         self.expect(keyword)?;
         let topic = self.topic()?;
+        let id = self.topic_id()?;
+        let step = step(self)?;
+        Ok(Statement::Consume(Consume { topic, id, step }))
+    }
+
+    /// Parses the optional clause `ID`.
+    fn topic_id(&mut self) -> Result<Option<Uuid>, Error> {
         let mut id = None;
         self.clause(&mut id, "ID", |parser| match parser.spanned()? {
             (Value::Uuid(id), _) => Ok(id),
             other => Err(wrong("a uuid", &other)),
         })?;
-        let step = step(self)?;
-        Ok(Statement::Consume(Consume { topic, id, step }))
+        Ok(id)
     }
 
     /// Parses an array of arrays with `N` items each. `shape` names the items in an error.
@@ -125,6 +141,13 @@ impl Parser<'_> {
 
 fn partition(value: Value, span: Span) -> Result<u32, Error> {
     whole_number(&(value, span), 0, i32::MAX as u64)
+}
+
+fn batch(value: Value, span: Span) -> Result<Bytes, Error> {
+    match value {
+        Value::Bytes(batch) => Ok(batch),
+        other => Err(wrong("the bytes of a batch", &(other, span))),
+    }
 }
 
 fn offset(value: Value, span: Span) -> Result<i64, Error> {

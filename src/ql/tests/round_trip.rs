@@ -194,7 +194,17 @@ fn produce() -> impl Strategy<Value = Statement> {
     };
     let records = prop_oneof![
         record().prop_map(ProducedRecords::One).boxed(),
-        vec(record(), 0..3).prop_map(ProducedRecords::Many).boxed()
+        vec(record(), 0..3).prop_map(ProducedRecords::Many).boxed(),
+        Just(ProducedRecords::NewProducer).boxed(),
+        (any::<u128>(), vec((0..100u32, vec(any::<u8>(), 0..4)), 0..3))
+            .prop_map(|(id, batches)| ProducedRecords::Idempotent {
+                topic_id: uuid::Uuid::from_u128(id),
+                batches: batches
+                    .into_iter()
+                    .map(|(index, bytes)| (index, bytes.into()))
+                    .collect(),
+            })
+            .boxed(),
     ];
     (topic(), records).prop_map(|(topic, records)| Statement::Produce(Produce { topic, records }))
 }
@@ -273,6 +283,7 @@ fn reset() -> impl Strategy<Value = Statement> {
         Just(ResetTarget::Earliest),
         Just(ResetTarget::Latest),
         point_in_time().prop_map(ResetTarget::Time),
+        point_in_time().prop_map(ResetTarget::Timestamp),
         count().prop_map(MessagePosition).prop_map(ResetTarget::Position),
     ];
     (text(), topic(), partition(), to, any::<[bool; 2]>()).prop_map(

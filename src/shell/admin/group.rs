@@ -1,11 +1,11 @@
 //! `tessaridb group`.
 
-use super::{Admin, AdminFlags, AdminResult, point_in_time, rows_of, use_offsets};
+use super::{Admin, AdminFlags, AdminResult, Confirmation, point_in_time, rows_of, tables, use_offsets};
 use crate::store::StoreError;
 use crate::{Shell, ShellOutcome};
 use clap::{Args, Subcommand};
 use ql::ast::{Info, ResetGroup, ResetTarget, Statement, TopicName};
-use ql::{MessagePosition, Value};
+use ql::{MessagePosition, Reason, Value};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -60,6 +60,9 @@ enum GroupAction {
         /// Delete only the group's offsets in this topic.
         #[arg(long, value_name = "TOPIC")]
         topic: Option<String>,
+
+        #[command(flatten)]
+        _confirmation: Confirmation,
     },
 }
 
@@ -69,9 +72,13 @@ struct ResetArgs {
     group: String,
 
     /// Where the group continues: earliest, latest, an age such as 2h, a time such as 2026-10-22T11:45:00Z, or an
-    /// offset.
+    /// offset. A time means the first record with that timestamp or a later one, as in Kafka's tools.
     #[arg(long, value_name = "TARGET", value_parser = target)]
     to: ResetTarget,
+
+    /// Compare the time in --to with the time at which the store received each record, instead of with its timestamp.
+    #[arg(long)]
+    by_arrival: bool,
 
     /// Only this topic, instead of all topics of the group.
     #[arg(long, value_name = "TOPIC")]
@@ -90,50 +97,43 @@ impl GroupArgs {
     /// Runs the command on the store of `shell`, and prints the result.
     pub fn run(&self, shell: Shell) -> ShellOutcome {
         let flags = self.flags;
-        Admin { shell, flags }.run(|admin| self.execute(admin).map_err(|error| with_queue_advice(admin, error)))
-    }
-
-    fn execute(&self, admin: &Admin) -> Result<AdminResult, StoreError> {
-        match &self.action {
+        Admin { shell, flags }.run(|admin| match &self.action {
             GroupAction::List { queues: false } => {
-                let groups = admin.execute("INFO FOR GROUPS")?;
-                Ok(admin.narrow(groups, &["name", "state", "members", "lag", "topics"]))
+                Ok(AdminResult::Report(admin.execute("INFO FOR GROUPS")?, tables::groups))
             }
             GroupAction::List { queues: true } => {
-                let queues = admin.execute("INFO FOR QUEUES")?;
-                Ok(admin.narrow(queues, &["name", "type", "topic", "partition", "waiting", "held"]))
+                Ok(AdminResult::Report(admin.execute("INFO FOR QUEUES")?, tables::queues))
             }
-            GroupAction::Describe { group } => describe(admin, group).map(AdminResult::Value),
-            GroupAction::Create(arguments) | GroupAction::Reset(arguments) => {
-                let is_new = matches!(self.action, GroupAction::Create(_));
-                reset(admin, arguments, is_new)
+            GroupAction::Describe { group } => {
+                let info = describe(admin, group).map_err(|error| with_queue_advice(admin, group, error))?;
+                Ok(AdminResult::Report(info, tables::group))
             }
-            GroupAction::Delete { group, topic } => delete(admin, group, topic.as_deref()),
-        }
+            GroupAction::Create(arguments) => reset(admin, arguments, true),
+            GroupAction::Reset(arguments) => {
+                reset(admin, arguments, false).map_err(|error| with_queue_advice(admin, &arguments.group, error))
+            }
+            GroupAction::Delete { group, topic, .. } => {
+                delete(admin, group, topic.as_deref()).map_err(|error| with_queue_advice(admin, group, error))
+            }
+        })
     }
 }
 
-/// Replaces the error that a group does not exist, if a queue has that name.
-fn with_queue_advice(admin: &Admin, error: StoreError) -> StoreError {
-    let text = error.to_string();
-    let Some((name, _)) = text
-        .strip_prefix("the group ")
-        .and_then(|rest| rest.split_once(" does not exist"))
-    else {
-        return error;
-    };
-    let queues = admin.execute("INFO FOR QUEUES").unwrap_or_default();
-    if !queues
-        .items()
-        .iter()
-        .any(|queue| queue.field("name").as_str() == Some(name))
-    {
+/// Replaces the error that the group `name` does not exist, if a queue has that name.
+fn with_queue_advice(admin: &Admin, name: &str, error: StoreError) -> StoreError {
+    if error.reason() != Reason::UnknownGroup {
         return error;
     }
-    StoreError::Failed(format!(
+    let queues = admin.execute("INFO FOR QUEUES").unwrap_or_default();
+    let mut names = queues.items().iter().map(|queue| queue.field("name").as_str());
+    if !names.any(|queue| queue == Some(name)) {
+        return error;
+    }
+    let message = format!(
         "{name} is a queue, and not a consumer group. `group list --queues` shows it. `group delete` deletes a share \
          group, and the statement DROP GROUP '{name}' ON TOPIC .. deletes any other queue"
-    ))
+    );
+    StoreError::Failed(message.into())
 }
 
 fn target(text: &str) -> Result<ResetTarget, &'static str> {
@@ -141,7 +141,7 @@ fn target(text: &str) -> Result<ResetTarget, &'static str> {
         ("earliest" | "start", _) => Ok(ResetTarget::Earliest),
         ("latest" | "end", _) => Ok(ResetTarget::Latest),
         (_, Ok(offset)) => Ok(ResetTarget::Position(MessagePosition(offset))),
-        _ => point_in_time(text).map(ResetTarget::Time).or(Err(
+        _ => point_in_time(text).map(ResetTarget::Timestamp).or(Err(
             "give earliest, latest, an age such as 2h, a time such as 2026-10-22T11:45:00Z, or an offset",
         )),
     }
@@ -179,6 +179,11 @@ fn reset(admin: &Admin, arguments: &ResetArgs, is_new: bool) -> Result<AdminResu
         let why = "an offset belongs to one partition; add --topic and --partition";
         return Err(StoreError::Unusable(why.to_owned()));
     }
+    let to = match (arguments.to, arguments.by_arrival) {
+        (ResetTarget::Timestamp(time), true) => ResetTarget::Time(time),
+        (_, true) => return Err(StoreError::Unusable("--by-arrival needs a time in --to".to_owned())),
+        (to, false) => to,
+    };
     let topics = match &arguments.topic {
         Some(topic) => vec![admin.shell.resolve_topic(topic)?],
         None => topics_of(admin, &arguments.group)?,
@@ -190,14 +195,19 @@ fn reset(admin: &Admin, arguments: &ResetArgs, is_new: bool) -> Result<AdminResu
             group: statement_name(&arguments.group),
             topic: topic.clone(),
             partition: arguments.partition,
-            to: arguments.to,
+            to,
             preview: arguments.dry_run,
         }));
         let mut partitions = match result {
+            Err(error) if error.reason() == Reason::Syntax && matches!(to, ResetTarget::Timestamp(_)) => {
+                let why = "this member runs 0.2.0, which can't reset to a timestamp; upgrade it, choose another member \
+                           with --at, or add --by-arrival";
+                return Err(StoreError::Failed(why.into()));
+            }
             Err(error) if done > 0 && !arguments.dry_run => {
-                let done: Vec<String> = topics[..done].iter().map(TopicName::plain).collect();
-                let why = format!("the offsets in {} were reset; in {topic}: {error}", done.join(", "));
-                return Err(StoreError::Failed(why));
+                let done = Vec::from_iter(topics[..done].iter().map(TopicName::plain)).join(", ");
+                let why = format!("the offsets in {done} were reset; in {topic}: {}", error.without_span());
+                return Err(StoreError::Failed(why.into()));
             }
             result => result?,
         };
@@ -206,7 +216,11 @@ fn reset(admin: &Admin, arguments: &ResetArgs, is_new: bool) -> Result<AdminResu
         }
         rows.extend_from_slice(partitions.items());
     }
-    Ok(AdminResult::Value(Value::Array(rows)))
+    Ok(AdminResult::of_change(
+        Value::Array(rows),
+        tables::reset,
+        arguments.dry_run,
+    ))
 }
 
 /// The topics that a group reads. There is at least one.
@@ -215,7 +229,7 @@ fn topics_of(admin: &Admin, group: &str) -> Result<Vec<TopicName>, StoreError> {
     let topics = info.field("topics").items();
     if topics.is_empty() {
         let why = format!("the group {group} has no offsets yet; name a topic with --topic");
-        return Err(StoreError::Failed(why));
+        return Err(StoreError::Failed(why.into()));
     }
     let names = topics.iter().map(|topic| {
         let text = |field: &str| topic.field(field).as_str().unwrap_or_default().to_owned();

@@ -1,13 +1,13 @@
 //! `tessaridb topic`.
 
 use super::settings::TopicFlags;
-use super::{Admin, AdminFlags, AdminResult, point_in_time, rows_of, use_offsets};
+use super::{Admin, AdminFlags, AdminResult, Confirmation, point_in_time, rows_of, tables, use_offsets};
 use crate::store::StoreError;
 use crate::{Shell, ShellOutcome};
 use clap::{ArgGroup, Args, Subcommand};
 use cluster::catalog::identifier::Identifier;
 use ql::ast::{PointInTime, ResetTarget, Statement, TopicName, TrimTopic};
-use ql::{MessagePosition, Value};
+use ql::{MessagePosition, Reason, Value};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -53,6 +53,9 @@ enum TopicAction {
     Delete {
         /// The topic's name.
         topic: String,
+
+        #[command(flatten)]
+        _confirmation: Confirmation,
     },
 }
 
@@ -108,7 +111,7 @@ struct TrimArgs {
     #[arg(long, group = "records")]
     all: bool,
 
-    /// Delete the records written before this time: an age such as 7d, or 2026-10-22T11:45:00Z.
+    /// Delete the records that the store received before this time: an age such as 7d, or 2026-10-22T11:45:00Z.
     #[arg(long, group = "records", value_name = "TIME", value_parser = point_in_time)]
     before: Option<PointInTime>,
 
@@ -123,6 +126,9 @@ struct TrimArgs {
     /// Show the result, but delete nothing.
     #[arg(long)]
     dry_run: bool,
+
+    #[command(flatten)]
+    _confirmation: Confirmation,
 }
 
 impl TopicArgs {
@@ -134,12 +140,12 @@ impl TopicArgs {
             TopicAction::Describe { topic } => {
                 let mut info = admin.execute(format!("INFO FOR TOPIC {}", admin.shell.resolve_topic(topic)?))?;
                 use_offsets(&mut info);
-                Ok(AdminResult::Value(info))
+                Ok(AdminResult::Report(info, tables::topic))
             }
             TopicAction::Create(arguments) => create(admin, arguments),
             TopicAction::Alter(arguments) => alter(admin, arguments),
             TopicAction::Trim(arguments) => trim(admin, arguments),
-            TopicAction::Delete { topic } => {
+            TopicAction::Delete { topic, .. } => {
                 let topic = admin.shell.resolve_topic(topic)?;
                 admin.execute(format!("DROP TOPIC {topic}"))?;
                 Ok(changed(&topic, "deleted"))
@@ -167,10 +173,7 @@ fn list(admin: &Admin) -> Result<AdminResult, StoreError> {
             row.insert("name".to_owned(), full.into());
         }
     }
-    let mut columns = vec!["name", "partitions", "replication", "messages", "bytes", "retain"];
-    let occurs = |problem: &&str| topics.items().iter().any(|row| *row.field(problem) != Value::Int(0));
-    columns.extend(["leaderless", "under_replicated"].into_iter().filter(occurs));
-    Ok(admin.narrow(topics, &columns))
+    Ok(AdminResult::Report(topics, tables::topics))
 }
 
 fn create(admin: &Admin, arguments: &CreateArgs) -> Result<AdminResult, StoreError> {
@@ -184,7 +187,7 @@ fn create(admin: &Admin, arguments: &CreateArgs) -> Result<AdminResult, StoreErr
     let mut clauses = arguments.settings.clauses();
     if clauses.iter().any(|clause| clause.ends_with(" NONE")) {
         let why = "a new topic takes no value none: leave the flag out, and remove a default with `topic alter`";
-        return Err(StoreError::Failed(why.to_owned()));
+        return Err(StoreError::Failed(why.into()));
     }
     if let Some(field) = &arguments.by {
         clauses.insert(0, format!("BY {}", Value::from(field.as_str())));
@@ -206,31 +209,23 @@ fn create(admin: &Admin, arguments: &CreateArgs) -> Result<AdminResult, StoreErr
 /// The statements that declare the namespace or database that `error` reports as missing. Fails for any other error.
 /// Declaring both in any case would need more permissions than the topic does.
 fn missing_parents(topic: &TopicName, error: StoreError) -> Result<String, StoreError> {
-    let why = error.to_string();
     let Some((namespace, database)) = &topic.database else {
-        if !why.starts_with("no namespace is selected") && !why.starts_with("no database is selected") {
+        if error.reason() != Reason::NoDatabaseSelected {
             return Err(error);
         }
-        return Err(StoreError::Failed(format!(
+        let message = format!(
             "this node needs a full name, as in `tessaridb topic create shop.orders.{}`; for names as in Kafka, start \
              the node with --kafka-plain-names",
             topic.name
-        )));
+        );
+        return Err(StoreError::Failed(message.into()));
     };
-    let select = format!("USE NAMESPACE {}", Identifier(namespace));
-    let inner = format!("{select}; DEFINE DATABASE IF NOT EXISTS {}", Identifier(database));
-    // With plain names, the user may mean a topic with dots in its name. The error says how to write that.
-    if why.contains("backticks") {
-        Err(error)
-    } else if why.starts_with(&format!("the namespace {namespace} does not exist")) {
-        Ok(format!(
-            "DEFINE NAMESPACE IF NOT EXISTS {}; {inner}",
-            Identifier(namespace)
-        ))
-    } else if why.starts_with(&format!("the database {database} does not exist")) {
-        Ok(inner)
-    } else {
-        Err(error)
+    let (namespace, database) = (Identifier(namespace), Identifier(database));
+    let inner = format!("USE NAMESPACE {namespace}; DEFINE DATABASE IF NOT EXISTS {database}");
+    match error.reason() {
+        Reason::UnknownNamespace => Ok(format!("DEFINE NAMESPACE IF NOT EXISTS {namespace}; {inner}")),
+        Reason::UnknownDatabase => Ok(inner),
+        _ => Err(error),
     }
 }
 
@@ -265,5 +260,5 @@ fn trim(admin: &Admin, arguments: &TrimArgs) -> Result<AdminResult, StoreError> 
         preview: arguments.dry_run,
     }))?;
     use_offsets(&mut rows);
-    Ok(AdminResult::Value(rows))
+    Ok(AdminResult::of_change(rows, tables::trim, arguments.dry_run))
 }

@@ -5,11 +5,10 @@ use crate::StoreError;
 use crate::admin::resolve_topic;
 use crate::interrupt::run_unless;
 use crate::remote::{AttemptError, Remote};
-use crate::store::is_above_quota;
 use bytes::Bytes;
 use ql::ast::TopicName;
 use ql::json::Document;
-use ql::parts;
+use ql::{Reason, parts};
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -78,22 +77,28 @@ pub(super) struct Response {
 }
 
 impl Response {
-    pub(super) fn value<T: DeserializeOwned>(&self) -> Result<T, AttemptError> {
+    /// The statement's result.
+    pub(super) fn outcome<T: DeserializeOwned>(&self) -> Result<T, AttemptError> {
         #[derive(serde::Deserialize)]
         struct Body<T> {
-            results: [Outcome<T>; 1],
+            results: [T; 1],
         }
+        let Body { results: [outcome] } = serde_json::from_slice(&self.json).map_err(|_| malformed())?;
+        Ok(outcome)
+    }
+
+    /// The value in the statement's result.
+    pub(super) fn value<T: DeserializeOwned>(&self) -> Result<T, AttemptError> {
         #[derive(serde::Deserialize)]
         struct Outcome<T> {
             value: T,
         }
-        let Body { results: [outcome] } = serde_json::from_slice::<Body<T>>(&self.json).map_err(|_| malformed())?;
-        Ok(outcome.value)
+        self.outcome().map(|Outcome { value }| value)
     }
 }
 
 pub(super) fn malformed() -> AttemptError {
-    AttemptError::Unknown("the response is malformed; is --at the address of a tessaridb node?".to_owned())
+    AttemptError::Unknown("the response is malformed; is --at the address of a tessaridb node?".into())
 }
 
 pub(super) struct StatementClient {
@@ -125,10 +130,10 @@ impl StatementClient {
             let response = self.run("INFO FOR STORE", &[], Repeat::UnlessRefused);
             match response.and_then(|response| response.value::<Box<RawValue>>()) {
                 Ok(json) => Ok(Document::decode(json.get().as_bytes(), None).unwrap_or_default()),
-                Err(failure) => Err(StoreError::Failed(failure.to_string())),
+                Err(failure) => Err(StoreError::Failed(failure.to_string().into())),
             }
         };
-        resolve_topic(name, store_info).map_err(|error| AttemptError::Refused(error.to_string()))
+        resolve_topic(name, store_info).map_err(|error| AttemptError::Refused(error.into_details()))
     }
 
     /// Runs one statement. Does not repeat it if the node has never responded, because the address is probably wrong.
@@ -143,7 +148,7 @@ impl StatementClient {
                 Err(failure) => failure,
             };
             // One large batch can exceed a small quota by minutes. The refusals end once that time has passed.
-            if repeat != Repeat::IfNotDone && is_above_quota(&failure.to_string()) {
+            if repeat != Repeat::IfNotDone && failure.reason() == Reason::AboveQuota {
                 deadline = Instant::now() + self.timeout;
             }
             let is_safe = match failure {
@@ -179,8 +184,7 @@ impl StatementClient {
             Repeat::UntilStopped => run_unless(|| self.stop.is_set(), request),
             _ => self.stop.run(request),
         };
-        let response =
-            response.ok_or_else(|| AttemptError::Unknown("stopped waiting for the response".to_owned()))??;
+        let response = response.ok_or_else(|| AttemptError::Unknown("stopped waiting for the response".into()))??;
         if begun.elapsed() > 2 * WAIT {
             self.window = MIN_WINDOW.max(self.window / 2);
         } else {

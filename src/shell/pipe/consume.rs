@@ -2,6 +2,8 @@
 
 use super::client::{StatementClient, StopSignal};
 use super::consumer::{ConsumeError, Consumer};
+use super::output::Field;
+use super::start::StartOffset;
 use super::{LineFormat, report};
 use crate::admin::point_in_time;
 use crate::remote::Remote;
@@ -10,6 +12,8 @@ use std::io::ErrorKind;
 
 const EXAMPLES: &str = "Examples:
   tessaridb consume shop.orders.payments
+  tessaridb consume payments --last 10 --print key,value
+  tessaridb consume payments --partition 0 --offset 5 -n 1 --print offset,headers,value
   tessaridb consume payments --from-beginning --until-end --format json > payments.jsonl
   tessaridb consume payments --since 2h --until 1h | grep c-17
   tessaridb consume payments --group export --until-end >> payments.txt
@@ -29,16 +33,34 @@ pub struct ConsumeArgs {
     #[arg(long, value_enum, default_value = "raw")]
     pub(super) format: LineFormat,
 
+    /// The fields to print, in this order [default: value]
+    #[arg(long, value_enum, value_name = "FIELD,..", value_delimiter = ',')]
+    print: Vec<Field>,
+
+    /// The text between the fields of --print. Without --print, prints the key, this text and the value [default: \t]
+    #[arg(long, short = 'K', alias = "key-separator", value_name = "TEXT", value_parser = super::separator)]
+    pub(super) separator: Option<String>,
+
     /// Begin with the oldest record, instead of the next new one.
     #[arg(long)]
     pub(super) from_beginning: bool,
 
+    /// Begin at this offset in each partition: start, end, an offset such as 5, or -10 for ten offsets before the end.
+    #[arg(long, short, value_name = "OFFSET", value_parser = StartOffset::parse, allow_negative_numbers = true,
+          conflicts_with_all = ["from_beginning", "since", "group"])]
+    pub(super) offset: Option<StartOffset>,
+
+    /// Print this many records that the topic received last, and stop. They are ordered by partition.
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..=i64::MAX as u64),
+          conflicts_with_all = ["from_beginning", "offset", "since", "until", "group"])]
+    pub(super) last: Option<u64>,
+
     /// Stop at the end that the topic has now, instead of waiting for new records.
-    #[arg(long)]
+    #[arg(long, short = 'e')]
     pub(super) until_end: bool,
 
     /// Stop after this many records.
-    #[arg(long, short = 'n', value_name = "NUMBER")]
+    #[arg(long, short = 'n', short_alias = 'c', aliases = ["num", "max-messages"], value_name = "NUMBER")]
     pub(super) count: Option<u64>,
 
     /// Begin with the records that the store received at this time, such as 2026-10-22T13:00:00Z, or 2h for two hours
@@ -67,8 +89,12 @@ pub struct ConsumeArgs {
 impl ConsumeArgs {
     /// Prints records to standard output. Returns the process's exit status.
     pub fn run(&self, node: Remote) -> u8 {
+        if self.format == LineFormat::Json && (!self.print.is_empty() || self.separator.is_some()) {
+            report("a JSON line has all fields; leave out --print and --separator");
+            return 2;
+        }
         if self.until_end && self.begins_at_end() {
-            report("--until-end alone begins and stops at the end; add --from-beginning, --since or --group");
+            report("--until-end alone begins and stops at the end; add --from-beginning, --offset, --since or --group");
         }
         let flags = self.clone();
         let mut client = StatementClient::new(node, self.timeout_seconds);
@@ -91,7 +117,17 @@ impl ConsumeArgs {
     }
 
     pub(super) fn begins_at_end(&self) -> bool {
-        !self.from_beginning && self.since.is_none() && self.until.is_none() && self.group.is_none()
+        let has_start = self.from_beginning || self.offset.is_some() || self.last.is_some() || self.since.is_some();
+        !has_start && self.until.is_none() && self.group.is_none()
+    }
+
+    /// The fields of a line that is not JSON.
+    pub(super) fn fields(&self) -> Vec<Field> {
+        match (&self.print[..], &self.separator) {
+            ([], None) => vec![Field::Value],
+            ([], Some(_)) => vec![Field::Key, Field::Value],
+            (fields, _) => fields.to_vec(),
+        }
     }
 
     /// Compares only two instants or two durations, because the store's clock may differ from this machine's.
@@ -105,6 +141,6 @@ impl ConsumeArgs {
 
     /// Whether the command ends without a signal.
     pub(super) fn is_bounded(&self) -> bool {
-        self.until_end || self.until.is_some() || self.count.is_some()
+        self.until_end || self.until.is_some() || self.last.is_some() || self.count.is_some()
     }
 }

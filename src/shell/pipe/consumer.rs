@@ -2,6 +2,7 @@
 
 use super::client::{Repeat, Response, StatementClient, WAIT, malformed};
 use super::output::LineOutput;
+use super::start::{StartOffset, last_records};
 use super::{ConsumeArgs, report};
 use crate::admin::statement_name;
 use crate::remote::AttemptError;
@@ -31,6 +32,8 @@ pub(super) enum ConsumeError {
     Checksum { partition: u32, offset: i64 },
     #[error("--since is in the future by the store's clock; give an earlier time")]
     FutureStart,
+    #[error("the offset {offset} does not exist yet: the highest end offset is {end}")]
+    BeyondEnd { offset: i64, end: i64 },
     #[error("--since is later than --until; swap them. A duration such as 2h means that long ago")]
     ReversedTimes,
     #[error("the output is incomplete, because records were deleted before they were read")]
@@ -70,6 +73,29 @@ struct BatchRow {
     from: i64,
     /// The number of a part of the response.
     batches: usize,
+}
+
+/// Reports the partitions that do not have the `offset` of `--offset`. Fails if it is beyond the end of all.
+fn check_offset(offset: i64, rows: &[OffsetRow]) -> Result<()> {
+    let end = rows.iter().map(|row| row.end).max().unwrap_or(0);
+    if offset > end {
+        return Err(ConsumeError::BeyondEnd { offset, end });
+    }
+    for OffsetRow {
+        partition, start, end, ..
+    } in rows
+    {
+        if offset < *start {
+            report(&format!(
+                "partition {partition} begins at offset {start}; its older records were deleted"
+            ));
+        } else if offset > *end {
+            report(&format!(
+                "partition {partition} ends at offset {end}, and is read from there"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// The progress in one partition.
@@ -123,7 +149,7 @@ impl<'c> Consumer<'c> {
             flags,
             topic: client.topic(&flags.topic)?,
             client,
-            output: LineOutput::open(flags.format)?,
+            output: LineOutput::open(flags)?,
             topic_id: None,
             cursors: BTreeMap::new(),
             until: flags.until,
@@ -131,11 +157,16 @@ impl<'c> Consumer<'c> {
             has_uncommitted: true,
             was_overtaken: false,
         };
-        for row in consumer.offsets(flags.since)? {
-            let next = match flags.since {
-                Some(_) => row.since.ok_or(ConsumeError::FutureStart)?,
-                None if flags.begins_at_end() => row.end,
-                None => row.committed.unwrap_or(row.start),
+        let rows = consumer.offsets(flags.since)?;
+        if let Some(StartOffset::At(offset)) = flags.offset {
+            check_offset(offset, &rows)?;
+        }
+        for row in rows {
+            let next = match (flags.since, flags.offset) {
+                (Some(_), _) => row.since.ok_or(ConsumeError::FutureStart)?,
+                (_, Some(offset)) => offset.resolve(&(row.start..row.end)),
+                _ if flags.begins_at_end() => row.end,
+                _ => row.committed.unwrap_or(row.start),
             };
             // An offset beyond the end is read all the same, so that the node reports it.
             let has_end = flags.until_end && (next <= row.end || row.committed.is_none());
@@ -149,6 +180,13 @@ impl<'c> Consumer<'c> {
                     served: None,
                 },
             );
+        }
+        if let Some(count) = flags.last {
+            let found = last_records(consumer.client, &consumer.topic, flags.partition, count)?;
+            for (partition, cursor) in &mut consumer.cursors {
+                let offsets = found.get(partition).cloned().unwrap_or_default();
+                (cursor.next, cursor.end) = (offsets.start, offsets.end);
+            }
         }
         if flags.from_beginning && consumer.cursors.values().any(|cursor| cursor.committed.is_some()) {
             report("the group continues at its offsets; to begin again, run `tessaridb group reset`");
@@ -234,7 +272,8 @@ impl<'c> Consumer<'c> {
 
     /// Reads new partitions, too, unless all their records are beyond the end of the command.
     fn add_partitions(&mut self, count: u32) {
-        let has_end = self.flags.until_end || (self.flags.until.is_some() && self.until.is_none());
+        let has_end =
+            self.flags.until_end || self.flags.last.is_some() || (self.flags.until.is_some() && self.until.is_none());
         if self.flags.partition.is_none() && !has_end {
             let added = self.cursors.len() as u32..count;
             self.cursors

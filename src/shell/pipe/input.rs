@@ -1,12 +1,12 @@
 //! Turns standard input into batches. A thread collects the next request's batches while one request is in flight.
 
 use super::client::{MIN_WINDOW, StopSignal};
-use super::json::JsonRecord;
-use super::{LineFormat, ProduceArgs};
+use super::line::LineFlags;
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
-use record::{Compression, CopiedBatch, CopiedRecord, Offset, RecordReader, TimestampType};
+use record::{CopiedBatch, CopiedRecord, Offset, RecordReader};
 use std::io::{self, BufRead, BufReader, Read};
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -17,21 +17,52 @@ const MAX_LINE_BYTES: u64 = 2 * ql::MAX_SCRIPT as u64;
 
 /// The records of consecutive lines.
 pub(super) struct LineBatch {
-    pub(super) partition: Option<u32>,
-    pub(super) bytes: Bytes,
+    partition: Option<u32>,
+    bytes: Bytes,
     pub(super) count: usize,
 }
 
 impl LineBatch {
-    /// The first `count` records. `None` if there are none.
-    pub(super) fn first(&self, count: usize) -> Option<Self> {
-        let mut records = RecordReader::new(&self.bytes, 0).ok()?;
-        let header = *records.header();
-        let mut open = OpenBatch::default();
-        for _ in 0..count.min(self.count) {
-            open.push(self.partition, CopiedRecord::of(records.next().ok()??, &header));
+    /// Calls `visit` with the number, the partition and the record of each of the `lines`, until it breaks. The first
+    /// line of `batches` has the number 0.
+    pub(super) fn visit(
+        batches: &[Self],
+        lines: Range<usize>,
+        mut visit: impl FnMut(usize, Option<u32>, CopiedRecord<'_>) -> ControlFlow<()>,
+    ) {
+        let mut line = 0;
+        for batch in batches {
+            if line + batch.count <= lines.start {
+                line += batch.count;
+                continue;
+            }
+            let mut records = RecordReader::new(&batch.bytes, 0).expect("this process has built the batch");
+            let header = *records.header();
+            while let Some(record) = records.next().expect("this process has built the batch") {
+                let is_wanted = lines.contains(&line);
+                if line >= lines.end
+                    || (is_wanted && visit(line, batch.partition, CopiedRecord::of(record, &header)).is_break())
+                {
+                    return;
+                }
+                line += 1;
+            }
         }
-        open.close()
+    }
+
+    /// Batches with only these `lines` of `batches`, each with its partition.
+    pub(super) fn select(batches: &[Self], lines: Range<usize>) -> Vec<(Option<u32>, Bytes)> {
+        let mut selected = Vec::new();
+        let mut open = OpenBatch::default();
+        Self::visit(batches, lines, |_, partition, record| {
+            selected.extend(open.push(partition, record));
+            ControlFlow::Continue(())
+        });
+        selected.extend(open.close());
+        selected
+            .into_iter()
+            .map(|batch| (batch.partition, batch.bytes))
+            .collect()
     }
 }
 
@@ -102,7 +133,7 @@ pub(super) struct LineInput {
 }
 
 impl LineInput {
-    pub(super) fn start(flags: ProduceArgs) -> Arc<Self> {
+    pub(super) fn start(flags: LineFlags) -> Arc<Self> {
         let input = Arc::new(Self::default());
         let shared = input.clone();
         std::thread::spawn(move || {
@@ -138,7 +169,7 @@ impl LineInput {
         self.changed.notify_all();
     }
 
-    fn read(&self, flags: &ProduceArgs, open: &mut OpenBatch) -> Result<(), String> {
+    fn read(&self, flags: &LineFlags, open: &mut OpenBatch) -> Result<(), String> {
         let too_large = || "the record is too large: the limit is just under 16 MiB; use a Kafka client".to_owned();
         let mut input = BufReader::with_capacity(1 << 20, io::stdin().lock());
         let mut line = Vec::new();
@@ -162,27 +193,13 @@ impl LineInput {
                 now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64;
             }
             let text = line.strip_suffix(b"\n").unwrap_or(&line);
-            let json = (flags.format == LineFormat::Json)
-                .then(|| JsonRecord::parse(text))
-                .transpose()?;
-            let mut partition = flags.partition;
-            let mut record = CopiedRecord {
-                offset: Offset(0),
-                timestamp: now_ms,
-                timestamp_type: TimestampType::CreateTime,
-                key: None,
-                value: Some(text),
-                headers: Vec::new(),
-                compression: Compression::None,
-            };
-            if let Some(json) = &json {
-                record = json.record(record);
-                partition = partition.or_else(|| json.partition.filter(|_| !flags.repartition));
-            }
-            if record.size() + 4 * record.headers.len() + 128 > MAX_BATCH_BYTES {
-                return Err(too_large());
-            }
-            self.add(open.push(partition, record));
+            flags.parse(text, now_ms, |partition, record| {
+                if record.size() + 4 * record.headers.len() + 128 > MAX_BATCH_BYTES {
+                    return Err(too_large());
+                }
+                self.add(open.push(partition, record));
+                Ok(())
+            })?;
         }
     }
 }

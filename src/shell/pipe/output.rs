@@ -1,40 +1,91 @@
 //! Writes records to standard output.
 
-use super::{LineFormat, json};
+use super::{ConsumeArgs, LineFormat, json};
+use crate::text::shown;
+use ql::Value;
 use record::RecordView;
 use std::fs::File;
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::os::fd::{AsFd, AsRawFd};
 use terminal::escape;
 
+/// A part of a record that `--print` can name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Field {
+    Partition,
+    Offset,
+    /// The record's timestamp in UTC, such as 2026-10-22T13:00:00.000Z.
+    Timestamp,
+    Key,
+    /// NAME=VALUE for each header, with commas between them.
+    Headers,
+    Value,
+}
+
 pub(super) struct LineOutput {
     /// Not `io::Stdout`, which searches everything for line feeds.
     out: BufWriter<File>,
     format: LineFormat,
+    fields: Vec<Field>,
+    separator: String,
     is_terminal: bool,
 }
 
 impl LineOutput {
-    pub(super) fn open(format: LineFormat) -> io::Result<Self> {
+    pub(super) fn open(flags: &ConsumeArgs) -> io::Result<Self> {
         let file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
         Ok(Self {
             is_terminal: file.is_terminal(),
             out: BufWriter::with_capacity(256 << 10, file),
-            format,
+            format: flags.format,
+            fields: flags.fields(),
+            separator: flags.separator.clone().unwrap_or_else(|| "\t".to_owned()),
         })
     }
 
     pub(super) fn write(&mut self, partition: u32, record: &RecordView<'_>) -> io::Result<()> {
-        let value = record.value.unwrap_or_default();
-        match self.format {
-            LineFormat::Json => json::write(&mut self.out, partition, record)?,
-            LineFormat::Raw if self.is_terminal => {
-                let text = String::from_utf8_lossy(value);
-                self.out.write_all(escape(&text).as_bytes())?;
+        if self.format == LineFormat::Json {
+            json::write(&mut self.out, partition, record)?;
+            return self.out.write_all(b"\n");
+        }
+        for index in 0..self.fields.len() {
+            if index > 0 {
+                self.out.write_all(self.separator.as_bytes())?;
             }
-            LineFormat::Raw => self.out.write_all(value)?,
+            match self.fields[index] {
+                Field::Partition => write!(self.out, "{partition}")?,
+                Field::Offset => write!(self.out, "{}", record.offset)?,
+                // A negative timestamp means that the record has none.
+                Field::Timestamp if record.timestamp < 0 => {}
+                Field::Timestamp => self
+                    .out
+                    .write_all(shown(&Value::from_millis(record.timestamp)).as_bytes())?,
+                Field::Key => self.write_data(record.key)?,
+                Field::Headers => self.write_headers(record)?,
+                Field::Value => self.write_data(record.value)?,
+            }
         }
         self.out.write_all(b"\n")
+    }
+
+    fn write_headers(&mut self, record: &RecordView<'_>) -> io::Result<()> {
+        for (index, header) in record.headers.enumerate() {
+            if index > 0 {
+                self.out.write_all(b",")?;
+            }
+            self.write_data(Some(header.key))?;
+            self.out.write_all(b"=")?;
+            self.write_data(header.value)?;
+        }
+        Ok(())
+    }
+
+    fn write_data(&mut self, data: Option<&[u8]>) -> io::Result<()> {
+        let data = data.unwrap_or_default();
+        if self.is_terminal {
+            return self.out.write_all(escape(&String::from_utf8_lossy(data)).as_bytes());
+        }
+        self.out.write_all(data)
     }
 
     /// Writes the buffered lines. Fails if the pipe is closed, even if there are none.

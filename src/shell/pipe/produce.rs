@@ -2,16 +2,22 @@
 
 use super::client::{Repeat, StatementClient};
 use super::input::{LineBatch, LineInput};
+use super::line::LineFlags;
+use super::producer::{ProduceRequest, Producer};
 use super::{LineFormat, report};
 use crate::remote::{AttemptError, Remote};
-use ql::Value;
 use ql::ast::TopicName;
-use ql::exec::refused_record;
+use ql::{ErrorDetails, Reason, Value};
 use std::io::{self, IsTerminal};
+use std::time::{Duration, Instant};
+
+/// After this time without a request, the topic may have more partitions.
+const MAX_LAYOUT_AGE: Duration = Duration::from_secs(1);
 
 const EXAMPLES: &str = r#"Examples:
   tessaridb produce shop.orders.payments < lines.txt
-  echo '{"key": "c-17", "value": "120.00"}' | tessaridb produce payments --format json
+  echo 120.00 | tessaridb produce payments -k c-17 -H source=web
+  echo c-17:120.00 | tessaridb produce payments -K :
   tessaridb consume old --from-beginning --until-end --format json |
     tessaridb produce new --format json
 
@@ -27,20 +33,10 @@ pub struct ProduceArgs {
     #[arg(value_name = "TOPIC")]
     topic: String,
 
-    /// What a line contains.
-    #[arg(long, value_enum, default_value = "raw")]
-    pub(super) format: LineFormat,
+    #[command(flatten)]
+    line: LineFlags,
 
-    /// Write all records to this partition, which keeps them in order. By default, a JSON line's partition counts, then
-    /// the hash of its key. Other lines are spread over the partitions.
-    #[arg(long, short, value_name = "NUMBER")]
-    pub(super) partition: Option<u32>,
-
-    /// Ignore the partitions in JSON lines. Use this to copy into a topic with another number of partitions.
-    #[arg(long, conflicts_with = "partition")]
-    pub(super) repartition: bool,
-
-    /// How long to wait for a response, and to retry records that were certainly not stored.
+    /// How long to wait for a response, and to retry while the store is unavailable.
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     timeout_seconds: u32,
 }
@@ -48,8 +44,14 @@ pub struct ProduceArgs {
 impl ProduceArgs {
     /// Stores the lines of standard input. Returns the process's exit status.
     pub fn run(&self, node: Remote) -> u8 {
+        if self.line.format == LineFormat::Json && self.line.key_separator.is_some() {
+            report("a JSON line has its key in the field \"key\"; leave out --key-separator");
+            return 2;
+        }
         let mut producer = LineProducer {
             flags: self,
+            producer: None,
+            responded_at: Instant::now(),
             client: StatementClient::new(node, self.timeout_seconds),
             stored: 0,
             unknown: 0,
@@ -78,6 +80,9 @@ fn lines(before: usize, count: usize) -> String {
 struct LineProducer<'f> {
     flags: &'f ProduceArgs,
     client: StatementClient,
+    /// `None` at a member of 0.2.0, which has no producers in TessariQL. An unknown outcome then ends the command.
+    producer: Option<Producer>,
+    responded_at: Instant,
     /// The number of acknowledged lines.
     stored: usize,
     /// The number of lines after those whose outcome is unknown.
@@ -91,58 +96,107 @@ impl LineProducer<'_> {
             .client
             .topic(&self.flags.topic)
             .map_err(|failure| failure.to_string())?;
-        self.send(&topic, &[]).map_err(|failure| failure.to_string())?;
+        self.start_producer(&topic).map_err(|failure| failure.to_string())?;
         if io::stdin().is_terminal() {
             report("type one record on each line; Ctrl-D ends the input");
         }
-        let input = LineInput::start(self.flags.clone());
+        let input = LineInput::start(self.flags.line.clone());
         loop {
             let chunk = input.take(self.client.window, &self.client.stop).ok_or("interrupted")?;
-            self.store(&topic, chunk.batches)?;
+            self.store(&topic, &chunk.batches)?;
             if let Some(end) = chunk.end {
                 return end.map_err(|why| format!("line {}: {why}", self.stored + 1));
             }
         }
     }
 
-    /// Stores the batches, up to the first record that the node refuses.
-    fn store(&mut self, topic: &TopicName, mut batches: Vec<LineBatch>) -> Result<(), String> {
+    /// Gets a new producer id, with the topic's current layout. No earlier request may have an unknown outcome.
+    fn start_producer(&mut self, topic: &TopicName) -> Result<(), AttemptError> {
+        let statement = format!("PRODUCE INTO {topic} NEW PRODUCER");
+        match self.client.run(&statement, &[], Repeat::UnlessRefused) {
+            Ok(response) => self.producer = Some(response.value()?),
+            Err(failure) if failure.reason() == Reason::Syntax => {
+                self.producer = None;
+                self.send(topic, &ProduceRequest::default())?;
+            }
+            Err(failure) => return Err(failure),
+        }
+        self.responded_at = Instant::now();
+        Ok(())
+    }
+
+    /// After a refusal, adapts to a change of the topic or to an older member. Returns false if there was none.
+    fn adapt(&mut self, topic: &TopicName, refusal: &ErrorDetails) -> Result<bool, AttemptError> {
+        let Some(before) = self.producer.take().map(|producer| producer.topic) else {
+            return Ok(false);
+        };
+        if refusal.reason != Reason::Syntax {
+            self.start_producer(topic)?;
+        }
+        Ok(self.producer.as_ref().is_none_or(|producer| producer.topic != before))
+    }
+
+    /// Stores the lines of `input`, up to the first one that the node refuses.
+    fn store(&mut self, topic: &TopicName, input: &[LineBatch]) -> Result<(), String> {
+        let first = self.stored + 1;
+        let mut lines = 0..input.iter().map(|batch| batch.count).sum();
         let mut result = Ok(());
-        while !batches.is_empty() {
-            let count: usize = batches.iter().map(|batch| batch.count).sum();
-            let error = match self.send(topic, &batches) {
+        while !lines.is_empty() {
+            let request = match &self.producer {
+                None => ProduceRequest::plain(input, lines.clone()),
+                // An empty request gets the current layout.
+                Some(_) if self.responded_at.elapsed() > MAX_LAYOUT_AGE => ProduceRequest::default(),
+                Some(producer) => producer.request(input, lines.clone()),
+            };
+            let count = request.lines.len();
+            let refusal = match self.send(topic, &request) {
                 Ok(()) => {
                     self.stored += count;
-                    break;
+                    lines.start += count;
+                    continue;
                 }
-                Err(AttemptError::Unknown(why)) => {
+                // A refusal says nothing about an earlier attempt.
+                Err(failure) if self.client.had_unknown_outcome || matches!(failure, AttemptError::Unknown(_)) => {
                     self.unknown = count;
-                    return Err(why);
+                    return Err(failure.to_string());
                 }
-                Err(AttemptError::NotDone(why) | AttemptError::Refused(why)) => why,
+                Err(AttemptError::Refused(refusal)) => refusal,
+                Err(failure) => return Err(failure.to_string()),
             };
-            let Some((number, why)) = refused_record(&error).filter(|(number, _)| (1..=count).contains(number)) else {
-                return Err(error);
+            if self.adapt(topic, &refusal).map_err(|failure| failure.to_string())? {
+                continue;
+            }
+            let index = refusal.record.and_then(|number| number.checked_sub(1));
+            let Some(&line) = index.and_then(|index| request.lines.get(index)) else {
+                return Err(refusal.to_string());
             };
-            let hint = if why.starts_with("the partition") && self.flags.partition.is_none() {
+            let hint = if refusal.reason == Reason::UnknownPartition && self.flags.line.partition.is_none() {
                 "; --repartition ignores the partitions in the input"
             } else {
                 ""
             };
-            result = Err(format!("line {}: {why}{hint}", self.stored + number));
-            let mut left = number - 1;
-            let before = |batch: &LineBatch| batch.first(left).inspect(|kept| left -= kept.count);
-            batches = batches.iter().map_while(before).collect();
+            result = Err(format!("line {}: {}{hint}", first + line, refusal.message));
+            lines.end = line;
         }
         result
     }
 
-    fn send(&mut self, topic: &TopicName, batches: &[LineBatch]) -> Result<(), AttemptError> {
-        let row = |(number, batch): (usize, &LineBatch)| format!("[{}, $part{number}]", Value::from(batch.partition));
-        let rows: Vec<_> = batches.iter().enumerate().map(row).collect();
-        let statement = format!("PRODUCE INTO {topic} BATCHES [{}]", rows.join(", "));
-        let parts: Vec<_> = batches.iter().map(|batch| batch.bytes.clone()).collect();
-        self.client.run(&statement, &parts, Repeat::IfNotDone).map(drop)
+    fn send(&mut self, topic: &TopicName, request: &ProduceRequest) -> Result<(), AttemptError> {
+        let (partitions, parts): (Vec<_>, Vec<_>) = request.batches.iter().cloned().unzip();
+        let row = |(number, partition)| format!("[{}, $part{number}]", Value::from(partition));
+        let rows = Vec::from_iter(partitions.into_iter().enumerate().map(row)).join(", ");
+        let Some(producer) = &mut self.producer else {
+            let statement = format!("PRODUCE INTO {topic} BATCHES [{rows}]");
+            return self.client.run(&statement, &parts, Repeat::IfNotDone).map(drop);
+        };
+        let statement = format!(
+            "PRODUCE INTO {topic} ID {} BATCHES [{rows}]",
+            Value::Uuid(producer.topic.id)
+        );
+        producer.topic = self.client.run(&statement, &parts, Repeat::UnlessRefused)?.value()?;
+        producer.advance(request);
+        self.responded_at = Instant::now();
+        Ok(())
     }
 
     fn summary(&self) -> String {

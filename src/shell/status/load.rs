@@ -83,15 +83,20 @@ fn client(client: &Value) -> Row {
         Value::Bool(true) => "(others)".into(),
         _ => client.field("client_id").clone(),
     };
+    let members = match client.field("members") {
+        // A member of 0.2.0 lists a client once for each member.
+        Value::None => client.field("member"),
+        members => members,
+    };
     let cells = [
-        ("member", client.field("member").clone()),
+        ("client id", id),
         ("user", client.field("user").clone()),
         ("address", client.field("address").clone()),
         ("port", client.field("protocol").clone()),
         ("in/s", bytes(client, "received_per_second").into()),
         ("out/s", bytes(client, "sent_per_second").into()),
         ("req/s", client.field("requests_per_second").clone()),
-        ("client id", id),
+        ("members", members.clone()),
     ];
     cells.map(|(name, value)| (name.to_owned(), value)).into()
 }

@@ -1,9 +1,13 @@
 //! `tessaridb topic` and `tessaridb group`, the same deletions in the console, and errors that name a way forward.
 
+mod addresses;
+mod output;
+
 use super::console::PLAYWRIGHT;
 use crate::support::requests::list_offset;
 use harness::cluster::Cluster;
 use harness::process::{Process, run};
+use harness::wait::until;
 use harness::wire::Wire;
 use harness::{install, paths};
 use serde_json::{Value, json};
@@ -216,4 +220,19 @@ fn the_console_deletes_messages_offsets_and_groups() {
     let topics = result(&node, "topic list");
     assert_eq!(json!([topics[0]["messages"], topics[1]["messages"]]), json!([0, 3]));
     assert_eq!(result(&node, "group list"), json!([]));
+}
+
+#[test]
+#[ignore = "needs Node.js, Chromium"]
+fn the_charts_of_the_overview_begin_with_the_past() {
+    let node = node_with_group();
+    let samples = || node.script("INFO FOR HISTORY").matches("age: ").count();
+    let before = samples();
+    until("the writes are in the history", || samples() > before + 1);
+    install::run(
+        Command::new("node")
+            .env("NODE_PATH", install::npm_package(PLAYWRIGHT).join("node_modules"))
+            .arg(paths::root().join("tests/console/history.mjs"))
+            .arg(format!("http://127.0.0.1:{}/", node.http)),
+    );
 }

@@ -2,11 +2,15 @@
 
 mod consume;
 mod faults;
+mod flags;
 mod round_trip;
+mod stream;
 
+use crate::support::requests::idempotent_batch;
 use harness::paths::broker;
 use harness::process::Process;
 use std::io::{Seek, Write};
+use std::ops::Range;
 use std::process::Command;
 
 /// A node with the topics `one` and `three`, which have that many partitions.
@@ -112,4 +116,34 @@ fn the_statement_takes_many_records_with_timestamps_and_repeated_headers() {
 {"partition":0,"offset":1,"timestamp":0,"key":null,"value":null,"headers":[]}
 "#;
     assert_eq!(stored(&node, "one --format json"), expected);
+}
+
+#[test]
+fn the_statement_of_a_producer_refuses_what_it_could_not_recognise_again() {
+    let node = node();
+    let opened = ql::parse_literal(node.script("PRODUCE INTO one NEW PRODUCER").trim()).unwrap();
+    let &ql::Value::Int(producer) = opened.field("producer") else {
+        panic!("{opened}")
+    };
+    let produce = |topic: &str, producer: i64, sequences: Range<i32>| {
+        let row = |sequence| format!("[0, {}]", ql::Value::Bytes(idempotent_batch(producer, 0, sequence)));
+        let rows = Vec::from_iter(sequences.map(row)).join(", ");
+        node.try_script(&format!(
+            "PRODUCE INTO {topic} ID {} BATCHES [{rows}]",
+            opened.field("id")
+        ))
+    };
+    let first = produce("one", producer, 0..5);
+    assert!(first.1.contains("first: 1, last: 5"), "{first:?}");
+    assert_eq!(produce("one", producer, 0..5), first);
+    for (refused, status, why) in [
+        (produce("one", producer, 5..11), 400, "at most 5 batches"),
+        (produce("one", producer, 6..7), 409, "sequence"),
+        (produce("one", -1, 0..1), 400, "must have a producer id"),
+        (produce("one", i64::MAX, 0..1), 400, "never issued"),
+        (produce("three", producer, 0..1), 400, "created again"),
+    ] {
+        assert!(refused.0 == status && refused.1.contains(why), "{refused:?}");
+    }
+    assert_eq!(stored(&node, "one").lines().count(), 5);
 }

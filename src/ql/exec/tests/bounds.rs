@@ -94,7 +94,10 @@ async fn a_batch_whose_header_miscounts_its_records_is_refused() {
             Value::Bytes(batch.into()),
         )
         .await;
-        assert!(matches!(error, Some(ErrorKind::InvalidValue(_))), "{count}: {error:?}");
+        assert!(
+            matches!(error, Some(ErrorKind::RefusedRecord { .. })),
+            "{count}: {error:?}"
+        );
     }
     assert_eq!(store.text("READ FROM plain").await, "");
 }
