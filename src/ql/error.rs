@@ -135,8 +135,8 @@ pub enum ErrorKind {
     },
     /// The user may not change a group's committed offsets. The role `viewer` is not enough for that.
     #[error(
-        "moving the offsets of {0} needs the role editor or owner, or a read grant on the group; READ without \
-         FOR CONSUMER and RESET with PREVIEW move nothing"
+        "moving the offsets of {0} needs the role editor or owner, or a read grant on the group; a read \
+         without a group and a preview of a reset move nothing"
     )]
     MovesGroup(String),
     #[error("{0} has members, which would not notice new offsets; stop its consumers first")]

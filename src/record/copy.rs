@@ -124,10 +124,10 @@ impl CopiedBatch {
         self.plain.len() + record.size() + 32 + 5 * record.headers.len() <= max_bytes
     }
 
-    /// Makes this a batch of the idempotent producer `id`, in its epoch 0. Its offsets must have no gaps.
-    pub fn set_producer(&mut self, id: i64, base_sequence: i32) {
+    /// Makes this a batch of the idempotent producer `id`. Its offsets must have no gaps.
+    pub fn set_producer(&mut self, id: i64, epoch: i16, base_sequence: i32) {
         self.header.producer_id = id;
-        self.header.producer_epoch = 0;
+        self.header.producer_epoch = epoch;
         self.header.base_sequence = base_sequence;
     }
 

@@ -227,8 +227,19 @@ fn use_offsets(value: &mut Value) {
     }
 }
 
+/// Parses an age, a time, a date in UTC, or a timestamp as records have it.
 pub(crate) fn point_in_time(text: &str) -> Result<PointInTime, &'static str> {
     let ago = parse_duration(text).map(PointInTime::Ago);
-    ago.or_else(|| parse_rfc3339(text).map(PointInTime::At))
-        .ok_or("give an age such as 90m or 7d, or a time such as 2026-10-22T11:45:00Z")
+    let at = parse_rfc3339(text).or_else(|| parse_rfc3339(&format!("{text}T00:00:00Z")));
+    ago.or(at.map(PointInTime::At))
+        .or_else(|| timestamp(text.parse().ok()?))
+        .ok_or("give an age such as 90m or 7d, a time such as 2026-10-22T11:45:00Z, or milliseconds since 1970")
+}
+
+/// The time that `millis` since 1970 mean. `None` unless they have 13 digits, because they may be seconds or an offset.
+fn timestamp(millis: u64) -> Option<PointInTime> {
+    match Value::from_millis(millis.try_into().ok()?) {
+        Value::Datetime(instant) if millis.checked_ilog10() == Some(12) => Some(PointInTime::At(instant)),
+        _ => None,
+    }
 }

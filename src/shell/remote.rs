@@ -8,7 +8,7 @@ mod previous_release;
 pub(crate) use attempt::AttemptError;
 
 use super::store::{ParameterSources, StoreError};
-use addresses::Addresses;
+use addresses::{Addresses, Readiness};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
@@ -190,7 +190,7 @@ impl Remote {
         if response.status == 200 {
             return Ok(());
         }
-        Err(match response.field("reason") {
+        Err(match response.field("error").or_else(|| response.field("reason")) {
             Some(reason) => self.unusable(format_args!("not ready: {reason}")),
             None => self.unusable(format_args!("not ready ({})", response.status)),
         })
@@ -232,17 +232,22 @@ impl Remote {
         error
     }
 
-    /// Chooses the member for the next request, if there are several.
-    fn choose(&self) -> Result<(), StoreError> {
+    /// A function that asks the member at an address whether it is ready.
+    fn readiness_probe(&self) -> impl Fn(&str) -> Readiness + Clone + Send + use<> {
         let (agent, scheme) = (self.agent.clone(), self.scheme);
-        let probe = move |address: &str| {
+        move |address| {
             let request = agent.get(format!("{scheme}://{address}/ready")).config();
             match request.timeout_global(Some(CONTROL_TIMEOUT)).build().call() {
                 Ok(response) => Ok(response.status() == 200),
-                Err(error) => Err(format!("{address}: {}", network::explain(&error, false))),
+                Err(error) => Err(format!("{address}: {}", network::explain_probe(&error))),
             }
-        };
-        let is_ready = self.addresses.choose(probe).map_err(StoreError::Unusable)?;
+        }
+    }
+
+    /// Chooses the member for the next request, if there are several.
+    fn choose(&self) -> Result<(), StoreError> {
+        let is_ready = self.addresses.choose(self.readiness_probe());
+        let is_ready = is_ready.map_err(StoreError::Unusable)?;
         self.responded.fetch_or(is_ready, Ordering::Relaxed);
         Ok(())
     }

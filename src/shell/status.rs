@@ -86,8 +86,14 @@ impl Shell {
     }
 
     fn screen(&self, health: &Value, node: &Value, load: &Value) -> Health {
-        let members: Vec<Row> = node.field("members").items().iter().map(member).collect();
         let state = text(health, "state");
+        let mut members: Vec<Row> = node.field("members").items().iter().map(member).collect();
+        // Only leaders know these figures.
+        for (column, figure) in members.iter_mut().flatten() {
+            if state == "down" && ["lag", "stores"].contains(&column.as_str()) {
+                *figure = "unknown".into();
+            }
+        }
         let problems = health.field("problems").items();
         let (status, state) = match state.as_str() {
             "ok" => (0, "all is well"),

@@ -46,13 +46,7 @@ pub(super) fn read(arguments: &[OsString]) -> Result<Config, clap::Error> {
                 let advice = format!("for a data directory named {first}, write ./{first}");
                 parsed.map_err(|error| with_advice(error, &advice))
             }
-            _ => match words[..] {
-                // rpk has these commands under `topic`.
-                ["topic", command @ ("produce" | "consume"), ..] => {
-                    parsed.map_err(|error| with_advice(error, &format!("write tessaridb {command} TOPIC")))
-                }
-                _ => parsed,
-            },
+            _ => parsed.map_err(|error| with_habit_advice(error, first)),
         };
     }
     parsed.map_err(|error| {
@@ -69,8 +63,39 @@ pub(super) fn read(arguments: &[OsString]) -> Result<Config, clap::Error> {
     })
 }
 
+/// Adds advice if `error` is about a word that rpk, kcat or Kafka's tools have in a command like `command`.
+fn with_habit_advice(error: clap::Error, command: &str) -> clap::Error {
+    let unknown = error
+        .get(ContextKind::InvalidSubcommand)
+        .or(error.get(ContextKind::InvalidArg));
+    let advice = match (command, unknown.map(ToString::to_string).unwrap_or_default().as_str()) {
+        (_, "-b" | "-X" | "--brokers" | "--bootstrap-server") => "give the HTTP address of a member in --at",
+        ("topic", "produce") => "write tessaridb produce TOPIC",
+        ("topic", "consume") => "write tessaridb consume TOPIC",
+        ("topic", "add-partitions") => "write tessaridb topic alter TOPIC --partitions TOTAL",
+        ("topic", "trim-prefix") => "write tessaridb topic trim TOPIC",
+        ("topic", "alter-config") => "write tessaridb topic alter TOPIC",
+        ("topic", "-c" | "--config" | "--topic-config") => {
+            "settings have their own flags, such as --retain and --compact"
+        }
+        ("topic", "-1") => "the value none removes a limit",
+        ("group", "offset-delete") => "write tessaridb group delete GROUP --topic TOPIC",
+        ("produce", "-f") => "-K splits a line into its key and value, and --format json takes all fields",
+        ("consume", "-f") => "choose the fields with --print, such as --print key,value",
+        _ => return error,
+    };
+    with_advice(error, advice)
+}
+
 /// Advice for a `word` that may be meant as a subcommand.
 pub(crate) fn command_advice(word: &str) -> String {
+    match word {
+        "cluster" => return "`tessaridb status` shows the members and their health".to_owned(),
+        "acl" | "security" | "user" => {
+            return "users and grants are statements, as in `tessaridb -e 'INFO FOR USERS'`".to_owned();
+        }
+        _ => {}
+    }
     let program = Config::command();
     match ql::nearest(word, program.get_subcommands().map(clap::Command::get_name)) {
         Some(command) => format!("did you mean `tessaridb {command}`?"),

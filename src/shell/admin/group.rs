@@ -1,6 +1,6 @@
 //! `tessaridb group`.
 
-use super::{Admin, AdminFlags, AdminResult, Confirmation, point_in_time, rows_of, tables, use_offsets};
+use super::{Admin, AdminFlags, AdminResult, Confirmation, point_in_time, rows_of, tables, timestamp, use_offsets};
 use crate::store::StoreError;
 use crate::{Shell, ShellOutcome};
 use clap::{Args, Subcommand};
@@ -88,7 +88,7 @@ struct ResetArgs {
     #[arg(long, short, value_name = "NUMBER", requires = "topic")]
     partition: Option<u32>,
 
-    /// Show the new offsets, but change nothing.
+    /// Show the new offsets, but change nothing. This needs fewer permissions, and works while consumers run.
     #[arg(long)]
     dry_run: bool,
 }
@@ -175,11 +175,16 @@ fn delete(admin: &Admin, name: &str, topic: Option<&str>) -> Result<AdminResult,
 }
 
 fn reset(admin: &Admin, arguments: &ResetArgs, is_new: bool) -> Result<AdminResult, StoreError> {
-    if matches!(arguments.to, ResetTarget::Position(_)) && arguments.partition.is_none() {
-        let why = "an offset belongs to one partition; add --topic and --partition";
-        return Err(StoreError::Unusable(why.to_owned()));
-    }
-    let to = match (arguments.to, arguments.by_arrival) {
+    let to = match arguments.to {
+        // rpk's users give a time as a number.
+        ResetTarget::Position(MessagePosition(number)) if arguments.partition.is_none() => {
+            let why = "an offset belongs to one partition; add --topic and --partition. For a time, give an age, a \
+                       date, or milliseconds since 1970";
+            ResetTarget::Timestamp(timestamp(number).ok_or_else(|| StoreError::Unusable(why.to_owned()))?)
+        }
+        to => to,
+    };
+    let to = match (to, arguments.by_arrival) {
         (ResetTarget::Timestamp(time), true) => ResetTarget::Time(time),
         (_, true) => return Err(StoreError::Unusable("--by-arrival needs a time in --to".to_owned())),
         (to, false) => to,

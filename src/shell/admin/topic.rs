@@ -45,7 +45,7 @@ enum TopicAction {
     /// Add partitions, or change settings. The value none removes a setting.
     #[command(after_help = "Example: tessaridb topic alter payments --retain none --retain-bytes 10GB")]
     Alter(AlterArgs),
-    /// Empty a topic, or delete its oldest records.
+    /// Empty a topic, or delete its oldest records. A compacted topic must also have a retention.
     #[command(alias = "purge", after_help = "Example: tessaridb topic trim payments --before 7d")]
     Trim(TrimArgs),
     /// Delete a topic with all its records.
@@ -123,7 +123,7 @@ struct TrimArgs {
     #[arg(long, short, value_name = "NUMBER")]
     partition: Option<u32>,
 
-    /// Show the result, but delete nothing.
+    /// Show the result, but delete nothing. This needs only the permission to read.
     #[arg(long)]
     dry_run: bool,
 

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -24,6 +24,8 @@ const MAX_WINDOW: usize = 4 << 20;
 /// A node closes a connection after 10 idle seconds. A request at that moment would have an unknown outcome.
 const MAX_IDLE: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// After this time without a response, a member must show that it still runs.
+const SILENCE: Duration = Duration::from_secs(3);
 /// How long work may continue after a signal.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// How long a read lets the node wait for records.
@@ -50,13 +52,15 @@ impl StopSignal {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Runs `work`. Returns `None` if it has not ended a few seconds after a signal.
-    pub(super) fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    /// Runs `work`. Returns `None` if it has not ended a few seconds after a signal, or if `is_lost` returns true.
+    pub(super) fn run<T: Send + 'static>(
+        &self,
+        is_lost: impl Fn() -> bool,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
         let noticed = OnceCell::new();
-        run_unless(
-            || self.is_set() && noticed.get_or_init(Instant::now).elapsed() > GRACE_PERIOD,
-            work,
-        )
+        let is_over = || self.is_set() && noticed.get_or_init(Instant::now).elapsed() > GRACE_PERIOD;
+        run_unless(|| is_over() || is_lost(), work)
     }
 }
 
@@ -64,7 +68,10 @@ impl StopSignal {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Repeat {
     IfNotDone,
-    /// Also after an unknown outcome, because running the statement twice does no harm.
+    /// Also after an unknown outcome, because the store recognises a repeated batch.
+    Idempotent,
+    /// Also after an unknown outcome, because running the statement twice does no harm. The time in which a quota
+    /// refuses the statement does not count.
     UnlessRefused,
     /// Like `UnlessRefused`, but a signal ends the wait at once. That leaves time to commit after a slow read.
     UntilStopped,
@@ -139,17 +146,25 @@ impl StatementClient {
     /// Runs one statement. Does not repeat it if the node has never responded, because the address is probably wrong.
     pub(super) fn run(&mut self, statement: &str, parts: &[Bytes], repeat: Repeat) -> Result<Response, AttemptError> {
         let body = Bytes::from(parts::encode(statement.as_bytes(), parts));
-        let mut deadline = Instant::now() + self.timeout;
+        // It begins with the first failure, which may itself have been a timeout.
+        let mut deadline = None;
         let mut max_idle = MAX_IDLE;
         self.had_unknown_outcome = false;
         loop {
             let failure = match self.attempt(body.clone(), max_idle, repeat) {
                 Ok(response) => return Ok(response),
+                // A member of another release may still be able to settle the earlier attempt.
+                Err(failure) if self.had_unknown_outcome && failure.reason() == Reason::Syntax => {
+                    self.remote.note_failure();
+                    AttemptError::NotDone("the member runs an older release, which can't repeat the request".into())
+                }
                 Err(failure) => failure,
             };
+            let is_first = deadline.is_none();
             // One large batch can exceed a small quota by minutes. The refusals end once that time has passed.
-            if repeat != Repeat::IfNotDone && failure.reason() == Reason::AboveQuota {
-                deadline = Instant::now() + self.timeout;
+            let is_read = matches!(repeat, Repeat::UnlessRefused | Repeat::UntilStopped);
+            if is_first || (is_read && failure.reason() == Reason::AboveQuota) {
+                deadline = Some(Instant::now() + self.timeout);
             }
             let is_safe = match failure {
                 AttemptError::NotDone(_) => true,
@@ -159,8 +174,7 @@ impl StatementClient {
                     repeat != Repeat::IfNotDone
                 }
             };
-            let is_first = max_idle == MAX_IDLE;
-            let is_late = !is_first && Instant::now() >= deadline;
+            let is_late = !is_first && Some(Instant::now()) >= deadline;
             if !is_safe || is_late || self.stop.is_set() || !self.remote.has_responded() {
                 return Err(failure);
             }
@@ -180,9 +194,17 @@ impl StatementClient {
         let sent = body.len();
         let begun = Instant::now();
         let request = move || remote.attempt(&body, max_idle, timeout);
+        // A slow response may be due to a quota. Only a member that does not respond at all is left for another one.
+        let checked = Cell::new(begun);
+        let is_lost = || {
+            let is_due = repeat != Repeat::IfNotDone && checked.get().elapsed() > SILENCE;
+            let is_lost = is_due && self.remote.leave_if_silent();
+            checked.update(|at| if is_due { Instant::now() } else { at });
+            is_lost
+        };
         let response = match repeat {
-            Repeat::UntilStopped => run_unless(|| self.stop.is_set(), request),
-            _ => self.stop.run(request),
+            Repeat::UntilStopped => run_unless(|| self.stop.is_set() || is_lost(), request),
+            _ => self.stop.run(is_lost, request),
         };
         let response = response.ok_or_else(|| AttemptError::Unknown("stopped waiting for the response".into()))??;
         if begun.elapsed() > 2 * WAIT {

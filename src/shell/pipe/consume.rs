@@ -8,7 +8,7 @@ use super::{LineFormat, report};
 use crate::admin::point_in_time;
 use crate::remote::Remote;
 use ql::ast::PointInTime;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind, IsTerminal};
 
 const EXAMPLES: &str = "Examples:
   tessaridb consume shop.orders.payments
@@ -95,12 +95,15 @@ impl ConsumeArgs {
         }
         if self.until_end && self.begins_at_end() {
             report("--until-end alone begins and stops at the end; add --from-beginning, --offset, --since or --group");
+        } else if self.begins_at_end() && io::stdout().is_terminal() {
+            report("waiting for new records; for the stored ones, add --from-beginning or --last 10");
         }
         let flags = self.clone();
         let mut client = StatementClient::new(node, self.timeout_seconds);
         let stop = client.stop.clone();
         // Use another thread, so that a signal also ends a write to a pipe that is not read.
         let status = stop.run(
+            || false,
             move || match Consumer::start(&flags, &mut client).and_then(Consumer::run) {
                 Ok(()) => 0,
                 Err(ConsumeError::Output(error)) if error.kind() == ErrorKind::BrokenPipe => 0,

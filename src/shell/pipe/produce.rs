@@ -11,8 +11,8 @@ use ql::{ErrorDetails, Reason, Value};
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
-/// After this time without a request, the topic may have more partitions.
-const MAX_LAYOUT_AGE: Duration = Duration::from_secs(1);
+/// After this time, the topic may have more partitions, and a member of 0.2.0 may have been upgraded.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 const EXAMPLES: &str = r#"Examples:
   tessaridb produce shop.orders.payments < lines.txt
@@ -51,7 +51,7 @@ impl ProduceArgs {
         let mut producer = LineProducer {
             flags: self,
             producer: None,
-            responded_at: Instant::now(),
+            checked_at: Instant::now(),
             client: StatementClient::new(node, self.timeout_seconds),
             stored: 0,
             unknown: 0,
@@ -82,7 +82,8 @@ struct LineProducer<'f> {
     client: StatementClient,
     /// `None` at a member of 0.2.0, which has no producers in TessariQL. An unknown outcome then ends the command.
     producer: Option<Producer>,
-    responded_at: Instant,
+    /// When the node last told the topic's layout, or that it has no producers.
+    checked_at: Instant,
     /// The number of acknowledged lines.
     stored: usize,
     /// The number of lines after those whose outcome is unknown.
@@ -113,7 +114,7 @@ impl LineProducer<'_> {
     /// Gets a new producer id, with the topic's current layout. No earlier request may have an unknown outcome.
     fn start_producer(&mut self, topic: &TopicName) -> Result<(), AttemptError> {
         let statement = format!("PRODUCE INTO {topic} NEW PRODUCER");
-        match self.client.run(&statement, &[], Repeat::UnlessRefused) {
+        match self.client.run(&statement, &[], Repeat::Idempotent) {
             Ok(response) => self.producer = Some(response.value()?),
             Err(failure) if failure.reason() == Reason::Syntax => {
                 self.producer = None;
@@ -121,7 +122,7 @@ impl LineProducer<'_> {
             }
             Err(failure) => return Err(failure),
         }
-        self.responded_at = Instant::now();
+        self.checked_at = Instant::now();
         Ok(())
     }
 
@@ -142,10 +143,15 @@ impl LineProducer<'_> {
         let mut lines = 0..input.iter().map(|batch| batch.count).sum();
         let mut result = Ok(());
         while !lines.is_empty() {
+            let is_due = self.checked_at.elapsed() > CHECK_INTERVAL;
             let request = match &self.producer {
+                None if is_due => {
+                    self.start_producer(topic).map_err(|failure| failure.to_string())?;
+                    continue;
+                }
                 None => ProduceRequest::plain(input, lines.clone()),
                 // An empty request gets the current layout.
-                Some(_) if self.responded_at.elapsed() > MAX_LAYOUT_AGE => ProduceRequest::default(),
+                Some(_) if is_due => ProduceRequest::default(),
                 Some(producer) => producer.request(input, lines.clone()),
             };
             let count = request.lines.len();
@@ -193,9 +199,9 @@ impl LineProducer<'_> {
             "PRODUCE INTO {topic} ID {} BATCHES [{rows}]",
             Value::Uuid(producer.topic.id)
         );
-        producer.topic = self.client.run(&statement, &parts, Repeat::UnlessRefused)?.value()?;
+        producer.topic = self.client.run(&statement, &parts, Repeat::Idempotent)?.value()?;
         producer.advance(request);
-        self.responded_at = Instant::now();
+        self.checked_at = Instant::now();
         Ok(())
     }
 

@@ -27,6 +27,10 @@ pub(super) struct TopicLayout {
 pub(super) struct Producer {
     #[serde(rename = "producer")]
     id: i64,
+    /// Ids can be guessed. If another writer has used this id, its batches must not pass for those of this producer,
+    /// which would then be acknowledged without being stored. So the epoch is random.
+    #[serde(skip, default = "random_epoch")]
+    epoch: i16,
     #[serde(flatten)]
     pub(super) topic: TopicLayout,
     /// The sequence number of the next record of each partition.
@@ -35,6 +39,10 @@ pub(super) struct Producer {
     /// The number of acknowledged requests with records.
     #[serde(skip)]
     requests: u64,
+}
+
+fn random_epoch() -> i16 {
+    rand::random_range(1..=i16::MAX)
 }
 
 /// The batches of one statement. They hold consecutive lines.
@@ -69,7 +77,7 @@ impl Producer {
         for (partition, batches) in self.partitioned(input, lines) {
             let mut sequence = self.sequences.get(&partition).copied().unwrap_or(0);
             for (mut batch, lines) in batches {
-                batch.set_producer(self.id, sequence);
+                batch.set_producer(self.id, self.epoch, sequence);
                 // Sequence numbers wrap from `i32::MAX` to 0.
                 sequence = sequence.wrapping_add(lines.len() as i32) & i32::MAX;
                 request.batches.push((Some(partition), batch.build()));

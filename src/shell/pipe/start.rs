@@ -59,8 +59,8 @@ pub(super) fn last_records(
     }
     #[derive(Deserialize)]
     struct Place {
-        #[serde(default)]
-        partition: u32,
+        /// Left out if only one partition is read.
+        partition: Option<u32>,
         /// The record's offset plus 1.
         position: i64,
     }
@@ -68,13 +68,14 @@ pub(super) fn last_records(
     struct Note {
         rest: Option<String>,
     }
-    let partition = partition.map_or_else(String::new, |index| format!(" PARTITION {index}"));
-    let mut rest = Some(format!("READ FROM {topic}{partition} LAST {count}"));
+    let clause = partition.map_or_else(String::new, |index| format!(" PARTITION {index}"));
+    let mut rest = Some(format!("READ FROM {topic}{clause} LAST {count}"));
     let mut found = BTreeMap::new();
     while let Some(statement) = rest {
         let page: Page = client.run(&statement, &[], Repeat::UntilStopped)?.outcome()?;
-        for Place { partition, position } in page.records.into_iter().map(|record| record.value) {
-            let offsets = found.entry(partition).or_insert(position - 1..position);
+        for Record { value: place } in page.records {
+            let (index, position) = (place.partition.or(partition).unwrap_or(0), place.position);
+            let offsets = found.entry(index).or_insert(position - 1..position);
             *offsets = offsets.start.min(position - 1)..offsets.end.max(position);
         }
         rest = page.notes.into_iter().find_map(|note| note.rest);

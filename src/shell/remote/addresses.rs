@@ -86,7 +86,7 @@ impl Addresses {
             return Ok(is_ready);
         }
         let causes = Vec::from_iter(responses.into_iter().filter_map(|(_, readiness)| readiness.err()));
-        Err(format!("no member responds. {}", causes.join(". ")))
+        Err(format!("no member responds: {}", causes.join(" | ")))
     }
 }
 
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn an_error_names_the_cause_for_each_member() {
-        let expected = "no member responds. down:1: refused. down:2: refused";
+        let expected = "no member responds: down:1: refused | down:2: refused";
         assert_eq!(chosen("down:1,down:2").unwrap_err(), expected);
     }
 

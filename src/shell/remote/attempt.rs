@@ -34,6 +34,21 @@ impl Remote {
         self.responded.load(Ordering::Relaxed)
     }
 
+    /// Makes the next request try the other members first.
+    pub(crate) fn note_failure(&self) {
+        self.addresses.note_failure();
+    }
+
+    /// Whether there are other members, and the current one does not even say whether it is ready. Takes a few seconds
+    /// at most.
+    pub(crate) fn leave_if_silent(&self) -> bool {
+        let is_silent = self.addresses.has_several() && self.readiness_probe()(self.address()).is_err();
+        if is_silent {
+            self.note_failure();
+        }
+        is_silent
+    }
+
     /// Sends a script of one statement, once. The request and the response are [`parts`]. A connection that has been
     /// idle for `max_idle` is not used again.
     pub(crate) fn attempt(&self, body: &[u8], max_idle: Duration, timeout: Duration) -> Result<Bytes, AttemptError> {

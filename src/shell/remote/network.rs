@@ -135,3 +135,11 @@ pub(super) fn explain(error: &Error, has_responded: bool) -> String {
     };
     format!("{advice} ({})", cause(error))
 }
+
+/// Like [`explain`], for a request that changes nothing.
+pub(super) fn explain_probe(error: &Error) -> String {
+    match error {
+        Error::Io(io) => format!("it closed the connection; is this the --serve address of a running node? ({io})"),
+        _ => explain(error, false),
+    }
+}

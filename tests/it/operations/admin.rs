@@ -187,6 +187,12 @@ fn mistakes_name_a_way_forward() {
         ("topics", "did you mean `tessaridb topic`?"),
         ("topics list", "did you mean `tessaridb topic`?"),
         ("--at 127.0.0.1:1 topic list", "write the command first"),
+        ("cluster health", "tessaridb status"),
+        ("topic produce t", "write tessaridb produce TOPIC"),
+        ("topic add-partitions t -n 1", "--partitions TOTAL"),
+        ("topic create t -c cleanup.policy=compact", "--compact"),
+        ("topic list --brokers a:9092", "--at"),
+        ("consume t -f %k", "--print"),
         ("group --create -e ;", "write ./group"),
     ] {
         let (status, _, error) = run(&line.split(' ').collect::<Vec<_>>(), directory.path());

@@ -9,6 +9,7 @@ mod stream;
 use crate::support::requests::idempotent_batch;
 use harness::paths::broker;
 use harness::process::Process;
+use std::fmt::Display;
 use std::io::{Seek, Write};
 use std::ops::Range;
 use std::process::Command;
@@ -20,14 +21,15 @@ fn node() -> Process {
     node
 }
 
-fn command(port: u16, arguments: &str) -> Command {
+/// `port` may be followed by further addresses.
+fn command(port: impl Display, arguments: &str) -> Command {
     let mut command = Command::new(broker());
     command.args(arguments.split(' ')).arg(format!("--at=localhost:{port}"));
     command
 }
 
 /// Returns the exit status, the output and the errors.
-fn run(port: u16, arguments: &str, input: &str) -> (i32, String, String) {
+fn run(port: impl Display, arguments: &str, input: &str) -> (i32, String, String) {
     let mut file = tempfile::tempfile().unwrap();
     file.write_all(input.as_bytes()).unwrap();
     file.rewind().unwrap();
@@ -37,14 +39,14 @@ fn run(port: u16, arguments: &str, input: &str) -> (i32, String, String) {
 }
 
 #[track_caller]
-fn succeed(port: u16, arguments: &str, input: &str) -> String {
+fn succeed(port: impl Display, arguments: &str, input: &str) -> String {
     let (status, output, errors) = run(port, arguments, input);
     assert_eq!(status, 0, "{errors}");
     output
 }
 
 #[track_caller]
-fn fail(port: u16, arguments: &str, input: &str, reason: &str) -> String {
+fn fail(port: impl Display, arguments: &str, input: &str, reason: &str) -> String {
     let (status, _, errors) = run(port, arguments, input);
     assert!(status == 1 && errors.contains(reason), "{status}: {errors}");
     errors

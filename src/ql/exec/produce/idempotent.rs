@@ -34,7 +34,10 @@ pub(super) async fn append(
 ) -> Result<Outcome, ErrorKind> {
     let topic = batcher.topic.clone();
     if topic.uuid != topic_id {
-        let message = format!("the topic {} was dropped and created again", topic.name);
+        let message = format!(
+            "the topic {} has another id; it was dropped and created again",
+            topic.name
+        );
         return Err(ErrorKind::InvalidPosition(message));
     }
     let checked = storage::threads::blocking(move || {
@@ -59,7 +62,7 @@ fn with_layout(engine: &Engine, topic: &Topic, field: (&str, Value)) -> Outcome 
     ]))
 }
 
-/// Refuses a producer id that the store has not issued, because a later producer would get it too.
+/// Refuses a producer id beyond those that the catalog has allocated, as the Kafka port does.
 async fn check_issued(engine: &Engine, id: i64) -> Result<(), ErrorKind> {
     let catalog = engine.broker.catalog();
     // Another member may have just issued the id.

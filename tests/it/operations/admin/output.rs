@@ -46,6 +46,8 @@ fn a_reset_to_a_time_means_the_timestamps_of_records() {
         ("group reset reports --to 36h --by-arrival", 0),
         ("group reset reports --to 60h", 1),
         ("group reset reports --to 1h", 3),
+        ("group reset reports --to 2020-01-01", 0),
+        (&format!("group reset reports --to {}", now_ms - 86_400_000), 2),
     ] {
         assert_eq!(result(&node, line)[0]["to"], offset, "{line}");
     }
@@ -126,6 +128,9 @@ fn an_unknown_figure_is_not_a_zero() {
         result(node, "topic list")[0]["leaderless"] == 3
     });
     assert_shows(node, "topic list", &["| unknown | unknown |", "no majority"]);
+    until("status misses the figures of the leaders", || {
+        command(node, "status").1.matches("| unknown | unknown |").count() == 3
+    });
     let topic = &result(node, "topic list")[0];
     assert_eq!([topic.get("messages"), topic.get("bytes")], [Some(&json!(null)); 2]);
 }
@@ -149,7 +154,8 @@ fn status_shows_a_client_once_and_says_what_a_tenant_may_not_see() {
     });
 
     let users = "BEGIN; DEFINE USER root ROLE owner PASSWORD 'a long password'; DEFINE NAMESPACE team; \
-                 DEFINE USER ada ON NAMESPACE team ROLE owner PASSWORD 'a long password'; COMMIT";
+                 USE NAMESPACE team; DEFINE DATABASE db; \
+                 DEFINE USER ada ON team.db ROLE owner PASSWORD 'a long password'; COMMIT";
     cluster.nodes[0].script(users);
     cluster.nodes[2].kill();
     let at = format!("127.0.0.1:{}", cluster.nodes[0].http);

@@ -1,7 +1,9 @@
 //! What the commands repeat after a failure, and what they report.
 
 use super::{fail, node, stored, succeed};
+use crate::support::requests::{idempotent_batch, new_producer_id, produce_one};
 use harness::cluster::Cluster;
+use harness::wire::Wire;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 
@@ -10,6 +12,7 @@ enum Fault {
     /// The node does not get the request, and the client gets an error with this code.
     Error(&'static str),
     LostResponse,
+    AboveQuota,
     /// A member of 0.2.0 gets the request, and does not know its statement.
     PreviousRelease,
 }
@@ -26,6 +29,7 @@ fn proxy(target: u16, marker: &'static str, fault: Fault, mut count: usize) -> u
             let error = match fault {
                 Fault::Error(code) => Some(("planted", code)),
                 Fault::PreviousRelease => Some(("expected a value, found `NEW` (at 17..20)", "invalid")),
+                Fault::AboveQuota => Some(("the client is too far above its quota", "unavailable")),
                 Fault::LostResponse => None,
             };
             if is_hit && let Some((error, code)) = error {
@@ -82,8 +86,43 @@ fn a_refusal_after_a_lost_response_leaves_the_outcome_unknown() {
     for fault in [Fault::Error("forbidden"), Fault::PreviousRelease] {
         let refusing = proxy(node.http, "$part0", fault, usize::MAX);
         let port = proxy(refusing, "$part0", Fault::LostResponse, 1);
-        fail(port, "produce one", "a\n", "unknown: line 1");
+        fail(port, "produce one --timeout-seconds 1", "a\n", "unknown: line 1");
     }
+}
+
+#[test]
+fn an_older_member_does_not_end_the_retries_of_a_lost_request() {
+    let node = node();
+    let lossy = proxy(node.http, "$part0", Fault::LostResponse, 1);
+    let older = proxy(node.http, "$part0", Fault::PreviousRelease, usize::MAX);
+    succeed(
+        format!("{lossy},localhost:{older},localhost:{}", node.http),
+        "produce one",
+        "a\n",
+    );
+    assert_eq!(stored(&node, "one"), "a\n");
+}
+
+#[test]
+fn the_timeout_of_produce_also_holds_above_a_quota() {
+    let node = node();
+    let port = proxy(node.http, "$part0", Fault::AboveQuota, usize::MAX);
+    fail(
+        port,
+        "produce one --timeout-seconds 1",
+        "a\n",
+        "not stored: from line 1 on",
+    );
+}
+
+#[test]
+fn a_writer_that_guesses_the_producer_id_makes_no_line_vanish() {
+    let node = node();
+    let mut wire = Wire::connect(node.kafka);
+    let next_id = new_producer_id(&mut wire) + 1;
+    assert_eq!(produce_one(&mut wire, "one", idempotent_batch(next_id, 0, 0)), (0, 0));
+    succeed(node.http, "produce one", "a\n");
+    assert_eq!(stored(&node, "one"), "\na\n");
 }
 
 #[test]

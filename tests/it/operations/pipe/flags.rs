@@ -76,6 +76,7 @@ fn the_last_records_are_counted_over_all_partitions_and_gaps() {
     succeed(node.http, "produce three -p 1 -k k", "d\ne\n");
     assert_eq!(succeed(node.http, "consume three --last 3 -K :", ""), ":c\nk:d\nk:e\n");
     assert_eq!(succeed(node.http, "consume three --last 2 -p 0", ""), "b\nc\n");
+    assert_eq!(succeed(node.http, "consume three --last 1 -p 1", ""), "e\n");
 
     node.script("DEFINE TOPIC prices COMPACT SEGMENT 1ms DIRTY RATIO 0");
     succeed(node.http, "produce prices -K :", "a:1\nb:1\nc:1\nc:2\nc:3\n");

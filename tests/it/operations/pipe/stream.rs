@@ -3,7 +3,7 @@
 use super::{command, node, stored};
 use harness::cluster::Cluster;
 use harness::paths::broker;
-use harness::wait::until;
+use harness::wait::{until, until_some};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
@@ -32,6 +32,25 @@ fn a_stream_follows_the_changes_of_its_topic() {
     drop(input);
     assert!(producer.wait().unwrap().success());
     assert_eq!(stored(&node, "one --print partition,value"), "1\tc\n");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_stream_leaves_a_frozen_member_long_before_its_timeout() {
+    let cluster = Cluster::form(3);
+    cluster.define_topic("t", 1);
+    let [first, second] = [0, 1].map(|number| &cluster.nodes[number]);
+    let ports = format!("{},localhost:{}", first.http, second.http);
+    let mut producer = command(ports, "produce shop.orders.t --timeout-seconds 3600");
+    let mut producer = producer.stdin(Stdio::piped()).spawn().unwrap();
+    let mut input = producer.stdin.take().unwrap();
+    input.write_all(b"a\n").unwrap();
+    until("the first line is stored", || stored(second, "shop.orders.t") == "a\n");
+    first.freeze();
+    input.write_all(b"b\n").unwrap();
+    drop(input);
+    assert!(until_some("the producer ends", || producer.try_wait().unwrap()).success());
+    assert_eq!(stored(second, "shop.orders.t"), "a\nb\n");
 }
 
 /// `TESSARIDB_STREAM_MB` sets the least size of the stream.
