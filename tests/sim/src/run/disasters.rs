@@ -63,11 +63,16 @@ fn survive(operator: &mut Operator, disaster: &Disaster, is_ordinary: bool) -> D
         heal(operator.world, &faults);
         operator.wait_until_all_serve()?;
     }
-    let (victims, survivors) = choose_victims(operator, disaster.loss);
+    let (mut victims, survivors) = choose_victims(operator, disaster.loss);
     let history = &clients.endpoints.history;
     history.note(format_args!("operator: {disaster:?} spares {survivors:?}"));
     let ids = Vec::from_iter(victims.iter().map(|node| operator.world.id(*node)));
+    let spared = Vec::from_iter(survivors.iter().map(|node| (*node, operator.world.id(*node))));
     approach(operator, disaster, &victims, &survivors)?;
+    // A store needs a survivor. The chosen ones may have left meanwhile, because of a drop in the last disaster.
+    if spared.iter().all(|(node, id)| operator.world.id(*node) != *id) {
+        victims.pop();
+    }
     let mut snapshots = Vec::new();
     if let Loss::SinceSnapshots | Loss::AllButOneSnapshot = disaster.loss {
         snapshots = operator.take_snapshots(&survivors)?;
