@@ -370,7 +370,8 @@ impl Recovery<'_> {
         };
         let at_risk: Vec<String> = state
             .ranges()
-            .filter(|row| !state.is_lost(row) && !row.is_empty())
+            // A dropped member may still return with its ranges, unless an earlier recovery has excluded it.
+            .filter(|row| !row.is_empty() && !row.holders().all(|node| state.is_excluded(node)))
             .filter(|row| row.holders().all(|node| lost.contains(&node)) || has_lost_all_voters(row))
             .map(|row| title(row.id) + &contents(state, row))
             .collect();

@@ -278,3 +278,30 @@ fn two_surviving_voters_of_the_catalog_both_keep_their_records() {
     }
     until_says(&cluster.nodes[1], "READ FROM wide.db.early", "kept");
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_recovery_names_the_only_replicas_of_a_dropped_member_before_it_gives_them_up() {
+    let mut cluster = Cluster::form(3);
+    let dead = define_scratch_topic(&cluster, 3);
+    let pairs = "DEFINE NAMESPACE pair REPLICATION FACTOR 2; USE NAMESPACE pair; DEFINE DATABASE db; \
+                 DEFINE TOPIC pair.db.t PARTITIONS 6";
+    cluster.anywhere(&[0], pairs);
+    cluster.until_whole();
+    let others = [(dead + 1) % 3, (dead + 2) % 3];
+    cluster.nodes[dead].kill();
+    cluster.drop_member(others[0], dead);
+    advised_statement(&cluster, others[0]);
+    let errors = others.map(|other| {
+        let node = &mut cluster.nodes[other];
+        node.terminate();
+        let (_, output, error) = run(&["unsafe-recover", ".", "--lost", &format!("m{dead}")], &node.data());
+        assert!(!output.contains("takes effect"), "{output}");
+        error
+    });
+    let errors = errors.concat();
+    assert!(
+        errors.contains(TOPIC) && errors.contains("--give-up-only-replicas"),
+        "{errors}"
+    );
+}
