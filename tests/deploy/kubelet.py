@@ -22,9 +22,9 @@ def expand(text, variables):
 
 
 class Pod(Container):
-    """One run of a pod's only container. `programs` maps an image to a directory with its programs."""
+    """One run of a pod's only container."""
 
-    def __init__(self, manifest, programs):
+    def __init__(self, manifest):
         self.metadata = manifest["metadata"]
         self.spec = manifest["spec"]
         (self.container,) = self.spec["containers"]
@@ -33,8 +33,6 @@ class Pod(Container):
         self.is_stopping = False
         self.reported = None
         variables = self.environment()
-        if directory := programs.get(self.container["image"]):
-            variables["PATH"] = f"{directory}:{os.environ['PATH']}"
         command = (self.container.get("command") or image("ENTRYPOINT")) + self.container.get("args", [])
         host = ".".join(filter(None, [self.metadata["name"], self.spec.get("subdomain")]))
         super().__init__(host, [expand(word, variables) for word in command], variables, self.mount())
@@ -123,7 +121,6 @@ class Kubelet(threading.Thread):
     def __init__(self):
         super().__init__(daemon=True)
         self.pods = {}
-        self.programs = {}
         # Pods whose names begin with one of these stay pending.
         self.unschedulable = ()
 
@@ -157,7 +154,7 @@ class Kubelet(threading.Thread):
             pod.report(pod.process.poll())
             pod.mount()
         elif "nodeName" in manifest["spec"]:
-            self.pods[name] = Pod(manifest, self.programs)
+            self.pods[name] = Pod(manifest)
         elif self.is_schedulable(name, manifest):
             request(f"pods/{name}/binding", "POST", {"metadata": {"name": name}, "target": {"name": "node"}})
 

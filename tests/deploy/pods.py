@@ -15,13 +15,11 @@ import cert_manager
 import containers
 from api_server import objects
 from chart import blocks, refused, values
-from containers import ROOT, main, run, until
+from containers import main, run, until
 from kubelet import Kubelet, secret
 
 MEMBERS = ["tessaridb-0", "tessaridb-1", "tessaridb-2"]
 UPGRADE = "helm upgrade tessaridb deploy/helm --reset-then-reuse-values"
-# If this names a program, a takeover runs it as the image of 0.1.0.
-OLD_PROGRAM = Path(os.environ.get("TESSARIDB_UPGRADE_FROM", ""))
 # Longer than Helm waits.
 containers.TIMEOUT = 360
 kubelet = Kubelet()
@@ -62,10 +60,6 @@ def script(statements, pod="tessaridb-0"):
 
 def until_voting(count):
     until(f"{count} members vote", lambda: script("INFO FOR NODE").count("'voting'") == count)
-
-
-def uids(kind):
-    return {name: item["metadata"]["uid"] for name, item in objects(kind).items()}
 
 
 def lose_a_volume():
@@ -170,7 +164,7 @@ def grow_and_shrink():
 
 
 def grow_from_one():
-    """Also has a separate CA for clients, and a size that Kubernetes rewrites."""
+    """Also has a separate CA for clients, a size that Kubernetes rewrites, and a new image."""
     start_cluster()
     follow("Create the certificates")
     run("tessaridb certs clients --node all --also tessaridb.shop.svc '*.tessaridb-peers.shop.svc'")
@@ -181,6 +175,8 @@ def grow_from_one():
     script("DEFINE TOPIC IF NOT EXISTS events; CREATE events = { text: 'kept' }")
     run(f"{UPGRADE} --wait --set members=3")
     until_voting(3)
+    follow("Upgrade the pods")
+    assert {pods[name].container["image"] for name in MEMBERS} == {"tessaridb:NEW"}
     assert "kept" in script("READ FROM events", "tessaridb-2")
 
 
@@ -261,52 +257,6 @@ def secure_with_a_bucket():
     run(f"kubectl create secret generic fraud-user {user}")
     run(f"{UPGRADE} --wait {values('Run connectors')}")
     assert until("the handler gets the record", lambda: Scorer.events)[0]["data"]["value"] == {"amount": 12}
-
-
-def install_old_manifests(directory):
-    """Follows the steps at the top of a kustomization.yaml of 0.1.0, and stores a record."""
-    if OLD_PROGRAM.is_file():
-        Path("old").mkdir()
-        Path("old/tessaridb").symlink_to(OLD_PROGRAM)
-        kubelet.programs["tessaridb:0.1.0"] = os.path.abspath("old")
-    start_cluster()
-    # Made by: git archive be614145 deploy/kubernetes deploy/kubernetes-secure
-    run(["tar", "--no-same-owner", "-xf", ROOT / "tests/deploy/manifests-0.1.0.tar.gz"])
-    run("sed -i s/outside=localhost/outside=kafka.example.com/ deploy/kubernetes/members.yaml")
-    execute("".join(re.findall(r"^#   (.*\n)", Path(directory, "kustomization.yaml").read_text(), re.M)))
-    script("DEFINE TOPIC IF NOT EXISTS events; CREATE events = { text: 'kept' }")
-
-
-def take_over(settings):
-    """Checks that the chart refuses without each of the settings, and that with all it keeps volumes and Services."""
-    before = uids("persistentvolumeclaims") | uids("services")
-    for missing in settings:
-        Path("values.yaml").write_text(json.dumps({key: settings[key] for key in settings if key != missing}))
-        error = refused(blocks("Take over from 0.1.0", "sh"))
-        assert "the running members" in error and f"{missing}." in error, error
-    Path("values.yaml").write_text(json.dumps(settings))
-    follow("Take over from 0.1.0")
-    assert before == uids("persistentvolumeclaims") | uids("services")
-    for name in MEMBERS:
-        assert pods[name].spec["enableServiceLinks"] is False, "the pod is not the chart's"
-        assert "kept" in script("READ FROM events", name)
-
-
-def take_over_and_upgrade():
-    install_old_manifests("deploy/kubernetes")
-    take_over({"outside": {"host": "kafka.example.com"}})
-    follow("Upgrade the pods")
-    assert {pods[name].container["image"] for name in MEMBERS} == {"tessaridb:NEW"}
-    follow("Add a pod")
-    assert "kept" in script("READ FROM events", "tessaridb-3")
-
-
-def take_over_secured():
-    install_old_manifests("deploy/kubernetes-secure")
-    run("kubectl apply -f deploy/kubernetes/clients/outside.yaml")
-    enabled = {"enabled": True}
-    outside = {"enabled": True, "host": "kafka.example.com", "allowInsecure": True}
-    take_over({"tls": enabled, "auth": enabled, "outside": outside})
 
 
 def operators():

@@ -1,4 +1,4 @@
-{{/* A StatefulSet's selector can't change, so for the release `tessaridb` these must stay the labels of 0.1.0. */}}
+{{/* A StatefulSet's selector can't change, so these labels must stay as installations of 0.2.0 have them. */}}
 {{- define "tessaridb.memberLabels" -}}
 app.kubernetes.io/name: {{ quote .Release.Name }}
 app.kubernetes.io/component: member

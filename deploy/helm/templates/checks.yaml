@@ -130,24 +130,12 @@
     {{- end }}
   {{- end }}
 
-  {{- /* A takeover of the manifests of 0.1.0 must lose no setting. */}}
-  {{- $container := first .spec.template.spec.containers }}
-  {{- if $.Release.IsInstall }}
-    {{- $arguments := include "tessaridb.args" $ | fromYamlArray }}
-    {{- range $container.args }}
-      {{- if not (or (has . $arguments) (hasPrefix "--cluster-members=" .)) }}
-        {{- include "tessaridb.refuse" (list "the running members would lose the argument " . ": "
-          "set its value, such as outside.host, or add it to extraArgs") }}
-      {{- end }}
-    {{- end }}
-  {{- end }}
-
   {{- /* An upgrade forgets the earlier values by default, which must not turn TLS off. */}}
   {{- $sections := dict "TESSARIDB_TLS_CERT" "tls" "TESSARIDB_INITIAL_USER" "auth" }}
   {{- range $.Values.env }}
     {{- $sections = omit $sections .name }}
   {{- end }}
-  {{- range $container.env }}
+  {{- range (first .spec.template.spec.containers).env }}
     {{- $section := get $sections .name }}
     {{- if and $section (not (index $.Values $section "enabled")) (not (index $.Values $section "allowDisabling")) }}
       {{- include "tessaridb.refuse" (list "the running members have " .name ": set " $section ".enabled, "

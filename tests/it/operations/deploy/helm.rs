@@ -73,18 +73,6 @@ fn secured_pods_form_a_store_back_it_up_and_feed_a_connector() {
 
 #[test]
 #[ignore = "needs Python, micromamba, user namespaces"]
-fn an_installation_of_the_first_release_is_taken_over_upgraded_and_grown() {
-    run("pods.py", "take_over_and_upgrade", &cluster_tools());
-}
-
-#[test]
-#[ignore = "needs Python, micromamba, user namespaces"]
-fn a_secured_installation_of_the_first_release_keeps_its_volumes_and_services() {
-    run("pods.py", "take_over_secured", &cluster_tools());
-}
-
-#[test]
-#[ignore = "needs Python, micromamba, user namespaces"]
 fn held_pods_can_be_checked_and_recover_from_a_lost_majority() {
     run("pods.py", "recover_from_a_lost_majority", &cluster_tools());
 }
