@@ -37,8 +37,7 @@ pub(super) async fn ready(State(shared): State<Arc<HttpContext>>, RawQuery(query
 }
 
 /// `GET /formed?NAME=HOST:PORT&..`: confirms that the listed members have joined the store with these peer addresses.
-/// They need not be running. With the header `Tessaridb-Ignore-Dropped`, only one of them must still be a member. It is
-/// a header because 0.1.0 would take another parameter for a member.
+/// They need not be running. With the header `Tessaridb-Ignore-Dropped`, only one of them must still be a member.
 pub(super) async fn formed(
     State(shared): State<Arc<HttpContext>>,
     Query(mut members): Query<Vec<(String, String)>>,

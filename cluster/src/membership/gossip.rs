@@ -121,7 +121,7 @@ pub struct StatusReport {
     pub load: Option<MemberLoad>,
     /// The state of the member's disk.
     pub disk: DiskState,
-    /// How long the slowest recent writes to the member's disks took. Release 0.1.0 does not report it.
+    /// How long the slowest recent writes to the member's disks took.
     pub write_latency: Option<Duration>,
     /// How up to date the member's replica of the catalog is: its version, and the version of the last change of
     /// permissions.

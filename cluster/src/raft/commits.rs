@@ -76,9 +76,9 @@ impl Range {
     /// in `term` or earlier. Does nothing if this replica lacks the entry.
     ///
     /// This prevents a deadlock. Suppose that a leader sends a snapshot to one of its two followers, and then fails.
-    /// A follower of release 0.1.0 does not vote until it has fetched the records, so no leader can be elected. The
-    /// other follower has the records in its log, but serves them only once they are applied. Without a leader, it
-    /// would never learn that they are committed.
+    /// That follower accepts no entries until it has fetched the records, so a new leader can commit nothing. The other
+    /// follower has the records in its log, but serves them only once they are applied. Without a new commit, it would
+    /// never learn that they are committed.
     ///
     /// # Errors
     /// The range has stopped, or an entry can't be read or applied.

@@ -53,10 +53,10 @@ pub(super) async fn follow(range: Range, feed: LeadershipFeed, state: Arc<Replic
 }
 
 /// The term that this node reports to other members for their routing tables. A member that receives the report doubts
-/// the leaders of all earlier terms, and a member of 0.1.0 ignores them.
+/// the leaders of all earlier terms.
 ///
 /// If no leader is known, this node may be the only one that has reached `term`. If it reported that term and then
-/// stopped, the others could keep ignoring a valid leader of a lower term. So in this case the result is at most one
+/// stopped, the others could keep doubting a valid leader of a lower term. So in this case the result is at most one
 /// above `applied_term`, the term of the last applied entry.
 fn reported_term(leader: Option<NodeId>, term: u64, applied_term: u64) -> u64 {
     if leader.is_some() {

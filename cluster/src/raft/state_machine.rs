@@ -212,7 +212,7 @@ impl StateMachine {
         if options.give_up.as_ref().unwrap_or(&state.stop).is_cancelled() {
             return Err(io::ErrorKind::Interrupted.into());
         }
-        let fetch = self.fetcher.of(&meta, self.position.last_log_id, options);
+        let fetch = self.fetcher.of(&meta, options);
         let applied_term = self.position.last_log_id.map_or(0, |last| last.leader_id.term);
         let job = self.with_whole_state(|machine| machine.prefetch(snapshot, applied_term, fetch));
         state.is_installing.store(true, Ordering::Relaxed);
@@ -419,7 +419,7 @@ impl RaftStateMachine<Types> for StateMachine {
             purpose: FetchPurpose::CatchUp,
             give_up: None,
         };
-        let fetch = self.fetcher.of(meta, self.position.last_log_id, options);
+        let fetch = self.fetcher.of(meta, options);
         if state.stop.is_cancelled() {
             return Err(io::Error::other("the range is stopping"));
         }

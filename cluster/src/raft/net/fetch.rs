@@ -1,7 +1,7 @@
 //! Fetches the record data that a snapshot leaves out. Any member that has the data can serve it.
 
 use super::super::checkpoint::ReplicaState;
-use super::super::{LogId, SnapshotMeta, Vote};
+use super::super::{SnapshotMeta, Vote};
 use super::source_stats::SourceStats;
 use super::throttle::{FetchPermit, FetchPurpose, FetchThrottle};
 use super::{MAX_MESSAGE, convert};
@@ -66,20 +66,9 @@ fn data_bytes(response: &FetchResponse) -> usize {
     response.data.len() + response.more_data.iter().map(Bytes::len).sum::<usize>()
 }
 
-/// The bytes of a response to which the reassignment rate does not apply. A member of 0.1.0 does not report the writes
-/// to the range. Its records are throttled only in the first snapshot, or the replica might never catch up.
-fn exempt_bytes(response: &FetchResponse, is_first_snapshot: bool) -> u64 {
-    if response.applied_bytes == 0 && !is_first_snapshot {
-        data_bytes(response) as u64
-    } else {
-        0
-    }
-}
-
 impl Fetcher {
-    /// Creates a fetcher for the records of one snapshot. Use it on a thread that may block. `applied` is the
-    /// replica's last applied entry.
-    pub fn of(&self, snapshot: &SnapshotMeta, applied: Option<LogId>, options: FetchOptions) -> Box<dyn BulkFetcher> {
+    /// Creates a fetcher for the records of one snapshot. Use it on a thread that may block.
+    pub fn of(&self, snapshot: &SnapshotMeta, options: FetchOptions) -> Box<dyn BulkFetcher> {
         let me = self.peers.as_ref().map(Peers::node);
         let replicas = snapshot.last_membership.nodes().map(|(node, _)| *node);
         let others = replicas.filter(|node| Some(*node) != me);
@@ -91,7 +80,6 @@ impl Fetcher {
             errors: BTreeMap::new(),
             asks_all_members: false,
             written_bytes: 0,
-            is_first_snapshot: applied.is_none(),
             requests: JoinSet::new(),
         })
     }
@@ -176,7 +164,6 @@ struct SnapshotFetcher {
     asks_all_members: bool,
     /// The bytes that were written to the range since the first response.
     written_bytes: u64,
-    is_first_snapshot: bool,
     requests: JoinSet<Completion>,
 }
 
@@ -191,8 +178,7 @@ impl SnapshotFetcher {
                 let written = stats.new_writes(response.applied_bytes, self.written_bytes);
                 self.written_bytes += written;
                 if self.options.purpose == FetchPurpose::Reassignment {
-                    let exempt = exempt_bytes(&response, self.is_first_snapshot);
-                    self.fetcher.throttle.credit(written + exempt);
+                    self.fetcher.throttle.credit(written);
                 }
                 std::iter::once(response.data).chain(response.more_data).collect()
             }
@@ -289,22 +275,5 @@ impl Drop for SnapshotFetcher {
                 "fetched records for a snapshot"
             );
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn later_snapshots_are_not_throttled_if_the_source_reports_no_writes() {
-        let response = |applied_bytes| FetchResponse {
-            data: Bytes::from_static(b"chunk"),
-            applied_bytes,
-            ..FetchResponse::default()
-        };
-        assert_eq!(exempt_bytes(&response(0), false), 5);
-        assert_eq!(exempt_bytes(&response(0), true), 0);
-        assert_eq!(exempt_bytes(&response(1), false), 0);
     }
 }

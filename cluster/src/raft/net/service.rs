@@ -23,7 +23,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 /// The most chunks of record data that this node reads from disk at once for other members.
 const MAX_CHUNK_READS: usize = 4;
-/// The size of a chunk for a request that names no size, as those of release 0.1.0 do.
+/// The size of a chunk for a request that names no size.
 const DEFAULT_FETCH_BYTES: u32 = 2 << 20;
 
 struct Service {
@@ -68,7 +68,7 @@ fn read_chunks(bulk: &dyn BulkSource, request: &proto::FetchRequest) -> std::io:
     Ok(proto::FetchResponse {
         data,
         more_data,
-        // The count begins at 1, because 0 identifies a member of 0.1.0.
+        // The count begins at 1, because a member of 0.2.0 takes 0 for "not reported".
         applied_bytes: 1,
     })
 }

@@ -5,7 +5,6 @@
 //! such a gap ends with a transaction marker, so the client gets a marker here too. It exists only in the response.
 
 use broker::Fetched;
-use bytes::Bytes;
 use partition_log::{Piece, Slice};
 use record::{BatchHeader, HEADER_LEN, commit_marker};
 
@@ -29,44 +28,14 @@ pub(super) fn mark_gap(fetched: &mut Fetched) {
     slice.pieces.push(Piece::Memory(marker));
 }
 
-/// Prepares the batches from another member for [`mark_gap`]. Sets `ends_in_gap`, which members do not send, and
-/// removes the fillers that release 0.1.0 sends beside other batches. Reads only the headers, and copies no records.
+/// Prepares the batches from another member for [`mark_gap`]. Sets `ends_in_gap`, which members do not send. Reads only
+/// the headers.
 pub(super) fn find_gaps(slice: &mut Slice) {
     let mut cursor = PieceCursor::new(&slice.pieces);
-    let mut has_filler = false;
-    let mut records_end = None;
-    while let Some(header) = cursor.next_batch(|_| {}) {
-        if header.record_count == 0 {
-            has_filler = true;
-        } else {
-            records_end = Some(header.base_offset + header.offset_count());
-        }
-    }
-    slice.ends_in_gap = records_end.map_or(has_filler, |end| end < slice.next);
-    if has_filler {
-        slice.pieces = without_fillers(&slice.pieces);
-        slice.bytes = slice.pieces.iter().map(Piece::size).sum();
-    }
+    let last = std::iter::from_fn(|| cursor.next_batch()).last();
+    let is_before_gap = |last: BatchHeader| last.base_offset + last.offset_count() < slice.next;
+    slice.ends_in_gap = last.is_some_and(|last| last.record_count == 0 || is_before_gap(last));
 }
-
-/// The batches that have records, or else the last filler.
-fn without_fillers(pieces: &[Piece]) -> Vec<Piece> {
-    let mut cursor = PieceCursor::new(pieces);
-    let mut kept = Vec::new();
-    let mut filler = Vec::new();
-    let mut batch = Vec::new();
-    while let Some(header) = cursor.next_batch(|(bytes, part)| batch.push(Piece::Memory(bytes.slice_ref(part)))) {
-        if header.record_count == 0 {
-            filler = std::mem::take(&mut batch);
-        } else {
-            kept.append(&mut batch);
-        }
-    }
-    if kept.is_empty() { filler } else { kept }
-}
-
-/// A buffer, and a part of it.
-type BufferPart<'a> = (&'a Bytes, &'a [u8]);
 
 /// Walks through batches in memory. A piece may end anywhere in a batch.
 struct PieceCursor<'a> {
@@ -80,28 +49,27 @@ impl<'a> PieceCursor<'a> {
         Self { pieces, position: 0 }
     }
 
-    /// Passes the bytes of the next batch to `visit`, and returns its header. `None` if no whole batch is left.
-    fn next_batch(&mut self, mut visit: impl FnMut(BufferPart<'a>)) -> Option<BatchHeader> {
+    /// Skips the next batch, and returns its header. `None` if no whole batch is left.
+    fn next_batch(&mut self) -> Option<BatchHeader> {
         let mut head = [0; HEADER_LEN];
         let mut filled = 0;
-        self.advance(HEADER_LEN, |(bytes, part)| {
+        self.advance(HEADER_LEN, |part| {
             head[filled..filled + part.len()].copy_from_slice(part);
             filled += part.len();
-            visit((bytes, part));
         })?;
         let header = BatchHeader::parse(&head).ok()?;
         let len = usize::try_from(header.batch_len()).ok()?;
-        self.advance(len.checked_sub(HEADER_LEN)?, visit)?;
+        self.advance(len.checked_sub(HEADER_LEN)?, |_| {})?;
         Some(header)
     }
 
-    fn advance(&mut self, mut len: usize, mut visit: impl FnMut(BufferPart<'a>)) -> Option<()> {
+    fn advance(&mut self, mut len: usize, mut visit: impl FnMut(&[u8])) -> Option<()> {
         while len > 0 {
             let [Piece::Memory(bytes), later @ ..] = self.pieces else {
                 return None;
             };
             let end = bytes.len().min(self.position + len);
-            visit((bytes, &bytes[self.position..end]));
+            visit(&bytes[self.position..end]);
             len -= end - self.position;
             self.position = end;
             if end == bytes.len() {
@@ -116,6 +84,7 @@ impl<'a> PieceCursor<'a> {
 mod tests {
     use super::*;
     use broker::PartitionOffsets;
+    use bytes::Bytes;
     use record::{BatchBuilder, NewRecord, Offset, empty_batch};
 
     const END: Offset = Offset(9);
@@ -166,12 +135,8 @@ mod tests {
     }
 
     #[test]
-    fn fillers_of_an_older_leader_are_skipped() {
-        let filler = |base| empty_batch(Offset(base), 1);
-        let sent = [record_at(1), filler(2), record_at(4), filler(5), filler(7)];
-        assert_served(&sent, END, &[record_at(1), record_at(4), commit_marker(END - 1)]);
-        assert_served(&sent[3..], END, &[commit_marker(END - 1)]);
-        assert_served(&sent[1..3], Offset(5), &[record_at(4)]);
+    fn a_filler_at_the_end_becomes_a_marker() {
+        assert_served(&[empty_batch(Offset(7), 1)], END, &[commit_marker(END - 1)]);
     }
 
     #[test]
