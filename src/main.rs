@@ -5,7 +5,7 @@
 
 use anyhow::anyhow;
 use clap::error::ErrorKind;
-use log_queue::{FlushOnDrop, LogOutput};
+use logging::{FlushOnDrop, LogOutput};
 use node::config::{self, Config, Connect, Form, LogFormat, NodeAccess, Ready, Task};
 use shell::{Remote, ScriptTarget, Shell};
 use std::io::Write;
@@ -190,13 +190,13 @@ fn use_small_pages() {
 /// forever. Acknowledged data is durable, and the next start recovers as after a crash.
 fn stop_after_panic(task: &str, message: &str) -> ! {
     let line = format!("tessaridb: stopping, because the background task {task} panicked: {message}");
-    log_queue::write_last(&log_queue::single_line(&line));
-    log_queue::flush();
+    logging::write_last(&logging::single_line(&line));
+    logging::flush();
     std::process::exit(PANICKED)
 }
 
 fn fail(status: u8, why: &str) -> ExitCode {
-    log_queue::write_last(&format!("tessaridb: {}", why.trim_end()));
+    logging::write_last(&format!("tessaridb: {}", why.trim_end()));
     ExitCode::from(status)
 }
 
@@ -228,7 +228,7 @@ fn log_to_stderr(config: &Config) -> anyhow::Result<()> {
     let filter = format!("{QUIET_MODULES},{filter}");
     let filter = EnvFilter::try_new(filter).map_err(|e| anyhow!("--log {}: {e}", config.log))?;
     if config.task.is_none() && config.is_node() {
-        log_queue::start().map_err(|e| anyhow!("can't start the thread that writes the log: {e}"))?;
+        logging::start().map_err(|e| anyhow!("can't start the thread that writes the log: {e}"))?;
     }
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)

@@ -54,7 +54,7 @@ impl Drop for ExitOnPanic {
 #[allow(unsafe_code)]
 pub(crate) fn exit_at_once(reason: &str) -> ! {
     tracing::error!("{reason}, so the connector exits: start it again, and report this bug");
-    log_queue::flush();
+    logging::flush();
     // SAFETY: `_exit` has no preconditions. It is used because `exit` would clean up OpenSSL while other threads use
     // it.
     unsafe { libc::_exit(4) }

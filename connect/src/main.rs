@@ -1,7 +1,7 @@
 //! The command line of `tessaridb connect`. It only parses the arguments and calls the library.
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use log_queue::{FlushOnDrop, LogOutput};
+use logging::{FlushOnDrop, LogOutput};
 use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -132,7 +132,7 @@ async fn execute(command: Command, terminal: Option<Terminal>) -> Result<(), Con
 }
 
 fn fail(error: &dyn std::fmt::Display, code: ExitCode) -> ExitCode {
-    log_queue::write_last(&format!("tessaridb connect: {error}"));
+    logging::write_last(&format!("tessaridb connect: {error}"));
     code
 }
 
@@ -141,7 +141,7 @@ fn log(arguments: &Arguments, terminal: Option<Terminal>) -> anyhow::Result<()> 
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
     // On a terminal, and in the other commands, log lines must stay in order with the remaining output.
     if terminal.is_none() && matches!(arguments.command, Command::Run(_)) {
-        log_queue::start()?;
+        logging::start()?;
     }
     let output = LogOutput {
         is_important: |_| false,

@@ -22,7 +22,7 @@ pub struct AuditLogFull;
 /// # Errors
 /// The log is too far behind. Refuse the change with a retriable error.
 pub fn check_audit_capacity() -> Result<(), AuditLogFull> {
-    log_queue::has_audit_capacity().then_some(()).ok_or(AuditLogFull)
+    logging::has_audit_capacity().then_some(()).ok_or(AuditLogFull)
 }
 
 /// Writes the audit log.

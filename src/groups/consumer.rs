@@ -24,7 +24,7 @@ mod subscriptions;
 pub use assignor::Assignor;
 pub use describe::{ConsumerDescription, DescribedConsumer, NamedPartitions};
 pub use heartbeat::{ConsumerHeartbeat, HeartbeatResult, STATIC_LEAVE_EPOCH};
-pub(crate) use heartbeat::{SlowResponses, Timing};
+pub(crate) use heartbeat::{HeartbeatTiming, SlowResponses};
 pub(crate) use share::as_share;
 pub(crate) use subscriptions::ResolveJob;
 

@@ -1,6 +1,6 @@
 //! Requests of group members: JoinGroup, SyncGroup, Heartbeat, LeaveGroup and ConsumerGroupHeartbeat.
 
-use super::consumer::{ConsumerHeartbeat, HeartbeatResult, Timing};
+use super::consumer::{ConsumerHeartbeat, HeartbeatResult, HeartbeatTiming};
 use super::coordinator::{Coordinator, GroupLookup, LiveGroup};
 use super::member::{JoinRequest, LeavingMember, MAX_METADATA_BYTES, MemberClaim, Millis, SyncRequest};
 use super::placement::GroupAddress;
@@ -107,7 +107,7 @@ impl Coordinator {
             .catalog()
             .view()
             .group_settings(address.group_scope, &address.group);
-        let timing = Timing::new(&settings, self.groups.lock().members);
+        let timing = HeartbeatTiming::new(&settings, self.groups.lock().members);
         let step = |live: &mut LiveGroup, now| {
             let group = match request.epoch {
                 0 => live.group.upgrade(&topics, now)?,

@@ -3,7 +3,7 @@
 //! The coordinator declares a queue for each topic that a member may read. Records and acknowledgements never pass
 //! through the coordinator: see [`broker::queues`].
 
-use crate::consumer::{ConsumerHeartbeat, HeartbeatResult, Timing, as_share};
+use crate::consumer::{ConsumerHeartbeat, HeartbeatResult, HeartbeatTiming, as_share};
 use crate::coordinator::{Coordinator, LiveGroup};
 use crate::group::Group;
 use crate::placement::GroupAddress;
@@ -62,7 +62,7 @@ impl Coordinator {
             .catalog()
             .view()
             .group_settings(address.group_scope, &address.group);
-        let timing = Timing::of_share_group(&settings, self.groups.lock().members);
+        let timing = HeartbeatTiming::of_share_group(&settings, self.groups.lock().members);
         let step = |live: &mut LiveGroup, now| match &mut live.group {
             Group::Share(group) => group.share_heartbeat(request, timing, &view, now),
             Group::Classic(_) | Group::Consumer(_) => Err(GroupError::WrongType),

@@ -15,7 +15,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
-use tessaridb_registry::{ConfigError, Part, Registry, RegistryConfig, Timing};
+use tessaridb_registry::{ConfigError, Part, Registry, RegistryConfig, RegistryTiming};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
@@ -61,7 +61,7 @@ impl RecordDecoder {
     /// Creates a decoder. It connects to the registry only at its first request.
     pub fn new(config: &RegistryConfig, names: TopicNames) -> Result<Self, ConfigError> {
         // Do not retry failed requests to the registry: the console's user is waiting, and can reload the page.
-        let timing = Timing {
+        let timing = RegistryTiming {
             request: DECODE_TIMEOUT,
             attempts: 1,
             pause: Duration::ZERO,

@@ -27,7 +27,7 @@ mod temporal;
 
 pub use client::RegistryConfig;
 pub use frame::{Frame, Part, SchemaId};
-pub use registry::{CodecError, DecodeError, Registry, SchemaName, Timing};
+pub use registry::{CodecError, DecodeError, Registry, RegistryTiming, SchemaName};
 pub use schema::{Decoded, Schema, SchemaInfo, SchemaSource};
 pub use secret::Secret;
 

@@ -48,7 +48,7 @@ pub struct SchemaName {
 
 /// Timeouts, retries and cache times for requests to the registry.
 #[derive(Debug, Clone)]
-pub struct Timing {
+pub struct RegistryTiming {
     /// The timeout of one request.
     pub request: Duration,
     /// How many times a schema is requested while the registry reports it as unknown. Retries help if the registry has
@@ -60,7 +60,7 @@ pub struct Timing {
     pub refusal: Duration,
 }
 
-impl Default for Timing {
+impl Default for RegistryTiming {
     fn default() -> Self {
         Self {
             request: Duration::from_secs(10),
@@ -75,7 +75,7 @@ impl Default for Timing {
 #[derive(Debug)]
 pub struct Registry {
     client: RegistryClient,
-    timing: Timing,
+    timing: RegistryTiming,
     /// Whether decoding validates records against their JSON Schema.
     validate: bool,
     schemas: Cache<SchemaName, CachedSchema>,
@@ -104,11 +104,11 @@ impl<K> Expiry<K, CachedSchema> for RefusalExpiry {
 impl Registry {
     /// Creates a client. It connects only when a record first needs a schema.
     pub fn new(config: &RegistryConfig) -> Result<Self, ConfigError> {
-        Self::with_timing(config, Timing::default())
+        Self::with_timing(config, RegistryTiming::default())
     }
 
     /// Like [`Registry::new`], but with custom timeouts and retries.
-    pub fn with_timing(config: &RegistryConfig, timing: Timing) -> Result<Self, ConfigError> {
+    pub fn with_timing(config: &RegistryConfig, timing: RegistryTiming) -> Result<Self, ConfigError> {
         let schemas = Cache::builder()
             .max_capacity(CACHE_BYTES)
             // The cache would refuse an entry that is heavier than its capacity.

@@ -79,7 +79,7 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("src/groups/offsets.rs", 1, "the client"),
     ("src/http/script.rs", 1, "the client"),
     ("src/log/logs.rs", 1, "the checkpoint that joins the threads"),
-    ("src/log_queue/lib.rs", 1, "the count of dropped lines"),
+    ("src/logging/lib.rs", 1, "the count of dropped lines"),
     ("src/shell/interrupt.rs", 1, "the shell"),
     ("src/shell/pipe/input.rs", 1, "the user of the command"),
     ("src/shell/store.rs", 1, "the shell"),
@@ -87,7 +87,7 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
 
 /// The files that may write to standard output or error without the crate `terminal`, and why.
 const UNESCAPED: &[(&str, &str)] = &[
-    ("src/log_queue/lib.rs", "it escapes a line before it queues it"),
+    ("src/logging/lib.rs", "it escapes a line before it queues it"),
     ("src/shell/interactive.rs", "for `Output`, which escapes"),
     ("src/shell/lib.rs", "for `Output`, which escapes"),
     ("src/shell/pipe/output.rs", "`consume` keeps the bytes of records"),

@@ -92,8 +92,11 @@ fn is_splitting(state: &CatalogState, seen: &ClusterView) -> bool {
 /// a member is joining, a range is being split, or the size of a range or a disk is about to be reported.
 fn may_balance(layout: &Layout) -> bool {
     let Layout { state, seen, .. } = layout;
-    let mut live = layout.sites.iter().filter(|site| site.is_live && !site.is_absent);
-    let one_starts = live.any(|site| site.row.phase == MemberPhase::Declared || site.disk.is_none());
+    let mut live = layout
+        .members
+        .iter()
+        .filter(|member| member.is_live && !member.is_absent);
+    let one_starts = live.any(|member| member.row.phase == MemberPhase::Declared || member.disk.is_none());
     let is_steady = !one_starts && layout.returning().next().is_none() && !is_splitting(state, seen);
     is_steady && layout.knows_bytes && !state.reassignments().is_paused
 }

@@ -4,7 +4,8 @@ use memmap2::MmapMut;
 use std::io;
 use std::ops::Deref;
 
-/// The page size in bytes. Direct I/O writes only whole pages.
+/// The size in bytes of the blocks that direct I/O writes. It is part of the log's format, and so is the same where the
+/// kernel's pages are larger, as they may be on ARM.
 pub const PAGE: usize = 4096;
 
 /// A reusable buffer of whole pages, filled from the front. Pages take memory only once they are filled.

@@ -22,10 +22,10 @@ const MAX_LATENCY: Duration = Duration::from_secs(30);
 
 /// Measures the writes of one writer. The writes must not overlap.
 #[derive(Debug, Default)]
-pub struct WriteTimer(Mutex<Timing>);
+pub struct WriteTimer(Mutex<WriteHistory>);
 
 #[derive(Debug, Default)]
-struct Timing {
+struct WriteHistory {
     /// When the write in progress began.
     begun: Option<Instant>,
     /// The total duration of the consecutive slow writes. A write that is not slow resets it to zero.
@@ -77,7 +77,7 @@ impl WriteTimer {
     }
 }
 
-impl Timing {
+impl WriteHistory {
     fn note_running(&mut self, now: Instant, next: Option<Duration>) {
         self.begun = self.elapsed(now).and_then(|elapsed| now.checked_sub(elapsed));
         self.paused_from = next.map(|next| now + next);
@@ -130,22 +130,22 @@ mod tests {
 
     /// Simulates writes, each given as (milliseconds, bytes). Returns the timer's state and the time after the last
     /// write.
-    fn after(writes: &[(u64, u64)]) -> (Timing, Instant) {
-        let mut timing = Timing::default();
+    fn after(writes: &[(u64, u64)]) -> (WriteHistory, Instant) {
+        let mut history = WriteHistory::default();
         let mut now = Instant::now();
         for (millis, bytes) in writes {
-            timing.begun = Some(now);
+            history.begun = Some(now);
             now += Duration::from_millis(*millis);
-            timing.end(now, *bytes);
+            history.end(now, *bytes);
         }
-        (timing, now)
+        (history, now)
     }
 
     #[test]
     fn only_an_unbroken_run_of_slow_writes_makes_a_disk_slow() {
         let is_slow = |writes: &[(u64, u64)]| {
-            let (timing, now) = after(writes);
-            timing.is_slow(now)
+            let (history, now) = after(writes);
+            history.is_slow(now)
         };
         assert!(is_slow(&[(500, 100); 8]));
         assert!(!is_slow(&[(3000, 100), (1, 100), (3000, 100)]));
@@ -154,32 +154,32 @@ mod tests {
 
     #[test]
     fn the_latency_ignores_an_outlier_falls_gradually_and_rises_during_a_hang() {
-        let (mut timing, now) = after(&[(500, 0), (1400, 0), (500, 0)]);
-        assert_eq!(timing.latency(now).as_millis(), 500);
-        assert_eq!(timing.latency(now + HALF_LIFE).as_millis(), 250);
-        timing.begun = Some(now);
-        assert_eq!(timing.latency(now + SLOW_RUN).as_secs(), 3);
+        let (mut history, now) = after(&[(500, 0), (1400, 0), (500, 0)]);
+        assert_eq!(history.latency(now).as_millis(), 500);
+        assert_eq!(history.latency(now + HALF_LIFE).as_millis(), 250);
+        history.begun = Some(now);
+        assert_eq!(history.latency(now + SLOW_RUN).as_secs(), 3);
     }
 
     #[test]
     fn a_pause_of_the_process_makes_no_disk_slow() {
         let second = Duration::from_secs(1);
-        let (mut timing, now) = after(&[(1, 100)]);
-        timing.note_running(now, Some(second));
-        timing.begun = Some(now);
+        let (mut history, now) = after(&[(1, 100)]);
+        history.note_running(now, Some(second));
+        history.begun = Some(now);
         for seconds in 12..15 {
-            assert!(!timing.is_slow(now + seconds * second));
-            timing.note_running(now + seconds * second, Some(second));
+            assert!(!history.is_slow(now + seconds * second));
+            history.note_running(now + seconds * second, Some(second));
         }
-        assert!(timing.is_slow(now + 15 * second), "the write still hangs");
+        assert!(history.is_slow(now + 15 * second), "the write still hangs");
     }
 
     #[test]
     fn a_hung_disk_is_slow_until_some_time_after_it_responds() {
-        let (mut timing, now) = after(&[(1, 100)]);
-        timing.begun = Some(now);
-        assert!(!timing.is_slow(now + SLOW_RUN / 2) && timing.is_slow(now + SLOW_RUN));
-        timing.end(now + SLOW_RUN, 100);
-        assert!(timing.is_slow(now + SLOW_PERIOD) && !timing.is_slow(now + SLOW_RUN + SLOW_PERIOD));
+        let (mut history, now) = after(&[(1, 100)]);
+        history.begun = Some(now);
+        assert!(!history.is_slow(now + SLOW_RUN / 2) && history.is_slow(now + SLOW_RUN));
+        history.end(now + SLOW_RUN, 100);
+        assert!(history.is_slow(now + SLOW_PERIOD) && !history.is_slow(now + SLOW_RUN + SLOW_PERIOD));
     }
 }

@@ -173,7 +173,7 @@ impl Metrics {
     pub fn text(&self) -> String {
         self.log_dropped_lines
             .inner()
-            .fetch_max(log_queue::dropped_lines(), Relaxed);
+            .fetch_max(logging::dropped_lines(), Relaxed);
         let mut text = String::new();
         // Writing to a string cannot fail.
         let _ = encode(&mut text, &self.registry);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tessaridb_registry::Part;
 use tessaridb_registry::Secret;
-use tessaridb_registry::{Registry, Timing};
+use tessaridb_registry::{Registry, RegistryTiming};
 
 #[tokio::test]
 async fn no_failure_of_the_registry_is_the_records_fault_or_is_kept() {
@@ -34,7 +34,7 @@ async fn no_failure_of_the_registry_is_the_records_fault_or_is_kept() {
     }
     assert!(other_registry.requests().is_empty());
     server.fail(Some(Fault::Silence));
-    let timing = Timing {
+    let timing = RegistryTiming {
         request: Duration::from_millis(200),
         ..timing()
     };
@@ -118,7 +118,7 @@ async fn a_schema_that_cannot_be_compiled_is_never_the_records_fault() {
 #[tokio::test]
 async fn a_refusal_ends() {
     let server = RegistryServer::start().await;
-    let timing = Timing {
+    let timing = RegistryTiming {
         refusal: Duration::from_millis(20),
         ..timing()
     };
@@ -133,7 +133,7 @@ async fn a_refusal_ends() {
 #[tokio::test]
 async fn a_schema_that_appears_late_is_found() {
     let server = RegistryServer::start().await;
-    let timing = Timing {
+    let timing = RegistryTiming {
         attempts: u32::MAX,
         ..timing()
     };

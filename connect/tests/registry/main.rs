@@ -20,14 +20,14 @@ use harness::registry::RegistryServer;
 use std::time::Duration;
 use tessaridb_registry::RegistryConfig;
 use tessaridb_registry::{CodecError, Decoded, Part};
-use tessaridb_registry::{Registry, Timing};
+use tessaridb_registry::{Registry, RegistryTiming};
 
 #[global_allocator]
 static COUNTING: Counting = Counting;
 
 /// Times that suit a test. Only [`faults`] waits for any of them.
-fn timing() -> Timing {
-    Timing {
+fn timing() -> RegistryTiming {
+    RegistryTiming {
         request: Duration::from_secs(60),
         attempts: 3,
         pause: Duration::from_millis(10),

@@ -76,7 +76,7 @@ pub struct HeartbeatResult {
 
 /// The timeouts and intervals that apply to a group, in milliseconds.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Timing {
+pub(crate) struct HeartbeatTiming {
     session_timeout: u32,
     /// The heartbeat interval while the group is not rebalancing.
     pub(super) heartbeat_interval: u32,
@@ -99,7 +99,7 @@ impl SlowResponses {
 
     /// The heartbeat interval to put in a response. The heartbeat came at `arrived`, and the response is ready at
     /// `now`. Returns `usual`, but may return a longer interval if this or a recent response was slow.
-    pub(crate) fn interval(&mut self, usual: u32, timing: Timing, arrived: Millis, now: Millis) -> u32 {
+    pub(crate) fn interval(&mut self, usual: u32, timing: HeartbeatTiming, arrived: Millis, now: Millis) -> u32 {
         if now - arrived >= Self::THRESHOLD_MS {
             self.last = Some(now);
         }
@@ -110,7 +110,7 @@ impl SlowResponses {
     }
 }
 
-impl Timing {
+impl HeartbeatTiming {
     /// The timing of a KIP-848 group. `members` is the number of members in all groups of the coordinator.
     pub(crate) fn new(settings: &GroupSettings, members: usize) -> Self {
         let get = |setting| settings.number(setting);
@@ -150,7 +150,7 @@ impl ConsumerGroup {
     pub(crate) fn heartbeat(
         &mut self,
         request: &ConsumerHeartbeat,
-        timing: Timing,
+        timing: HeartbeatTiming,
         view: &TopicView,
         now: Millis,
     ) -> Result<HeartbeatResult, GroupError> {
@@ -186,7 +186,7 @@ impl ConsumerGroup {
     pub(super) fn update_member(
         &mut self,
         request: &ConsumerHeartbeat,
-        timing: Timing,
+        timing: HeartbeatTiming,
         now: Millis,
     ) -> Result<(), GroupError> {
         let known = if request.epoch == 0 {
@@ -202,7 +202,7 @@ impl ConsumerGroup {
 
     /// The heartbeat interval to send to a member. A rebalance advances only when members send heartbeats, so the
     /// interval is short after the group has changed, and then grows back to normal.
-    fn interval(&self, timing: Timing, now: Millis) -> u32 {
+    fn interval(&self, timing: HeartbeatTiming, now: Millis) -> u32 {
         let quiet = self.changed_at.and_then(|at| u32::try_from((now - at) / 4).ok());
         let shortest = MIN_INTERVAL_MS.max(self.members.len() as u32 / 2);
         quiet.unwrap_or(u32::MAX).max(shortest).min(timing.heartbeat_interval)
@@ -243,7 +243,7 @@ impl ConsumerGroup {
         &self,
         known: Option<&ConsumerMember>,
         request: &ConsumerHeartbeat,
-        timing: Timing,
+        timing: HeartbeatTiming,
     ) -> Option<(ConsumerMember, Subscription)> {
         // A joining heartbeat (epoch 0) carries all fields, so no field is kept from the member's existing state.
         let before = known.filter(|_| request.epoch > 0);

@@ -5,7 +5,7 @@
 
 use super::describe::named;
 use super::subscriptions::SubscriptionId;
-use super::{ConsumerDescription, ConsumerGroup, ConsumerHeartbeat, HeartbeatResult, PARTITION_BYTES, Timing};
+use super::{ConsumerDescription, ConsumerGroup, ConsumerHeartbeat, HeartbeatResult, HeartbeatTiming, PARTITION_BYTES};
 use crate::member::Millis;
 use crate::results::{GroupError, GroupState, GroupType};
 use crate::topics::TopicView;
@@ -40,7 +40,7 @@ impl ConsumerGroup {
     pub(crate) fn share_heartbeat(
         &mut self,
         request: &ConsumerHeartbeat,
-        timing: Timing,
+        timing: HeartbeatTiming,
         view: &TopicView,
         now: Millis,
     ) -> Result<(HeartbeatResult, Vec<TopicId>), GroupError> {

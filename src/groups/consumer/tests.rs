@@ -101,7 +101,12 @@ impl Rig {
             0 => self.group.upgrade(&self.view, self.now)?,
             _ => self.group.as_consumer().ok_or(GroupError::UnknownMember)?,
         };
-        let response = group.heartbeat(request, Timing::new(&GroupSettings::default(), 0), &self.view, self.now);
+        let response = group.heartbeat(
+            request,
+            HeartbeatTiming::new(&GroupSettings::default(), 0),
+            &self.view,
+            self.now,
+        );
         self.finish_step();
         response
     }
@@ -453,7 +458,7 @@ fn commits_for_a_dropped_topic_succeed_and_do_not_reach_its_successor() {
 #[test]
 fn intervals_are_long_for_a_while_after_a_slow_response() {
     let mut responses = SlowResponses::default();
-    let timing = Timing::new(&GroupSettings::default(), 1);
+    let timing = HeartbeatTiming::new(&GroupSettings::default(), 1);
     assert_eq!(responses.interval(250, timing, 0, 499), 250);
     assert_eq!(responses.interval(250, timing, 1_000, 1_500), 5_000);
     assert_eq!(responses.interval(1_000, timing, 31_499, 31_499), 5_000);

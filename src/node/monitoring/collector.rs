@@ -68,7 +68,7 @@ impl Node {
             }
             node.log_dropped_lines
                 .inner()
-                .fetch_max(log_queue::dropped_lines(), Relaxed);
+                .fetch_max(logging::dropped_lines(), Relaxed);
             node.register(to);
             cluster_metrics::update(&members, &broker, &host);
             members.register(to);

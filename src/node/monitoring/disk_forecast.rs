@@ -24,11 +24,11 @@ const MAX_SAMPLES: usize = 25 * TREND_SAMPLES;
 /// Tells `meter` the time until the disk is full, whenever that is within `horizon`. Runs until the future is dropped.
 pub(crate) async fn run(broker: Arc<Broker>, meter: Arc<LoadMeter>, horizon: Duration) {
     let interval = horizon / SAMPLES_PER_HORIZON;
-    let mut histories = <[DiskHistory; 2]>::default();
+    let mut trends = <[UsedSpaceTrend; 2]>::default();
     loop {
         tokio::time::sleep(interval).await;
         if broker.ranges.is_installing() {
-            histories.iter_mut().for_each(DiskHistory::restart_trend);
+            trends.iter_mut().for_each(UsedSpaceTrend::restart_trend);
         }
         let load = meter.measure();
         // If the log has a small volume of its own, the partitions' volume is the one that fills.
@@ -37,7 +37,7 @@ pub(crate) async fn run(broker: Arc<Broker>, meter: Arc<LoadMeter>, horizon: Dur
             0 => tightest,
             size => (load.topics_disk_free, size),
         };
-        let volumes = histories.iter_mut().zip([tightest, of_topics]);
+        let volumes = trends.iter_mut().zip([tightest, of_topics]);
         let forecasts = volumes.filter_map(|(history, (free, size))| {
             history.push(size.saturating_sub(free));
             history.samples_left(free.saturating_sub(load.disk_headroom))
@@ -49,14 +49,14 @@ pub(crate) async fn run(broker: Arc<Broker>, meter: Arc<LoadMeter>, horizon: Dur
 
 /// Samples of a disk's used bytes, at regular intervals.
 #[derive(Default)]
-struct DiskHistory {
+struct UsedSpaceTrend {
     /// The oldest sample comes first.
     used: Vec<u64>,
     /// How many samples were taken since the last restart of the trend.
     trend_samples: usize,
 }
 
-impl DiskHistory {
+impl UsedSpaceTrend {
     fn push(&mut self, used: u64) {
         if self.used.len() == MAX_SAMPLES {
             self.used.remove(0);
@@ -97,7 +97,7 @@ mod tests {
 
     /// The minutes with a warning, each with the minutes that are left. `used` gives the used space at each minute.
     fn warnings(minutes: u64, used: impl Fn(u64) -> u64) -> Vec<(u64, u32)> {
-        let mut history = DiskHistory::default();
+        let mut history = UsedSpaceTrend::default();
         let warning = |minute: u64| {
             history.push(used(minute));
             assert!(history.used.len() <= MAX_SAMPLES);
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn the_growth_of_a_move_does_not_count() {
-        let mut history = DiskHistory::default();
+        let mut history = UsedSpaceTrend::default();
         (0..100).for_each(|minute| history.push(minute));
         assert_eq!(history.samples_left(30), Some(30));
         history.restart_trend();

@@ -2,8 +2,8 @@
 
 use super::super::departures::awaited_handover;
 use super::capacity::MoveReason;
-use super::layout::{Layout, Placed, Site};
-use super::replicas::{ReplicaSpread, shared_ranges};
+use super::layout::{Layout, Placed, PlannedMember};
+use super::replicas::{BYTES, PARTITIONS, RANGES, ReplicaSpread, shared_ranges};
 use crate::catalog::{Candidate, Member, MemberPhase};
 use std::cell::LazyCell;
 use std::cmp::Reverse;
@@ -46,22 +46,22 @@ impl Layout<'_> {
             // Dropped members fill the places of successors that have not joined yet.
             let waiting = self
                 .outgoing(placed)
-                .filter_map(|site| awaited_handover(site.row, self.seen));
+                .filter_map(|member| awaited_handover(member.row, self.seen));
             let wanted = waiting.fold(wanted, |wanted, departure| {
                 wanted + usize::from(wanted < departure.replicas.min(factors[&placed.row.id]))
             });
             let is_well_placed =
-                |site: &usize| stays(&self.sites[*site]) && self.rack_neighbours(*site, &placed.voters) == 0;
+                |member: &usize| stays(&self.members[*member]) && self.rack_neighbours(*member, &placed.voters) == 0;
             if !placed.may_reassign || placed.voters.len() == wanted && placed.voters.iter().all(is_well_placed) {
                 continue;
             }
-            placed.voters.iter().for_each(|site| now.remove(range, *site));
+            placed.voters.iter().for_each(|member| now.remove(range, *member));
             let voters = self.choose_voters(&now, range, wanted);
-            for &site in &voters {
-                now.add(range, site);
-                if !placed.voters.contains(&site) {
-                    let site = &mut self.sites[site];
-                    site.reserve(self.seen.bytes_left(placed.row.id, site.node) as f64);
+            for &member in &voters {
+                now.add(range, member);
+                if !placed.voters.contains(&member) {
+                    let member = &mut self.members[member];
+                    member.reserve(self.seen.bytes_left(placed.row.id, member.node) as f64);
                 }
             }
             self.ranges[range].voters = voters;
@@ -73,18 +73,23 @@ impl Layout<'_> {
     fn cancel_copies_that_would_fill_a_disk(&mut self) {
         let mut copies = Vec::new();
         for (range, placed) in self.ranges.iter().enumerate().filter(|(_, placed)| placed.may_reassign) {
-            let left = |site: usize| self.seen.bytes_left(placed.row.id, self.sites[site].node);
-            copies.extend(placed.voters.iter().map(|site| (Reverse(left(*site)), range, *site)));
+            let left = |member: usize| self.seen.bytes_left(placed.row.id, self.members[member].node);
+            copies.extend(
+                placed
+                    .voters
+                    .iter()
+                    .map(|member| (Reverse(left(*member)), range, *member)),
+            );
         }
         copies.sort_unstable();
-        for (Reverse(left), range, site) in copies {
-            let reason = self.reason(&self.ranges[range], &self.sites[site]);
-            let disk = self.sites[site]
+        for (Reverse(left), range, member) in copies {
+            let reason = self.reason(&self.ranges[range], &self.members[member]);
+            let disk = self.members[member]
                 .disk
-                .filter(|_| self.seen.load(self.sites[site].node).is_some());
+                .filter(|_| self.seen.load(self.members[member].node).is_some());
             if left > 0 && disk.is_some_and(|disk| !disk.may_finish_copies(reason)) {
-                self.ranges[range].voters.retain(|voter| *voter != site);
-                self.sites[site].reserve(-(left as f64));
+                self.ranges[range].voters.retain(|voter| *voter != member);
+                self.members[member].reserve(-(left as f64));
             }
         }
     }
@@ -109,26 +114,26 @@ impl Layout<'_> {
             .range(placed.row.id)
             .into_iter()
             .flat_map(|report| report.voters());
-        let running = actual.filter(|node| self.seen.live.contains(node) && self.site_of(*node).is_some());
+        let running = actual.filter(|node| self.seen.live.contains(node) && self.index_of(*node).is_some());
         let present = running.count().max(placed.voters.len());
         wanted.saturating_sub(returning.count()).max(present).min(wanted)
     }
 
     /// The members that have a replica of the range, but should hold no data.
-    fn outgoing(&self, placed: &Placed) -> impl Iterator<Item = &Site<'_>> {
-        self.sites.iter().filter(|site| {
+    fn outgoing(&self, placed: &Placed) -> impl Iterator<Item = &PlannedMember<'_>> {
+        self.members.iter().filter(|member| {
             let votes = || {
                 self.seen
-                    .replica(placed.row.id, site.node)
+                    .replica(placed.row.id, member.node)
                     .is_some_and(|replica| replica.voter)
             };
-            !site.row.holds_data() && (placed.row.voters.contains(&site.node) || votes())
+            !member.row.holds_data() && (placed.row.voters.contains(&member.node) || votes())
         })
     }
 
-    fn reason(&self, placed: &Placed, site: &Site) -> MoveReason {
+    fn reason(&self, placed: &Placed, member: &PlannedMember) -> MoveReason {
         // An older catalog does not record who had a range, so every member may be one whose disk was replaced.
-        if site.row.former_ranges.contains(&placed.row.id) || !self.state.has_current_placement() {
+        if member.row.former_ranges.contains(&placed.row.id) || !self.state.has_current_placement() {
             MoveReason::Return
         } else {
             MoveReason::Healing
@@ -139,36 +144,37 @@ impl Layout<'_> {
     fn choose_voters(&self, now: &ReplicaSpread, range: usize, wanted: usize) -> Vec<usize> {
         let placed = &self.ranges[range];
         let id = placed.row.id;
-        let candidate = |(index, site): (usize, &Site)| {
+        let candidate = |(index, member): (usize, &PlannedMember)| {
             let is_new = !placed.voters.contains(&index);
-            let votes = self.seen.replica(id, site.node).is_some_and(|replica| replica.voter);
-            let bytes = self.seen.bytes_left(id, site.node);
-            let is_possible = !is_new || votes && site.is_live || site.takes(bytes, self.reason(placed, site));
-            (is_possible && site.row.holds_data()).then(|| Candidate {
-                node: site.node,
-                is_last_resort: site.is_absent,
+            let votes = self.seen.replica(id, member.node).is_some_and(|replica| replica.voter);
+            let bytes = self.seen.bytes_left(id, member.node);
+            let is_possible = !is_new || votes && member.is_live || member.takes(bytes, self.reason(placed, member));
+            (is_possible && member.row.holds_data()).then(|| Candidate {
+                node: member.node,
+                is_last_resort: member.is_absent,
                 rank: VoterDrawbacks {
                     is_new,
-                    is_silent: !site.is_live,
+                    is_silent: !member.is_live,
                     is_incomplete: !votes,
-                    never_had_range: !site.row.former_ranges.contains(&id),
-                    exceeds_ceiling: !site.takes(bytes, MoveReason::Balance),
-                    levels: [1, 2, 3].map(|d| now.shares[index][d].level(now.loads[index][d] + now.weights[range][d])),
+                    never_had_range: !member.row.former_ranges.contains(&id),
+                    exceeds_ceiling: !member.takes(bytes, MoveReason::Balance),
+                    levels: [BYTES, PARTITIONS, RANGES]
+                        .map(|d| now.shares[index][d].level(now.loads[index][d] + now.weights[range][d])),
                     repeated_partners: shared_ranges(now, index, range, &placed.voters),
                 },
             })
         };
-        let candidates = self.sites.iter().enumerate().filter_map(candidate).collect();
+        let candidates = self.members.iter().enumerate().filter_map(candidate).collect();
         let chosen = self.state.choose(candidates, wanted);
         // A running member that gives up its replicas keeps each of them until another member can take it.
-        let (waiting, others): (Vec<&Site>, Vec<&Site>) = self
+        let (waiting, others): (Vec<&PlannedMember>, Vec<&PlannedMember>) = self
             .outgoing(placed)
-            .partition(|site| awaited_handover(site.row, self.seen).is_some());
+            .partition(|member| awaited_handover(member.row, self.seen).is_some());
         let outgoing = waiting
             .into_iter()
-            .chain(others.into_iter().filter(|site| site.is_live));
-        let voters = chosen.into_iter().chain(outgoing.map(|site| site.node));
-        let voters = Vec::from_iter(voters.take(wanted).filter_map(|node| self.site_of(node)));
+            .chain(others.into_iter().filter(|member| member.is_live));
+        let voters = chosen.into_iter().chain(outgoing.map(|member| member.node));
+        let voters = Vec::from_iter(voters.take(wanted).filter_map(|node| self.index_of(node)));
         if voters.is_empty() {
             placed.voters.clone()
         } else {
@@ -179,18 +185,23 @@ impl Layout<'_> {
     /// What [`Self::heal`] has left undone for lack of disk space.
     pub fn shortfall(&self) -> SpaceShortfall {
         let wanted = self.state.replicas_wanted();
-        let holders = self.sites_where(|site| stays(site) && self.seen.load(site.node).is_some());
+        let holders = self.members_where(|member| stays(member) && self.seen.load(member.node).is_some());
         let mut shortfall = SpaceShortfall::default();
         for placed in self
             .ranges
             .iter()
             .filter(|placed| placed.may_reassign && !placed.row.is_empty())
         {
-            let staying = placed.voters.iter().filter(|site| stays(&self.sites[**site])).count();
-            let others = holders.iter().filter(|site| !placed.voters.contains(site));
-            let too_full = others.map(|site| &self.sites[*site]).filter(|site| {
-                site.disk
-                    .is_some_and(|disk| !disk.fits(placed.usage.bytes, self.reason(placed, site)))
+            let staying = placed
+                .voters
+                .iter()
+                .filter(|member| stays(&self.members[**member]))
+                .count();
+            let others = holders.iter().filter(|member| !placed.voters.contains(member));
+            let too_full = others.map(|member| &self.members[*member]).filter(|member| {
+                member
+                    .disk
+                    .is_some_and(|disk| !disk.fits(placed.usage.bytes, self.reason(placed, member)))
             });
             let missing = self
                 .voters_wanted_now(placed, wanted[&placed.row.id])
@@ -206,6 +217,6 @@ impl Layout<'_> {
 }
 
 /// Whether the member keeps its replicas.
-fn stays(site: &Site) -> bool {
-    site.row.holds_data() && !site.is_absent
+fn stays(member: &PlannedMember) -> bool {
+    member.row.holds_data() && !member.is_absent
 }

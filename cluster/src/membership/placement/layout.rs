@@ -12,7 +12,7 @@ pub(super) const TOLERANCE: f64 = 0.2;
 
 /// A member in the model. Members that have no node yet are left out.
 #[derive(Clone, Copy)]
-pub(super) struct Site<'s> {
+pub(super) struct PlannedMember<'s> {
     pub node: NodeId,
     pub row: &'s Member,
     pub is_live: bool,
@@ -22,7 +22,7 @@ pub(super) struct Site<'s> {
     pub disk: Option<DiskSpace>,
 }
 
-impl Site<'_> {
+impl PlannedMember<'_> {
     /// Whether the member may get replicas with this many bytes.
     pub fn takes(&self, bytes: u64, reason: MoveReason) -> bool {
         self.takes_replicas && self.disk.is_some_and(|disk| disk.fits(bytes, reason))
@@ -36,7 +36,7 @@ impl Site<'_> {
     }
 }
 
-/// A range and its planned placement. `voters` and `leader` are indexes into `Layout::sites`.
+/// A range and its planned placement. `voters` and `leader` are indexes into `Layout::members`.
 #[derive(Clone)]
 pub(super) struct Placed<'s> {
     pub row: &'s RangeRow,
@@ -54,7 +54,7 @@ pub(super) struct Placed<'s> {
 pub(super) struct Layout<'s> {
     pub seen: &'s ClusterView,
     pub state: &'s CatalogState,
-    pub sites: Vec<Site<'s>>,
+    pub members: Vec<PlannedMember<'s>>,
     pub ranges: Vec<Placed<'s>>,
     /// Whether the stored bytes of all ranges are known from their leaders' reports. Empty ranges and ranges without a
     /// live majority are ignored.
@@ -69,10 +69,10 @@ impl<'s> Layout<'s> {
             .ranges()
             .filter_map(|row| Some(seen.range(row.id)?.usage.bytes))
             .sum();
-        let site = |row: &'s Member| {
+        let planned = |row: &'s Member| {
             let node = row.node?;
             let runs = seen.load(node).is_some() && !seen.stopping(node);
-            Some(Site {
+            Some(PlannedMember {
                 node,
                 row,
                 is_live: seen.live.contains(&node),
@@ -81,8 +81,8 @@ impl<'s> Layout<'s> {
                 disk: history.disk(state, seen, node, records),
             })
         };
-        let sites: Vec<Site> = state.members().filter_map(|row| site(row)).collect();
-        let index = |node: &NodeId| sites.iter().position(|site| site.node == *node);
+        let members: Vec<PlannedMember> = state.members().filter_map(|row| planned(row)).collect();
+        let index = |node: &NodeId| members.iter().position(|member| member.node == *node);
         let placed = |row: &'s RangeRow| Placed {
             row,
             partitions: row.partitions.into(),
@@ -105,32 +105,32 @@ impl<'s> Layout<'s> {
             knows_traffic: working().all(|row| seen.range(row.id).is_some_and(|report| report.usage.traffic.is_some())),
             seen,
             state,
-            sites,
+            members,
             ranges,
         }
     }
 
     /// The planned voters of a range, sorted by node id, and its planned leader.
     pub fn nodes(&self, range: &Placed) -> (Vec<NodeId>, Option<NodeId>) {
-        let mut voters: Vec<NodeId> = range.voters.iter().map(|site| self.sites[*site].node).collect();
+        let mut voters: Vec<NodeId> = range.voters.iter().map(|member| self.members[*member].node).collect();
         voters.sort_unstable();
         let voters = if range.may_reassign && !voters.is_empty() {
             voters
         } else {
             range.row.voters.clone()
         };
-        (voters, range.leader.map(|site| self.sites[site].node))
+        (voters, range.leader.map(|member| self.members[member].node))
     }
 
-    /// The index of a member in [`Self::sites`].
-    pub fn site_of(&self, node: NodeId) -> Option<usize> {
-        self.sites.iter().position(|site| site.node == node)
+    /// The index of a member in [`Self::members`].
+    pub fn index_of(&self, node: NodeId) -> Option<usize> {
+        self.members.iter().position(|member| member.node == node)
     }
 
     /// The indexes of the members that meet a condition.
-    pub fn sites_where(&self, condition: impl Fn(&Site) -> bool) -> Vec<usize> {
-        (0..self.sites.len())
-            .filter(|site| condition(&self.sites[*site]))
+    pub fn members_where(&self, condition: impl Fn(&PlannedMember) -> bool) -> Vec<usize> {
+        (0..self.members.len())
+            .filter(|member| condition(&self.members[*member]))
             .collect()
     }
 }

@@ -1,6 +1,6 @@
 //! Chooses the preferred leader of each range among its voters.
 
-use super::layout::{Layout, Site, TOLERANCE};
+use super::layout::{Layout, PlannedMember, TOLERANCE};
 use super::spread::{MoveRules, Share, Shift, Spread};
 
 /// The leaderships of the members. The dimensions are:
@@ -24,19 +24,19 @@ const TRAFFIC_SLACK: f64 = 1e6;
 const OUTAGE_FACTOR: f64 = 1.4;
 
 /// Whether the member should lead an even share.
-fn leads_evenly(site: &Site) -> bool {
-    site.row.coordinates() && site.row.holds_data() && !site.is_absent && site.row.leads.is_none()
+fn leads_evenly(member: &PlannedMember) -> bool {
+    member.row.coordinates() && member.row.holds_data() && !member.is_absent && member.row.leads.is_none()
 }
 
 impl Layout<'_> {
     /// Whether the other members must share the leaderships of one that is down. In a store of three, the elections
     /// alone do that.
     fn has_outage(&self) -> bool {
-        self.sites.len() > 3
+        self.members.len() > 3
             && self
-                .sites
+                .members
                 .iter()
-                .any(|site| site.row.holds_data() && !site.is_live && !site.is_absent)
+                .any(|member| member.row.holds_data() && !member.is_live && !member.is_absent)
     }
 
     /// How the leaderships are distributed, and the share of each member. During an outage, a range whose preferred
@@ -45,8 +45,8 @@ impl Layout<'_> {
         let has_outage = self.has_outage();
         let ranges = self.ranges.iter().map(|range| {
             let leader = match range.leader {
-                Some(site) if has_outage && !self.sites[site].is_live => {
-                    self.seen.leading(range.row.id).and_then(|node| self.site_of(node))
+                Some(member) if has_outage && !self.members[member].is_live => {
+                    self.seen.leading(range.row.id).and_then(|node| self.index_of(node))
                 }
                 preferred => preferred,
             };
@@ -56,14 +56,14 @@ impl Layout<'_> {
                 [1, range.partitions, range.namespaces, traffic, 1],
             )
         });
-        let mut spread = Spread::new(self.sites.len(), ranges);
-        for (site, shares) in self.sites.iter().zip(&mut spread.shares) {
-            shares[0] = site
+        let mut spread = Spread::new(self.members.len(), ranges);
+        for (member, shares) in self.members.iter().zip(&mut spread.shares) {
+            shares[0] = member
                 .row
                 .leads
                 .map_or(Share::ANY, |leads| Share::between(leads.into(), leads.into()));
         }
-        let even = self.sites_where(|site| leads_evenly(site) && (site.is_live || !has_outage));
+        let even = self.members_where(|member| leads_evenly(member) && (member.is_live || !has_outage));
         let [_, partitions, namespaces, traffic, ranges] = spread.total(&even).map(|total| total / even.len() as f64);
         let mut shares = [Share::ANY; 5];
         if has_outage {
@@ -81,8 +81,8 @@ impl Layout<'_> {
                 shares[TRAFFIC] = Share::between(0, (traffic + TRAFFIC_SLACK.max(traffic / 2.0)) as u64);
             }
         }
-        for site in even {
-            spread.shares[site] = shares;
+        for member in even {
+            spread.shares[member] = shares;
         }
         spread
     }
@@ -90,7 +90,7 @@ impl Layout<'_> {
     /// The voters of a range that may lead it.
     fn may_lead(&self, range: usize) -> impl Iterator<Item = usize> {
         let voters = self.ranges[range].voters.iter().copied();
-        voters.filter(|site| self.sites[*site].row.coordinates() && !self.sites[*site].is_absent)
+        voters.filter(|member| self.members[*member].row.coordinates() && !self.members[*member].is_absent)
     }
 
     /// Keeps each leader that may still lead its range, and chooses a leader for every other range.
@@ -98,16 +98,16 @@ impl Layout<'_> {
         let mut now = self.leaders();
         for range in 0..self.ranges.len() {
             let leader = self.ranges[range].leader;
-            if self.may_lead(range).all(|site| Some(site) != leader) {
-                if let Some(&site) = now.members[range].first() {
-                    now.remove(range, site);
+            if self.may_lead(range).all(|member| Some(member) != leader) {
+                if let Some(&member) = now.members[range].first() {
+                    now.remove(range, member);
                 }
-                let load = |site: &usize| {
-                    let [_, partitions, _, _, ranges] = now.loads[*site];
-                    (!self.sites[*site].is_live, partitions, ranges, *site)
+                let load = |member: &usize| {
+                    let [_, partitions, _, _, ranges] = now.loads[*member];
+                    (!self.members[*member].is_live, partitions, ranges, *member)
                 };
                 let leader = self.may_lead(range).min_by_key(load);
-                leader.into_iter().for_each(|site| now.add(range, site));
+                leader.into_iter().for_each(|member| now.add(range, member));
                 self.ranges[range].leader = leader;
             }
         }
@@ -116,11 +116,11 @@ impl Layout<'_> {
     /// Moves leaderships to balance the members.
     pub fn balance_leaders(&mut self) {
         let candidates = (0..self.ranges.len()).map(|range| {
-            let live = self.may_lead(range).filter(|site| self.sites[*site].is_live);
+            let live = self.may_lead(range).filter(|member| self.members[*member].is_live);
             (live.collect(), [])
         });
         let rules = LeaderMoves {
-            candidates: Spread::new(self.sites.len(), candidates),
+            candidates: Spread::new(self.members.len(), candidates),
         };
         let mut now = self.leaders();
         let before = now.members.clone();

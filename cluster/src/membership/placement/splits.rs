@@ -32,20 +32,20 @@ pub(super) fn best_split(best: &Layout, required: &Layout) -> Option<Cut> {
         placed.may_reassign && is_divisible && required.nodes(placed).0.iter().all(is_healthy)
     };
     // A range that is smaller than the member's tolerance can be placed without a split.
-    let helps_disk = |site: usize, range: usize| {
+    let helps_disk = |member: usize, range: usize| {
         let RangeUsage {
             bytes, largest_bytes, ..
         } = best.ranges[range].usage;
-        bytes > 2 * replicas.shares[site][BYTES].margin && may_split(range, bytes, largest_bytes)
+        bytes > 2 * replicas.shares[member][BYTES].margin && may_split(range, bytes, largest_bytes)
     };
-    let helps_leader = |site: usize, range: usize| {
+    let helps_leader = |member: usize, range: usize| {
         let Placed { partitions, voters, .. } = &best.ranges[range];
-        let is_large = *partitions > 2 * leaders.shares[site][PARTITIONS].margin;
-        is_large && voters.contains(&site) && may_split(range, *partitions, 1)
+        let is_large = *partitions > 2 * leaders.shares[member][PARTITIONS].margin;
+        is_large && voters.contains(&member) && may_split(range, *partitions, 1)
     };
-    let helps_traffic = |site: usize, range: usize| {
+    let helps_traffic = |member: usize, range: usize| {
         let traffic = leaders.weights[range][TRAFFIC];
-        6 * traffic > leaders.loads[site][TRAFFIC]
+        6 * traffic > leaders.loads[member][TRAFFIC]
             && may_split(range, traffic, best.ranges[range].usage.largest_traffic)
     };
     let candidates = [
