@@ -231,7 +231,7 @@ fn use_offsets(value: &mut Value) {
 pub(crate) fn point_in_time(text: &str) -> Result<PointInTime, &'static str> {
     let ago = parse_duration(text).map(PointInTime::Ago);
     let at = parse_rfc3339(text).or_else(|| parse_rfc3339(&format!("{text}T00:00:00Z")));
-    ago.or(at.map(PointInTime::At))
+    ago.or_else(|| at.map(PointInTime::At))
         .or_else(|| timestamp(text.parse().ok()?))
         .ok_or("give an age such as 90m or 7d, a time such as 2026-10-22T11:45:00Z, or milliseconds since 1970")
 }

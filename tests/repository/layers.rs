@@ -82,6 +82,7 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("src/logging/lib.rs", 1, "the count of dropped lines"),
     ("src/shell/interrupt.rs", 1, "the shell"),
     ("src/shell/pipe/input.rs", 1, "the user of the command"),
+    ("src/shell/remote/addresses.rs", 1, "the shell"),
     ("src/shell/store.rs", 1, "the shell"),
 ];
 

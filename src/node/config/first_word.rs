@@ -67,7 +67,7 @@ pub(super) fn read(arguments: &[OsString]) -> Result<Config, clap::Error> {
 fn with_habit_advice(error: clap::Error, command: &str) -> clap::Error {
     let unknown = error
         .get(ContextKind::InvalidSubcommand)
-        .or(error.get(ContextKind::InvalidArg));
+        .or_else(|| error.get(ContextKind::InvalidArg));
     let advice = match (command, unknown.map(ToString::to_string).unwrap_or_default().as_str()) {
         (_, "-b" | "-X" | "--brokers" | "--bootstrap-server") => "give the HTTP address of a member in --at",
         ("topic", "produce") => "write tessaridb produce TOPIC",

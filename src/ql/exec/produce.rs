@@ -66,7 +66,7 @@ pub(super) async fn produce(
 ) -> Result<Outcome, ErrorKind> {
     check_writable(&engine.broker)?;
     let now_ms = engine.broker.confirmed_now_ms().await;
-    let mut batcher = ProduceBatcher {
+    let batcher = ProduceBatcher {
         writer: engine.writer.clone(),
         topic: topic.clone(),
         memory: memory.clone(),
@@ -76,20 +76,34 @@ pub(super) async fn produce(
         batches: BTreeMap::new(),
         count: 0,
     };
-    let add: Box<dyn FnOnce(&mut ProduceBatcher) -> Result<(), ErrorKind> + Send> = match records {
-        ProducedRecords::NewProducer => return idempotent::new_producer(engine, topic).await,
+    match records {
+        ProducedRecords::NewProducer => idempotent::new_producer(engine, topic).await,
         ProducedRecords::Idempotent { topic_id, batches } => {
-            return idempotent::append(engine, batcher, topic_id, batches).await;
+            idempotent::append(engine, batcher, topic_id, batches).await
         }
-        ProducedRecords::One(record) => return produce_one(engine, batcher, &record).await,
+        ProducedRecords::One(record) => produce_one(engine, batcher, &record).await,
         ProducedRecords::Many(records) => {
-            Box::new(move |batcher| records.iter().try_for_each(|record| batcher.add_literal(record)))
+            produce_many(engine, batcher, move |batcher| {
+                records.iter().try_for_each(|record| batcher.add_literal(record))
+            })
+            .await
         }
-        ProducedRecords::Batches(batches) => Box::new(move |batcher| {
-            let mut batches = batches.iter();
-            batches.try_for_each(|(index, batch)| batcher.add_batch(*index, batch))
-        }),
-    };
+        ProducedRecords::Batches(batches) => {
+            produce_many(engine, batcher, move |batcher| {
+                let mut batches = batches.iter();
+                batches.try_for_each(|(index, batch)| batcher.add_batch(*index, batch))
+            })
+            .await
+        }
+    }
+}
+
+/// Appends the records that `add` gives to the batcher. It runs on a blocking thread, since they may be many.
+async fn produce_many(
+    engine: &Engine,
+    mut batcher: ProduceBatcher,
+    add: impl FnOnce(&mut ProduceBatcher) -> Result<(), ErrorKind> + Send + 'static,
+) -> Result<Outcome, ErrorKind> {
     let built = storage::threads::blocking(move || {
         add(&mut batcher).map_err(|error| refusal_at(batcher.count, error))?;
         batcher.build()

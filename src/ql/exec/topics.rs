@@ -64,8 +64,8 @@ pub(super) async fn info_topics(broker: &Broker, permissions: &StatementPermissi
         let replicas: Vec<_> = ranges.map(|range| RangeReplicas::new(*range, state, &routes)).collect();
         let count = |is: fn(&RangeReplicas) -> bool| replicas.iter().filter(|range| is(range)).count() as u64;
         // Add up the figures of the topic's partitions. The response's field `written` is the sum of their high
-        // watermarks. Clients compute the write rate from it, so it must never decrease. If the offsets of any partition
-        // are unavailable, no sum is known.
+        // watermarks. Clients compute the write rate from it, so it must never decrease. If the offsets of any
+        // partition are unavailable, no sum is known.
         let mut messages = 0;
         let mut bytes = 0;
         let mut written = Some(0);

@@ -240,7 +240,10 @@ fn progress(partition: &Value, owner: Option<&Value>) -> Row {
     let owner = owner.map(|member| format!("{} at {}", shown(member.field("client")), shown(member.field("host"))));
     row([
         ("partition", field(partition, "partition")),
-        ("offset", number(partition, "offset").map_or("none".into(), Value::from)),
+        (
+            "offset",
+            number(partition, "offset").map_or_else(|| "none".into(), Value::from),
+        ),
         ("lag", or_unknown(field(partition, "lag"))),
         ("owner", owner.as_deref().unwrap_or("none").into()),
         ("oldest unread", field(partition, "behind_since")),
@@ -266,7 +269,7 @@ pub(super) fn reset(out: &mut String, partitions: &Value, layout: Layout) {
             ("partition", field(partition, "partition")),
             (
                 "old offset",
-                number(partition, "from").map_or("none".into(), Value::from),
+                number(partition, "from").map_or_else(|| "none".into(), Value::from),
             ),
             ("new offset", field(partition, "to")),
             ("lag", field(partition, "lag")),

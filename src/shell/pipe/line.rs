@@ -81,7 +81,7 @@ impl LineFlags {
                 ));
             }
         }
-        record.key = record.key.or(self.key.as_deref().map(str::as_bytes));
+        record.key = record.key.or_else(|| self.key.as_deref().map(str::as_bytes));
         record.value.take_if(|value| self.tombstone && value.is_empty());
         record
             .headers

@@ -47,8 +47,8 @@ impl Addresses {
     }
 
     /// Chooses a member, unless one is chosen and has not failed. Prefers the first that is ready. Otherwise takes one
-    /// that responds at all, because it can say what is wrong with the store. `probe` must end by itself. Returns whether
-    /// a member has just said that it is ready.
+    /// that responds at all, because it can say what is wrong with the store. `probe` must end by itself. Returns
+    /// whether a member has just said that it is ready.
     ///
     /// # Errors
     /// No member responds. The text has the cause for each.

@@ -150,7 +150,7 @@ fn status_shows_a_client_once_and_says_what_a_tenant_may_not_see() {
         let rows = Vec::from_iter(output.lines().filter(|line| line.starts_with(" wire ")));
         assert!(rows.len() <= 1, "{output}");
         let has_all = |row: &&str| ["m0", "m1", "m2"].iter().all(|member| row.contains(member));
-        rows.iter().any(has_all).then_some(()).ok_or(output.clone())
+        rows.iter().any(has_all).then_some(()).ok_or_else(|| output.clone())
     });
 
     let users = "BEGIN; DEFINE USER root ROLE owner PASSWORD 'a long password'; DEFINE NAMESPACE team; \
