@@ -26,7 +26,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use storage::ids::PartitionId;
 
-/// Names the record that has caused `error`, if its content has. `accepted` records come before it.
+/// Adds the record's number to `error` if the record is invalid. `accepted` records come before it.
 fn refusal_at(accepted: usize, error: ErrorKind) -> ErrorKind {
     if error.code() != Code::Invalid {
         return error;

@@ -42,6 +42,11 @@ fn number(of: &Value, name: &str) -> Option<i64> {
     }
 }
 
+/// A group's offset, which is missing until its first commit.
+fn committed_offset(of: &Value, name: &str) -> Value {
+    number(of, name).map_or_else(|| "none".into(), Value::from)
+}
+
 /// A lag that may lack some partitions.
 fn lag(known: i64, is_complete: bool) -> Value {
     match (known, is_complete) {
@@ -240,10 +245,7 @@ fn progress(partition: &Value, owner: Option<&Value>) -> Row {
     let owner = owner.map(|member| format!("{} at {}", shown(member.field("client")), shown(member.field("host"))));
     row([
         ("partition", field(partition, "partition")),
-        (
-            "offset",
-            number(partition, "offset").map_or_else(|| "none".into(), Value::from),
-        ),
+        ("offset", committed_offset(partition, "offset")),
         ("lag", or_unknown(field(partition, "lag"))),
         ("owner", owner.as_deref().unwrap_or("none").into()),
         ("oldest unread", field(partition, "behind_since")),
@@ -267,10 +269,7 @@ pub(super) fn reset(out: &mut String, partitions: &Value, layout: Layout) {
         row([
             ("topic", field(partition, "topic")),
             ("partition", field(partition, "partition")),
-            (
-                "old offset",
-                number(partition, "from").map_or_else(|| "none".into(), Value::from),
-            ),
+            ("old offset", committed_offset(partition, "from")),
             ("new offset", field(partition, "to")),
             ("lag", field(partition, "lag")),
         ])

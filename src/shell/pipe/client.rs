@@ -146,7 +146,7 @@ impl StatementClient {
     /// Runs one statement. Does not repeat it if the node has never responded, because the address is probably wrong.
     pub(super) fn run(&mut self, statement: &str, parts: &[Bytes], repeat: Repeat) -> Result<Response, AttemptError> {
         let body = Bytes::from(parts::encode(statement.as_bytes(), parts));
-        // It begins with the first failure, which may itself have been a timeout.
+        // The time for retries counts from the first failure, because that may itself have been a timeout.
         let mut deadline = None;
         let mut max_idle = MAX_IDLE;
         self.had_unknown_outcome = false;

@@ -28,7 +28,7 @@ impl StartOffset {
         }
     }
 
-    /// The nearest offset in a partition that has `stored`, or its end.
+    /// Where to begin in a partition that holds the offsets `stored`. An offset outside them becomes the nearer end.
     pub(super) fn resolve(self, stored: &Range<i64>) -> i64 {
         let wanted = match self {
             Self::Oldest => stored.start,

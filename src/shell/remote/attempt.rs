@@ -39,8 +39,8 @@ impl Remote {
         self.addresses.note_failure();
     }
 
-    /// Whether there are other members, and the current one does not even say whether it is ready. Takes a few seconds
-    /// at most.
+    /// Asks the current member whether it is ready, if there are others. If it does not respond, returns true, and the
+    /// next request tries the others first. Takes a few seconds at most.
     pub(crate) fn leave_if_silent(&self) -> bool {
         let is_silent = self.addresses.has_several() && self.readiness_probe()(self.address()).is_err();
         if is_silent {

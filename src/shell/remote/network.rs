@@ -28,11 +28,11 @@ pub(super) fn agent(ca: Option<&Path>) -> Result<Agent, CertificateError> {
             .map(|der| ureq::tls::Certificate::from_der(der).to_owned());
         config = config.tls_config(TlsConfig::builder().root_certs(RootCerts::from(roots)).build());
     }
-    let connector = Marking(DefaultConnector::default());
+    let connector = NoConnectionWrapper(DefaultConnector::default());
     Ok(Agent::with_parts(
         config.build(),
         connector,
-        Marking(DefaultResolver::default()),
+        NoConnectionWrapper(DefaultResolver::default()),
     ))
 }
 
@@ -44,16 +44,16 @@ struct NoConnection(String);
 /// Turns the errors of a resolver or a connector into [`NoConnection`]. Their kinds alone do not tell: an open
 /// connection can also fail with "no route to host".
 #[derive(Debug)]
-struct Marking<T>(T);
+struct NoConnectionWrapper<T>(T);
 
-impl Resolver for Marking<DefaultResolver> {
+impl Resolver for NoConnectionWrapper<DefaultResolver> {
     fn resolve(&self, uri: &Uri, config: &Config, timeout: NextTimeout) -> Result<ResolvedSocketAddrs, Error> {
         let unknown = |error| no_connection(format!("the host is not known ({})", cause(&error)));
         self.0.resolve(uri, config, timeout).map_err(unknown)
     }
 }
 
-impl Connector for Marking<DefaultConnector> {
+impl Connector for NoConnectionWrapper<DefaultConnector> {
     type Out = Box<dyn Transport>;
 
     fn connect(&self, details: &ConnectionDetails<'_>, chained: Option<()>) -> Result<Option<Self::Out>, Error> {

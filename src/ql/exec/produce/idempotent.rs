@@ -82,7 +82,10 @@ impl ProduceBatcher {
             let count = counts.entry(index).or_default();
             *count += 1;
             if *count > Produce::MAX_BATCHES_PER_PARTITION {
-                return Err(invalid("a partition takes at most 5 batches of a producer at a time"));
+                return Err(invalid(format_args!(
+                    "a partition takes at most {} batches of a producer at a time",
+                    Produce::MAX_BATCHES_PER_PARTITION
+                )));
             }
             self.check_uncut(&bytes)?;
             checked.push(self.append_batch(index, bytes)?);
