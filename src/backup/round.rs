@@ -143,10 +143,12 @@ impl Round {
         let elapsed_ms = changes.header.elapsed_ms;
         changes.lags = Lags::after(point, &catalog, &topics, uploaded.lags.clone(), elapsed_ms);
         let waiting = waiting_topics(&changes, &catalog);
-        uploaded
-            .lags
-            .extend(add_updates(&mut changes, uploaded.updates, &tasks, &waiting));
-        changes.lags = Lags::after(point, &catalog, &topics, uploaded.lags, elapsed_ms);
+        let deleted_unsaved = add_updates(&mut changes, uploaded.updates, &tasks, &waiting);
+        // These lags are known only after `waiting`, which needs all the others.
+        if !deleted_unsaved.is_empty() {
+            uploaded.lags.extend(deleted_unsaved);
+            changes.lags = Lags::after(point, &catalog, &topics, uploaded.lags, elapsed_ms);
+        }
         changes.lags.group_scopes = std::mem::take(&mut committed_offsets.failed_group_scopes);
         let why = starts
             .problem
