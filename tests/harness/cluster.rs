@@ -1,15 +1,18 @@
 //! Clusters of real processes, formed with TessariQL.
 
 use crate::daemon::free_port;
-use crate::node_info::NodeInfo;
+use crate::info::{Health, NodeInfo, TopicInfo};
+use crate::launch::{declaration, member_arguments, node_id};
 use crate::process::Process;
+use crate::requests::topic_name;
 use crate::wait::eventually;
 use crate::wire::Wire;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
-use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse, TopicName};
-use kafka_protocol::protocol::StrBytes;
+use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
+use serde::de::DeserializeOwned;
+use std::fmt::Debug;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -39,7 +42,7 @@ impl CertificateAuthority {
         let mut params = CertificateParams::new(Vec::new()).expect("parameters");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let pem = params.self_signed(&key).expect("an authority").pem();
-        std::fs::write(dir.path().join("authority.pem"), pem).expect("a file");
+        std::fs::write(dir.path().join("ca.pem"), pem).expect("a file");
         let ca = Self {
             dir,
             issuer: Issuer::new(params, key),
@@ -89,11 +92,6 @@ pub enum ClusterFlags {
     Nothing,
 }
 
-/// The id of a numbered node.
-pub fn node_id(number: usize) -> String {
-    format!("{:032x}", 0xc0ffee + number)
-}
-
 impl Cluster {
     /// Starts `count` nodes. Each has its own store.
     pub fn start(count: usize) -> Self {
@@ -137,17 +135,8 @@ impl Cluster {
         let members = addresses.join(",");
         let node = |(number, address): (usize, &String)| {
             let id = node_id(number);
-            let paths = ["node.pem", "node.key", "authority.pem"].map(|name| ca.path(name));
-            let mut arguments = vec![
-                "--cluster-address",
-                address,
-                "--cluster-credential",
-                &paths[0],
-                "--cluster-key",
-                &paths[1],
-                "--cluster-authority",
-                &paths[2],
-            ];
+            let member = member_arguments(address, ca.dir.path(), "node");
+            let mut arguments: Vec<&str> = member.iter().map(String::as_str).collect();
             if let ClusterFlags::IdAndMembers = flags {
                 arguments.extend(["--node-id", &id]);
             }
@@ -259,29 +248,27 @@ impl Cluster {
 
     /// Waits until each of `nodes` finds the store healthy.
     pub fn until_healthy(&self, nodes: &[usize]) {
-        self.wait_for("the store is healthy", nodes, "INFO FOR HEALTH", |health| {
-            health.contains("state: 'ok'")
-        });
+        self.until_health("the store is healthy", nodes, |health| health.state == "ok");
     }
 
     /// Waits until no member's health names a problem but slow writes, which a busy machine has.
     pub fn until_whole(&self) {
         let all = Vec::from_iter(0..self.nodes.len());
-        self.wait_for("the store is whole", &all, "INFO FOR HEALTH", |health| {
-            health.matches("what: ").count() == health.matches("what: 'writes through").count()
+        self.until_health("the store is whole", &all, |health| {
+            health
+                .problems
+                .iter()
+                .all(|problem| problem.what.starts_with("writes through"))
         });
     }
 
     /// The statement that declares a node as the member `m<number>`.
     pub fn row(&self, number: usize) -> String {
-        let row = format!(
-            "DEFINE REPLICA IF NOT EXISTS m{number} AT '127.0.0.1:{}'",
-            self.peers[number]
-        );
+        let address = format!("127.0.0.1:{}", self.peers[number]);
         if self.numbered {
-            format!("{row} NODE '{}'", node_id(number))
+            declaration(number, &address)
         } else {
-            row
+            format!("DEFINE REPLICA IF NOT EXISTS m{number} AT '{address}'")
         }
     }
 
@@ -305,14 +292,40 @@ impl Cluster {
 
     /// Waits until the members meet the condition, as each of `nodes` sees them.
     pub fn until_members(&self, what: &str, nodes: &[usize], holds: impl Fn(&NodeInfo) -> bool) {
+        self.until_value(what, nodes, "INFO FOR NODE", holds);
+    }
+
+    /// Waits until the store's health meets the condition, as each of `nodes` sees it.
+    pub fn until_health(&self, what: &str, nodes: &[usize], holds: impl Fn(&Health) -> bool) {
+        self.until_value(what, nodes, "INFO FOR HEALTH", holds);
+    }
+
+    /// Waits until `shop.orders.<name>` meets the condition, as each of `nodes` sees it.
+    pub fn until_topic(&self, what: &str, nodes: &[usize], name: &str, holds: impl Fn(&TopicInfo) -> bool) {
+        self.until_value(what, nodes, &self.topic(name), holds);
+    }
+
+    /// Waits until the result of a script's last statement on each of `nodes` meets the condition.
+    pub fn until_value<T>(&self, what: &str, nodes: &[usize], script: &str, holds: impl Fn(&T) -> bool)
+    where
+        T: DeserializeOwned + Debug,
+    {
         for number in nodes {
             eventually(&format!("{what}, on node {number}"), || {
-                match self.nodes[*number].node_info() {
-                    Some(info) if holds(&info) => Ok(()),
+                match self.nodes[*number].api().value(script) {
+                    Ok(value) if holds(&value) => Ok(()),
                     other => Err(other),
                 }
             });
         }
+    }
+
+    /// Like [`Self::anywhere`], but returns the result of the script's last statement.
+    pub fn value<T: DeserializeOwned>(&self, nodes: &[usize], script: &str) -> T {
+        eventually(script, || {
+            let values = nodes.iter().map(|number| self.nodes[*number].api().value(script));
+            values.reduce(Result::or).expect("a node")
+        })
     }
 
     /// The logs of all nodes.
@@ -335,8 +348,8 @@ impl Cluster {
         );
         self.anywhere(&[0], &script);
         let all: Vec<usize> = (0..members).collect();
-        self.wait_for("every partition has a leader", &all, &self.topic(name), |reported| {
-            Self::leaders(reported).len() == partitions
+        self.until_topic("every partition has a leader", &all, name, |topic| {
+            topic.partitions.len() == partitions && topic.is_led()
         });
     }
 
@@ -348,22 +361,10 @@ impl Cluster {
     /// The member that leads each partition of `shop.orders.<name>`. Waits until every partition has a leader.
     pub fn leading_members(&self, name: &str) -> Vec<usize> {
         let all: Vec<usize> = (0..self.nodes.len()).collect();
-        let member = |id: &String| all.iter().copied().find(|n| node_id(*n) == *id).expect("a member");
         eventually("every partition has a leader", || {
-            let reported = self.anywhere(&all, &self.topic(name));
-            if reported.contains("leader: NULL") {
-                return Err(reported);
-            }
-            Ok(Self::leaders(&reported).iter().map(member).collect())
+            let topic: TopicInfo = self.value(&all, &self.topic(name));
+            topic.leaders().ok_or(topic)
         })
-    }
-
-    /// The leaders of a topic's partitions, in order. Partitions without a leader are left out.
-    pub fn leaders(reported: &str) -> Vec<String> {
-        reported
-            .match_indices("leader: '")
-            .map(|(at, _)| reported[at + 9..at + 41].to_owned())
-            .collect()
     }
 
     /// Runs a script on any of `nodes` and returns the response. Retries until the deadline, as members refuse requests
@@ -414,7 +415,7 @@ impl Cluster {
 
 /// Asks for one topic. The request allows its creation.
 pub fn metadata(wire: &mut Wire, topic: &str) -> MetadataResponseTopic {
-    let name = TopicName(StrBytes::from_string(topic.to_owned()));
+    let name = topic_name(topic);
     let requested = MetadataRequestTopic::default().with_name(Some(name));
     let request = MetadataRequest::default().with_topics(Some(vec![requested]));
     let mut response: MetadataResponse = wire.call(ApiKey::Metadata, 12, &request);

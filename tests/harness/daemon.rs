@@ -87,24 +87,6 @@ pub fn first_panic(log: &Path) -> Option<String> {
     Some(format!("{place} {}", lines.next().unwrap_or_default()))
 }
 
-/// Variables that keep a node's health independent of how full the host's disk is. Flags override them.
-pub const NO_DISK_WARNINGS: [(&str, &str); 2] = [
-    ("TESSARIDB_DISK_WARNING_PERCENT", "0"),
-    ("TESSARIDB_DISK_WARNING_SECONDS", "0"),
-];
-
-/// Adds the arguments of a node to a command that runs tessaridb.
-pub fn add_node_arguments(command: &mut Command, data: &Path, host: &str, http: u16, kafka: u16) {
-    command.envs(NO_DISK_WARNINGS);
-    command.arg(data);
-    command.args([
-        "--serve",
-        &format!("{host}:{http}"),
-        "--kafka",
-        &format!("{host}:{kafka}"),
-    ]);
-}
-
 /// A free port that this process has not handed out before. It is outside the range for outgoing connections: one of
 /// those could take it before the member does, or while the member is down.
 pub fn free_port() -> u16 {

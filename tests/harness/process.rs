@@ -1,21 +1,17 @@
 //! Runs a tessaridb process for a test, with a new directory and free ports. Dropping it ends the process.
 
 use crate::certificates::Certificates;
-use crate::daemon::{Daemon, NO_DISK_WARNINGS, add_node_arguments, first_panic, free_port};
-use crate::node_info::NodeInfo;
+use crate::daemon::{Daemon, first_panic, free_port};
+use crate::http::{Api, JSON, TEXT};
+use crate::info::NodeInfo;
+use crate::launch::{NO_DISK_WARNINGS, add_node_arguments};
 use crate::paths;
-use crate::wait::{TIMEOUT, until, until_some};
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
-use std::io::{Read, Write};
+use crate::wait::{until, until_some};
+use serde::de::DeserializeOwned;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use tempfile::TempDir;
-
-/// The media type of a script's response in TessariQL.
-const TEXT: &str = "text/plain";
-const JSON: &str = "application/json";
 
 /// A node with its directory and ports. It can be stopped and started again. If the test fails, its log is printed.
 /// A panic in that log fails the test when the node is dropped.
@@ -214,19 +210,18 @@ impl Process {
         self.certificates.as_ref().expect("a node under TLS")
     }
 
-    /// Sends a GET request, with TLS if the node has it. Returns status and body; `None` if there is no response.
-    pub fn get(&self, path: &str) -> Option<(u16, String)> {
-        let authorization = self.authorization(None);
-        self.http(&format!(
-            "GET {path} HTTP/1.1\r\nHost: localhost\r\n{authorization}Connection: close\r\n\r\n"
-        ))
+    /// Its HTTP port, with TLS if the node has it.
+    pub fn api(&self) -> Api<'_> {
+        Api {
+            certificates: self.certificates.as_ref(),
+            user: self.user,
+            ..Api::local(self.http)
+        }
     }
 
-    fn http(&self, request: &str) -> Option<(u16, String)> {
-        match &self.certificates {
-            Some(certificates) => exchange(&mut certificates.connect(self.http)?, request),
-            None => http(self.http, request),
-        }
+    /// Sends a GET request. Returns status and body; `None` if there is no response.
+    pub fn get(&self, path: &str) -> Option<(u16, String)> {
+        self.api().get(path)
     }
 
     /// The value of a series, given by its name and labels.
@@ -312,8 +307,7 @@ impl Process {
     /// Waits until `/ready` says so. The node must not end.
     pub fn until_ready(&mut self) {
         let mut child = self.child.take().expect("running");
-        let is_ready = || self.get("/ready").is_some_and(|(status, _)| status == 200);
-        child.until_ready(is_ready).expect("a ready node");
+        child.until_ready(|| self.api().is_ready()).expect("a ready node");
         self.child = Some(child);
     }
 
@@ -347,8 +341,13 @@ impl Process {
 
     /// The response to `INFO FOR NODE`; `None` if the node gives none.
     pub fn node_info(&self) -> Option<NodeInfo> {
-        let (status, body) = self.ask_as(None, JSON, "INFO FOR NODE")?;
-        (status == 200).then(|| NodeInfo::parse(&body))
+        self.api().value("INFO FOR NODE").ok()
+    }
+
+    /// Runs TessariQL, and returns the result of its last statement, as [`Api::value`] does. An error fails the test.
+    #[track_caller]
+    pub fn value<T: DeserializeOwned>(&self, script: &str) -> T {
+        self.api().value(script).expect("a result")
     }
 
     /// Runs TessariQL over HTTP and returns the printed result. An error fails the test.
@@ -385,22 +384,9 @@ impl Process {
         self.ask_as(Some(user), JSON, script)
     }
 
-    /// The header line with the credentials, if there are any.
-    fn authorization(&self, user: Option<(&str, &str)>) -> String {
-        user.or(self.user).map_or_else(String::new, |(user, password)| {
-            let basic = BASE64_STANDARD.encode(format!("{user}:{password}"));
-            format!("Authorization: Basic {basic}\r\n")
-        })
-    }
-
     fn ask_as(&self, user: Option<(&str, &str)>, accept: &str, script: &str) -> Option<(u16, String)> {
-        let authorization = self.authorization(user);
-        let head = format!(
-            "POST /script HTTP/1.1\r\nHost: localhost\r\nAccept: {accept}\r\nConnection: close\r\n\
-             {authorization}Content-Length: {}\r\n\r\n",
-            script.len()
-        );
-        self.http(&format!("{head}{script}"))
+        let user = user.or(self.user);
+        Api { user, ..self.api() }.ask(accept, script)
     }
 }
 
@@ -423,30 +409,6 @@ pub fn peak_memory_kib(pid: u32) -> u64 {
         .nth(1)
         .and_then(|n| n.parse().ok())
         .expect("a number")
-}
-
-/// Sends a GET request. Returns status and body; `None` if there is no response.
-pub fn http_get(port: u16, path: &str) -> Option<(u16, String)> {
-    http(
-        port,
-        &format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"),
-    )
-}
-
-/// Sends an HTTP request. Returns status and body; `None` if there is no response.
-pub fn http(port: u16, request: &str) -> Option<(u16, String)> {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
-    stream.set_read_timeout(Some(TIMEOUT)).ok()?;
-    exchange(&mut stream, request)
-}
-
-fn exchange(stream: &mut (impl Read + Write), request: &str) -> Option<(u16, String)> {
-    stream.write_all(request.as_bytes()).ok()?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response).ok()?;
-    let status = response.split(' ').nth(1)?.parse().ok()?;
-    let body = response.split_once("\r\n\r\n")?.1;
-    Some((status, body.to_owned()))
 }
 
 /// Runs the binary until it exits. Returns status, standard output and standard error.

@@ -1,11 +1,11 @@
 //! Runs a program, and waits for what it prints.
 
-use crate::wait::TIMEOUT;
+use crate::wait::{TIMEOUT, eventually};
 use std::io::Write;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, channel};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 /// A program whose standard output a test reads. Dropping it kills the program.
 pub struct Program {
@@ -54,14 +54,9 @@ impl Program {
 
     /// Waits until the program ends.
     pub fn ended(&mut self) -> ExitStatus {
-        let start = Instant::now();
-        loop {
-            if let Some(status) = self.child.try_wait().expect("wait") {
-                return status;
-            }
-            assert!(start.elapsed() < 2 * TIMEOUT, "it does not end: {:#?}", self.printed);
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        eventually("the program ends", || {
+            self.child.try_wait().expect("wait").ok_or(&self.printed)
+        })
     }
 }
 

@@ -1,12 +1,14 @@
 //! Metadata and deletion of topics, outside of any measurement.
 
 use crate::peer::TIMEOUT;
-use anyhow::{Result, anyhow, ensure};
+use anyhow::Context;
+use anyhow::{Result, anyhow};
 use futures::executor::block_on;
+use harness::wait::poll;
 use rdkafka::admin::{AdminClient, AdminOptions};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -17,20 +19,15 @@ fn connect(bootstrap: &str) -> Result<AdminClient<DefaultClientContext>> {
 /// Waits until the first partition has a replica in sync at each address of `bootstrap`. Returns its leader's address.
 pub fn leader_once_in_sync(bootstrap: &str, topic: &str) -> Result<String> {
     let admin = connect(bootstrap)?;
-    let start = Instant::now();
     let leader = || {
         let metadata = admin.inner().fetch_metadata(Some(topic), REQUEST_TIMEOUT).ok()?;
         let partition = metadata.topics().first()?.partitions().first()?;
         let leader = metadata.brokers().iter().find(|b| b.id() == partition.leader())?;
         (partition.isr().len() == bootstrap.split(',').count()).then(|| format!("{}:{}", leader.host(), leader.port()))
     };
-    loop {
-        if let Some(address) = leader() {
-            return Ok(address);
-        }
-        ensure!(start.elapsed() < TIMEOUT, "the replicas of {topic} are not in sync");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    poll(TIMEOUT, || {
+        leader().with_context(|| format!("the replicas of {topic} are not in sync"))
+    })
 }
 
 /// Deletes all records of a topic.

@@ -119,7 +119,7 @@ impl Store {
             command.args(["--scrub-pause-seconds=86400", "--lease-ms=20000"]);
         })?;
         if count > 1 {
-            add_members(program, count, HTTP)?;
+            add_members(count, HTTP)?;
         }
         declare_database(program, HTTP)?;
         Ok(Self {

@@ -79,7 +79,7 @@ impl Growth {
         )?;
         let mut rates = Vec::new();
         for members in [3, 6] {
-            add_members(&binary, members, HTTP)?;
+            add_members(members, HTTP)?;
             until("the members have even shares", || {
                 Ok(is_settled(&script(&binary, HTTP, "INFO FOR NODE")?, members.into()))
             })?;

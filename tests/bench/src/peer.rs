@@ -1,13 +1,14 @@
 //! Brokers to measure, processes of their own that end with their handle; and how tessaridb is started.
 
 use anyhow::{Result, ensure};
-use harness::daemon::{Daemon, add_node_arguments};
-use harness::process::http_get;
+use harness::daemon::Daemon;
+use harness::http::{Api, http_get};
+use harness::launch::{add_node_arguments, form_store, make_certificates, member_arguments, node_id};
 use std::fs;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// How long anything may take to be ready.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
@@ -106,9 +107,7 @@ pub fn start_nodes_with(
 ) -> Result<Brokers> {
     fs::create_dir_all(dir)?;
     if nodes > 1 {
-        let mut command = Command::new(binary);
-        let done = command.arg("certs").arg(dir).args(["--node", "node"]).output()?;
-        ensure!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+        make_certificates(binary, dir, &["node"])?;
     }
     let mut brokers = Brokers::default();
     for n in 0..nodes {
@@ -116,10 +115,8 @@ pub fn start_nodes_with(
         fs::create_dir_all(&own)?;
         let mut command = tessaridb_command(binary, &own, kafka + n, http + n);
         if nodes > 1 {
-            command.args(["--node-id", &node_id(n), "--cluster-address", &peer_address(http, n)]);
-            command.arg("--cluster-credential").arg(dir.join("node.pem"));
-            command.arg("--cluster-key").arg(dir.join("node.key"));
-            command.arg("--cluster-authority").arg(dir.join("ca.pem"));
+            command.args(member_arguments(&peer_address(http, n), dir, "node"));
+            command.args(["--node-id", &node_id(n.into())]);
         }
         configure(&mut command);
         brokers.start(command, &own.join("log"), kafka + n)?;
@@ -129,26 +126,11 @@ pub fn start_nodes_with(
 }
 
 /// Joins the first `nodes` of [`start_nodes`] into one store, and waits until they have their replicas.
-pub fn add_members(binary: &Path, nodes: u16, http: u16) -> Result<()> {
-    add_members_at(binary, &Vec::from_iter((0..nodes).map(|n| peer_address(http, n))), http)
-}
-
-/// Like [`add_members`], for members that reach each other at these addresses.
-pub fn add_members_at(binary: &Path, addresses: &[String], http: u16) -> Result<()> {
-    for (n, at) in (0..).zip(addresses) {
-        let id = node_id(n);
-        script(
-            binary,
-            http,
-            &format!("DEFINE REPLICA IF NOT EXISTS m{n} AT '{at}' NODE '{id}'"),
-        )?;
-    }
-    let start = Instant::now();
-    while script(binary, http, "INFO FOR NODE")?.matches("'voting'").count() < addresses.len() {
-        ensure!(start.elapsed() < TIMEOUT, "the members do not come together");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-    Ok(())
+pub fn add_members(nodes: u16, http: u16) -> Result<()> {
+    form_store(
+        Api::local(http),
+        &Vec::from_iter((0..nodes).map(|n| peer_address(http, n))),
+    )
 }
 
 /// Declares the namespace and database that the benches' topics live in.
@@ -161,15 +143,10 @@ pub fn declare_database(binary: &Path, http: u16) -> Result<()> {
 pub fn start_tessaridb(binary: &Path, dir: &Path, nodes: u16, kafka: u16, http: u16) -> Result<Brokers> {
     let brokers = start_nodes(binary, dir, nodes, kafka, http)?;
     if nodes > 1 {
-        add_members(binary, nodes, http)?;
+        add_members(nodes, http)?;
     }
     declare_database(binary, http)?;
     Ok(brokers)
-}
-
-/// Node id of the member started as number `n`.
-pub fn node_id(n: u16) -> String {
-    format!("{:032x}", 0xbe_0000 + u32::from(n))
 }
 
 /// Where the member started as number `n` listens for other members.

@@ -6,12 +6,11 @@ use crate::meter::{Meter, percentiles, round};
 use crate::peer::TIMEOUT;
 use crate::workload::Load;
 use anyhow::{Context, Result, ensure};
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use harness::connection::Connection;
+use harness::requests::{fetch_partition, fetch_request, fetch_topic, produce_request};
 use harness::wait::poll;
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{ApiKey, FetchRequest, FetchResponse, ProduceRequest, ProduceResponse, TopicName};
+use kafka_protocol::messages::{ApiKey, FetchRequest, FetchResponse, ProduceRequest, ProduceResponse};
 use kafka_protocol::records::{Compression, Record, RecordBatchEncoder, RecordEncodeOptions, TimestampType};
 use serde_json::{Map, Value, json};
 use std::net::ToSocketAddrs;
@@ -60,21 +59,13 @@ impl Clients {
     /// Opens a session at the end of the first partition.
     fn connect(load: &Load) -> Result<Self> {
         let first = load.bootstrap.split(',').next().context("no address")?;
-        let name = TopicName(load.topic.clone().into());
-        let partition = FetchPartition::default().with_partition_max_bytes(1 << 20);
-        let partitions = (0..load.partitions as i32).map(|index| partition.clone().with_partition(index));
-        let topic = FetchTopic::default()
-            .with_topic(name.clone())
-            .with_partitions(partitions.collect());
+        let partitions = (0..load.partitions as i32).map(|index| fetch_partition(index, 0, 1 << 20));
+        let topic = fetch_topic(&load.topic, partitions.collect());
         let mut clients = Self {
             producer: open(load.produce_at.as_deref().unwrap_or(first))?,
             consumer: open(first)?,
-            produce: produce_request(name, load.size)?,
-            fetch: FetchRequest::default()
-                .with_session_epoch(0)
-                .with_min_bytes(1)
-                .with_max_wait_ms(500)
-                .with_topics(vec![topic]),
+            produce: produce_request(-1, &load.topic, &[(0, batch(load.size)?)]),
+            fetch: fetch_request(vec![topic]).with_session_epoch(0).with_max_wait_ms(500),
         };
         let produce = clients.send_record()?;
         clients.fetch.topics[0].partitions[0].fetch_offset = clients.receive_offset(produce)?;
@@ -151,8 +142,8 @@ fn open(address: &str) -> Result<Connection> {
     Connection::open(address.to_socket_addrs()?.next().context("no address")?, TIMEOUT)
 }
 
-/// A request that appends one record of `size` bytes to the first partition.
-fn produce_request(name: TopicName, size: usize) -> Result<ProduceRequest> {
+/// A batch with one record of `size` bytes.
+fn batch(size: usize) -> Result<Bytes> {
     let record = Record {
         transactional: false,
         control: false,
@@ -174,12 +165,5 @@ fn produce_request(name: TopicName, size: usize) -> Result<ProduceRequest> {
     };
     let mut batch = BytesMut::new();
     RecordBatchEncoder::encode(&mut batch, [&record], &options)?;
-    let partition = PartitionProduceData::default().with_records(Some(batch.freeze()));
-    let topic = TopicProduceData::default()
-        .with_name(name)
-        .with_partition_data(vec![partition]);
-    Ok(ProduceRequest::default()
-        .with_acks(-1)
-        .with_timeout_ms(30_000)
-        .with_topic_data(vec![topic]))
+    Ok(batch.freeze())
 }

@@ -3,15 +3,15 @@
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use harness::connection::Connection;
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use harness::requests::{fetch_partition, fetch_request, fetch_topic, text, topic_name};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::{
-    ApiKey, BrokerId, FetchRequest, FetchResponse, GroupId, ListOffsetsRequest, ListOffsetsResponse, MetadataRequest,
-    MetadataResponse, OffsetFetchRequest, OffsetFetchResponse, TopicName,
+    ApiKey, BrokerId, FetchResponse, GroupId, ListOffsetsRequest, ListOffsetsResponse, MetadataRequest,
+    MetadataResponse, OffsetFetchRequest, OffsetFetchResponse,
 };
-use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
+use kafka_protocol::protocol::{Decodable, Encodable};
 use kafka_protocol::records::RecordBatchDecoder;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -32,10 +32,6 @@ pub struct PartitionLeader {
     pub epoch: i32,
     /// The leader's broker id.
     pub leader: i32,
-}
-
-fn name(topic: &str) -> TopicName {
-    TopicName(StrBytes::from_string(topic.to_owned()))
 }
 
 impl MemberClient {
@@ -67,7 +63,7 @@ impl MemberClient {
     /// # Errors
     /// No response, or an error.
     pub fn leaders(&mut self, topic: &str) -> anyhow::Result<Vec<PartitionLeader>> {
-        let requested = MetadataRequestTopic::default().with_name(Some(name(topic)));
+        let requested = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
         let request = MetadataRequest::default().with_topics(Some(vec![requested]));
         let response: MetadataResponse = self.call(ApiKey::Metadata, 9, &request)?;
         let topic = response.topics.into_iter().next().context("no topic")?;
@@ -87,10 +83,10 @@ impl MemberClient {
     /// No response, or an error.
     pub fn committed_offsets(&mut self, group: &str, topic: &str, partitions: i32) -> anyhow::Result<Vec<(i32, i64)>> {
         let requested = OffsetFetchRequestTopic::default()
-            .with_name(name(topic))
+            .with_name(topic_name(topic))
             .with_partition_indexes((0..partitions).collect());
         let request = OffsetFetchRequest::default()
-            .with_group_id(GroupId(StrBytes::from_string(group.to_owned())))
+            .with_group_id(GroupId(text(group)))
             .with_topics(Some(vec![requested]));
         let response: OffsetFetchResponse = self.call(ApiKey::OffsetFetch, 5, &request)?;
         ensure!(response.error_code == 0, "error {}", response.error_code);
@@ -108,7 +104,7 @@ impl MemberClient {
             .with_partition_index(partition)
             .with_timestamp(-1);
         let topic = ListOffsetsTopic::default()
-            .with_name(name(topic))
+            .with_name(topic_name(topic))
             .with_partitions(vec![partition]);
         let request = ListOffsetsRequest::default()
             .with_replica_id(BrokerId(-1))
@@ -125,20 +121,8 @@ impl MemberClient {
     /// # Errors
     /// No response, an error, or truncated batches.
     pub fn fetch(&mut self, topic: &str, partition: i32, offset: i64) -> anyhow::Result<Vec<(i64, Bytes)>> {
-        let partition = FetchPartition::default()
-            .with_partition(partition)
-            .with_fetch_offset(offset)
-            .with_partition_max_bytes(256 << 10);
-        let topic = FetchTopic::default()
-            .with_topic(name(topic))
-            .with_partitions(vec![partition]);
-        let request = FetchRequest::default()
-            .with_replica_id(BrokerId(-1))
-            .with_max_wait_ms(0)
-            .with_min_bytes(0)
-            .with_max_bytes(1 << 20)
-            .with_session_epoch(-1)
-            .with_topics(vec![topic]);
+        let partition = fetch_partition(partition, offset, 256 << 10);
+        let request = fetch_request(vec![fetch_topic(topic, vec![partition])]);
         let response: FetchResponse = self.call(ApiKey::Fetch, 11, &request)?;
         let topic = response.responses.into_iter().next().context("no topic")?;
         let partition = topic.partitions.into_iter().next().context("no partition")?;

@@ -1,14 +1,15 @@
 //! A member under test: its process, disk and clock.
 
 use anyhow::ensure;
-use harness::daemon::{Daemon, add_node_arguments, free_port};
+use harness::daemon::{Daemon, free_port};
+use harness::http::Api;
+use harness::launch::{add_node_arguments, member_arguments, node_id};
 use std::fs::{self, File};
 use std::net::SocketAddr;
 #[cfg(target_os = "linux")]
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
-use std::time::Duration;
 
 /// Size of a disk that can be filled. A member refuses records when less than 256 MiB are free.
 const DISK: &str = "1g";
@@ -39,7 +40,6 @@ pub struct Member {
     settings: MemberSettings,
     ports: [u16; 3],
     child: Option<Daemon>,
-    agent: ureq::Agent,
     mounted: bool,
 }
 
@@ -54,17 +54,11 @@ impl Member {
             Some(_) => [9080, 9092, 9180],
             None => [free_port(), free_port(), free_port()],
         };
-        let agent = ureq::Agent::config_builder()
-            .timeout_global(Some(Duration::from_secs(10)))
-            .http_status_as_error(false)
-            .build()
-            .into();
         let mut member = Self {
             number,
             settings,
             ports,
             child: None,
-            agent,
             mounted: false,
         };
         fs::create_dir_all(member.disk())?;
@@ -83,26 +77,22 @@ impl Member {
     }
 
     /// The address of its Kafka port.
-    ///
-    /// # Panics
-    /// Never: the address is numeric.
     pub fn kafka(&self) -> SocketAddr {
-        format!("{}:{}", self.settings.address, self.ports[1])
-            .parse()
-            .expect("an address of numbers")
+        self.at(self.ports[1])
     }
 
-    /// Its node id, which is fixed.
-    pub fn id(&self) -> String {
-        format!("{:032x}", 0xc4a05 + self.number)
+    /// Its HTTP port.
+    pub fn api(&self) -> Api<'static> {
+        Api::at(self.at(self.ports[0]))
     }
 
-    /// The statement that declares the member.
-    pub fn row(&self) -> String {
-        let address = &self.settings.address;
-        let peer = self.ports[2];
-        let id = self.id();
-        format!("DEFINE REPLICA m{} AT '{address}:{peer}' NODE '{id}'", self.number)
+    /// The address of its port for other members.
+    pub fn peer(&self) -> String {
+        self.at(self.ports[2]).to_string()
+    }
+
+    fn at(&self, port: u16) -> SocketAddr {
+        SocketAddr::new(self.settings.address.parse().expect("an address of numbers"), port)
     }
 
     /// Its log file.
@@ -136,8 +126,6 @@ impl Member {
             }
             None => Command::new(program),
         };
-        let at = |port: u16| format!("{address}:{port}");
-        let file = |name: &str| pki.join(name).display().to_string();
         add_node_arguments(
             &mut command,
             &self.disk().join("data"),
@@ -146,10 +134,8 @@ impl Member {
             self.ports[1],
         );
         command
-            .args(["--cluster-address", &at(self.ports[2]), "--node-id", &self.id()])
-            .args(["--cluster-credential", &file(&format!("{address}.pem"))])
-            .args(["--cluster-key", &file(&format!("{address}.key"))])
-            .args(["--cluster-authority", &file("ca.pem")])
+            .args(member_arguments(&self.peer(), pki, address))
+            .args(["--node-id", &node_id(self.number)])
             .args(["--lease-ms", &self.settings.lease_ms.to_string()])
             // Small sizes, so that faults also hit checkpoints and segment rolls.
             .args(["--checkpoint-bytes", "2097152", "--segment-bytes", "1048576"])
@@ -181,38 +167,16 @@ impl Member {
     /// The process ended, or did not become ready.
     pub fn start(&mut self) -> anyhow::Result<()> {
         self.spawn()?;
-        let url = self.url("/ready");
-        let is_ready = || {
-            self.agent
-                .get(&url)
-                .call()
-                .is_ok_and(|response| response.status() == 200)
-        };
-        self.child.as_mut().expect("just started").until_ready(is_ready)
-    }
-
-    fn url(&self, path: &str) -> String {
-        format!("http://{}:{}{path}", self.settings.address, self.ports[0])
+        let api = self.api();
+        self.child
+            .as_mut()
+            .expect("just started")
+            .until_ready(|| api.is_ready())
     }
 
     /// The exit status, if the process ended by itself.
     pub fn ended(&mut self) -> Option<std::process::ExitStatus> {
         self.child.as_mut()?.exit_status()
-    }
-
-    /// Runs a TessariQL script and returns the response.
-    ///
-    /// # Errors
-    /// No response, or an error.
-    pub fn script(&self, script: &str) -> anyhow::Result<String> {
-        let mut response = self
-            .agent
-            .post(&self.url("/script"))
-            .header("Accept", "text/plain")
-            .send(script)?;
-        let text = response.body_mut().read_to_string()?;
-        ensure!(response.status() == 200, "{script}: {text}");
-        Ok(text)
     }
 
     /// kill -9.
@@ -262,21 +226,6 @@ impl Drop for Member {
             let _ = Command::new("umount").arg(self.disk()).status();
         }
     }
-}
-
-/// Issues certificates for these addresses.
-///
-/// # Errors
-/// The program fails.
-pub fn certificates(program: &Path, directory: &Path, addresses: &[String]) -> anyhow::Result<()> {
-    let mut command = Command::new(program);
-    command.arg("certs").arg(directory);
-    for address in addresses {
-        command.args(["--node", address]);
-    }
-    let out = command.output()?;
-    ensure!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
-    Ok(())
 }
 
 /// Grows `file` until its disk is full.

@@ -3,11 +3,15 @@
 use crate::check::{HistoryViolation, check};
 use crate::faults::{Fault, Schedule, Tools, lease_ms};
 use crate::history::{self, Event, Recorder};
-use crate::member::{self, Member, MemberSettings};
+use crate::member::{Member, MemberSettings};
 use crate::net::Net;
 use crate::table::Table;
 use crate::work::{self, GROUP, Scene, WITHOUT_IDEMPOTENCE};
 use anyhow::{Context, ensure};
+use harness::info::{NodeInfo, TopicInfo};
+use harness::launch::{form_store, make_certificates};
+use harness::wait::poll;
+use serde::de::DeserializeOwned;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -156,9 +160,9 @@ impl Store {
         };
         let addresses: Vec<String> = (0..plan.members).map(address).collect();
         let pki = plan.directory.join("pki");
-        let mut names = addresses.clone();
+        let mut names: Vec<&str> = addresses.iter().map(String::as_str).collect();
         names.dedup();
-        member::certificates(&plan.program, &pki, &names)?;
+        make_certificates(&plan.program, &pki, &names)?;
         let place = |member: usize| MemberSettings {
             program: plan.program.clone(),
             directory: plan.directory.join(format!("m{member}")),
@@ -175,32 +179,27 @@ impl Store {
         for member in &mut store.members {
             member.start()?;
         }
-        let rows: Vec<String> = store.members.iter().map(Member::row).collect();
-        let first = &store.members[0];
-        for row in rows {
-            first.script(&row)?;
-        }
-        store.until("all vote", "INFO FOR NODE", |reported| {
-            reported.matches("state: 'voting'").count() == plan.members
+        let first = store.members[0].api();
+        form_store(first, &Vec::from_iter(store.members.iter().map(Member::peer)))?;
+        store.until("all vote", "INFO FOR NODE", |info: &NodeInfo| {
+            info.voting() == plan.members
         })?;
-        first.script(&format!(
+        first.value::<()>(&format!(
             "DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders; USE DATABASE orders; \
              DEFINE TOPIC work PARTITIONS {PARTITIONS} BY id;"
         ))?;
         let topic = "USE NAMESPACE shop DATABASE orders; INFO FOR TOPIC work";
-        store.until("each partition has a leader", topic, |reported| {
-            reported.matches("leader: '").count() == PARTITIONS as usize
-        })?;
+        store.until("each partition has a leader", topic, TopicInfo::is_led)?;
         Ok(store)
     }
 
-    fn until(&self, what: &str, script: &str, holds: impl Fn(&str) -> bool) -> anyhow::Result<()> {
-        let start = Instant::now();
+    /// Waits until the result of a script meets the condition at each member.
+    fn until<T: DeserializeOwned>(&self, what: &str, script: &str, holds: impl Fn(&T) -> bool) -> anyhow::Result<()> {
         for member in &self.members {
-            while !member.script(script).is_ok_and(|reported| holds(&reported)) {
-                ensure!(start.elapsed() < TIMEOUT, "waited in vain: {what}");
-                std::thread::sleep(Duration::from_millis(50));
-            }
+            poll(TIMEOUT, || {
+                ensure!(holds(&member.api().value(script)?), "waited in vain: {what}");
+                Ok(())
+            })?;
         }
         Ok(())
     }

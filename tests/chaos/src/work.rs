@@ -3,6 +3,7 @@
 
 use crate::client::MemberClient;
 use crate::history::{Event, Millis, Recorder};
+use harness::wait::poll;
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, Rebalance};
 use rdkafka::error::KafkaError;
@@ -97,11 +98,10 @@ impl Workers {
 
 /// Waits for the thread of a client that was asked to stop. Fails if the thread panicked or hangs.
 pub(crate) fn join<T>(thread: JoinHandle<T>) -> anyhow::Result<T> {
-    let deadline = Instant::now() + STOP_TIMEOUT;
-    while !thread.is_finished() {
-        anyhow::ensure!(Instant::now() < deadline, "a client did not stop in {STOP_TIMEOUT:?}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    poll(STOP_TIMEOUT, || {
+        anyhow::ensure!(thread.is_finished(), "a client did not stop in {STOP_TIMEOUT:?}");
+        Ok(())
+    })?;
     thread.join().map_err(|_| anyhow::anyhow!("a client panicked"))
 }
 

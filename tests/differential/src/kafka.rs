@@ -2,24 +2,24 @@
 
 use crate::scenarios::Setup;
 use crate::session::quiet;
-use anyhow::{Context, Result, bail, ensure};
-use harness::daemon::free_port;
+use anyhow::{Context, Result, ensure};
+use harness::daemon::{Daemon, free_port};
+use harness::wait::{TIMEOUT, poll};
 use kafka_protocol::messages::{FindCoordinatorRequest, InitProducerIdRequest, JoinGroupRequest, ProducerId};
 use kafka_protocol::protocol::StrBytes;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// A running Kafka node. Dropping it kills the process.
 pub struct Kafka {
     /// Its address.
     pub address: SocketAddr,
-    process: Child,
-    directory: TempDir,
+    _process: Daemon,
+    _directory: TempDir,
 }
 
 impl Kafka {
@@ -67,38 +67,26 @@ impl Kafka {
             "formatting: {}",
             String::from_utf8_lossy(&formatted.stderr)
         );
-        let log = fs::File::create(directory.path().join("kafka.log"))?;
-        let process = Command::new("java")
+        let mut command = Command::new("java");
+        command
             .args(["-Xmx512M", "-Xms256M", "-XX:+UseSerialGC"])
             .arg(format!("-Dlog4j2.configurationFile={}", logging.display()))
             .args(["-cp", &classes, "kafka.Kafka"])
-            .arg(&properties)
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn()?;
+            .arg(&properties);
+        let mut process = Daemon::spawn(&mut command, &directory.path().join("kafka.log"))?;
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        // From here on, an error kills the process.
-        let mut kafka = Kafka {
+        process.until_ready(|| TcpStream::connect(address).is_ok())?;
+        let kafka = Kafka {
             address,
-            process,
-            directory,
+            _process: process,
+            _directory: directory,
         };
-        let deadline = Instant::now() + Duration::from_secs(90);
-        while TcpStream::connect(address).is_err() {
-            if let Some(status) = kafka.process.try_wait()? {
-                let log = fs::read_to_string(kafka.directory.path().join("kafka.log")).unwrap_or_default();
-                bail!("Kafka ended with {status}: {log}");
-            }
-            ensure!(Instant::now() < deadline, "Kafka does not listen");
-            std::thread::sleep(Duration::from_millis(100));
-        }
-        kafka.warm_up(deadline)?;
+        kafka.warm_up()?;
         Ok(kafka)
     }
 
     /// Waits for the coordinators and producer ids. A new node refuses such requests for a while.
-    fn warm_up(&self, deadline: Instant) -> Result<()> {
+    fn warm_up(&self) -> Result<()> {
         let text = StrBytes::from_static_str;
         let find = FindCoordinatorRequest::default().with_key(text("warm_up"));
         let find_transaction = find.clone().with_key_type(1);
@@ -111,24 +99,14 @@ impl Kafka {
             .with_transactional_id(None)
             .with_producer_id(ProducerId(-1))
             .with_producer_epoch(-1);
-        loop {
+        poll(2 * TIMEOUT, || {
             let ready = quiet(self.address, 2, &find).is_ok_and(|response| response.error_code == 0)
                 && quiet(self.address, 2, &find_transaction).is_ok_and(|response| response.error_code == 0)
                 && quiet(self.address, 2, &join).is_ok_and(|response| ![14, 15, 16].contains(&response.error_code))
                 && quiet(self.address, 2, &init).is_ok_and(|response| response.error_code == 0);
-            if ready {
-                return Ok(());
-            }
-            ensure!(Instant::now() < deadline, "Kafka is not ready");
-            std::thread::sleep(Duration::from_millis(100));
-        }
-    }
-}
-
-impl Drop for Kafka {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+            ensure!(ready, "Kafka is not ready");
+            Ok(())
+        })
     }
 }
 

@@ -3,8 +3,10 @@
 
 use crate::connect::Run;
 use crate::support::requests::{batch, produce};
-use harness::daemon::{Daemon, NO_DISK_WARNINGS, free_port};
-use harness::process::{http_get, run};
+use harness::daemon::{Daemon, free_port};
+use harness::http::http_get;
+use harness::launch::NO_DISK_WARNINGS;
+use harness::process::run;
 use harness::program::{piped, try_piped};
 use harness::wait::{eventually, until};
 use harness::wire::Wire;

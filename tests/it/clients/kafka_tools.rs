@@ -6,12 +6,12 @@
 use harness::cluster::Cluster;
 use harness::install;
 use harness::process::Process;
-use harness::wait::{TIMEOUT, until, until_some};
+use harness::wait::{TIMEOUT, eventually, poll, until, until_some};
 use harness::wire::Wire;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse, TopicName};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Deadline for a dead member to disappear from the metadata: Apache Kafka's 15 s, plus the lease.
 const GONE: Duration = Duration::from_secs(15 + 5);
@@ -54,16 +54,11 @@ fn brokers(at: &Process) -> Vec<i32> {
 }
 
 fn until_brokers(cluster: &Cluster, at: usize, expected: &[i32], within: Duration) {
-    let start = Instant::now();
-    while brokers(&cluster.nodes[at]) != expected {
+    let listed = poll(within, || {
         let reported = brokers(&cluster.nodes[at]);
-        assert!(
-            start.elapsed() < within,
-            "{reported:?} are listed, not {expected:?}\n{}",
-            cluster.logs()
-        );
-        std::thread::sleep(Duration::from_millis(50));
-    }
+        (reported == expected).then_some(()).ok_or(reported)
+    });
+    assert_eq!(listed, Ok(()), "these are not {expected:?}");
 }
 
 /// The ids in `"broker":1` of kafka-log-dirs' output.
@@ -131,19 +126,12 @@ fn kafkas_tools_list_live_members_only() {
     // Without a majority nothing can be stored, and the remaining member reports that.
     cluster.nodes[1].signal(libc::SIGSTOP);
     let left = &cluster.nodes[2];
-    let start = Instant::now();
-    loop {
-        let (status, reported) = left.get("/ready").expect("a response");
-        if status == 503 {
-            assert!(
-                reported.contains("2 of 3 members are unreachable: m0, m1"),
-                "{reported}"
-            );
-            break;
-        }
-        assert!(start.elapsed() < GONE, "it says that it is ready");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    let refusal = poll(GONE, || match left.get("/ready").expect("a response") {
+        (503, why) => Ok(why),
+        other => Err(other),
+    });
+    let why = refusal.expect("it is no longer ready");
+    assert!(why.contains("2 of 3 members are unreachable: m0, m1"), "{why}");
     until("it leads nothing, and shows the others as offline", || {
         let reported = metadata(left);
         let mut partitions = reported.topics.iter().flat_map(|topic| &topic.partitions);
@@ -162,16 +150,12 @@ fn kafkas_tools_list_live_members_only() {
 
 /// Waits until every partition has all replicas in sync.
 fn until_in_sync(cluster: &Cluster, at: usize) {
-    let start = Instant::now();
-    loop {
+    eventually("all replicas are in sync", || {
         let response = metadata(&cluster.nodes[at]);
         let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-        if partitions.all(|p| p.leader_id.0 > 0 && p.replica_nodes.len() == 3 && p.isr_nodes.len() == 3) {
-            return;
-        }
-        assert!(start.elapsed() < TIMEOUT, "{response:?}\n{}", cluster.logs());
-        std::thread::sleep(Duration::from_millis(50));
-    }
+        let is_in_sync = partitions.all(|p| p.leader_id.0 > 0 && p.replica_nodes.len() == 3 && p.isr_nodes.len() == 3);
+        is_in_sync.then_some(()).ok_or(response)
+    });
 }
 
 #[test]

@@ -17,9 +17,10 @@ use crate::support::requests;
 use haproxy::{Balancer, MemberPorts};
 use harness::certificates::Certificates;
 use harness::daemon::free_port;
+use harness::http::http;
 use harness::paths;
-use harness::process::{Process, http};
-use harness::wait::TIMEOUT;
+use harness::process::Process;
+use harness::wait::eventually;
 use harness::wire::Wire;
 use rand::Rng;
 use record::BatchHeader;
@@ -193,16 +194,11 @@ pub(crate) fn declare(port: u16) {
         "POST /script HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{script}",
         script.len()
     );
-    let start = Instant::now();
-    loop {
-        let (status, response) = http(port, &request).expect("a response");
-        if status == 200 {
-            return;
+    eventually("the script succeeds", || {
+        match http(port, &request).expect("a response") {
+            (200, _) => Ok(()),
+            (_, response) if response.contains("\"retry\"") || response.contains("\"unknown\"") => Err(response),
+            (status, response) => panic!("{status} {response}"),
         }
-        assert!(
-            (response.contains("\"retry\"") || response.contains("\"unknown\"")) && start.elapsed() < TIMEOUT,
-            "{status} {response}"
-        );
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    });
 }

@@ -10,7 +10,8 @@ use crate::support::watcher::{CLIENTS, Watcher};
 use harness::cluster::{Cluster, alone};
 use harness::daemon::free_port;
 use harness::process::Process;
-use harness::wait::until;
+use harness::wait::{eventually, until};
+use serde_json::Value;
 use std::time::Duration;
 
 pub(super) const STREAM: Stream = Stream {
@@ -106,18 +107,15 @@ fn callbacks_and_members(watchers: &[Watcher], node: &Process) -> Vec<(usize, Ve
     let mut all = Vec::new();
     for watcher in watchers {
         for (name, group) in watcher.groups().iter() {
-            let mut info = (0, String::new());
-            until("the group is described", || {
-                info = node.try_script(&format!("INFO FOR GROUP '{name}'"));
-                info.0 == 200
-            });
-            let ids = info
-                .1
-                .split(" id: '")
-                .skip(1)
-                .filter_map(|rest| rest.split('\'').next());
-            let ids: Vec<String> = ids.map(str::to_owned).collect();
-            assert_eq!(ids.len(), 3, "{}", info.1);
+            let script = format!("INFO FOR GROUP '{name}'");
+            let info: Value = eventually("the group is described", || node.api().value(&script));
+            let members = info["members"].as_array().expect("members");
+            let ids = Vec::from_iter(
+                members
+                    .iter()
+                    .map(|member| member["id"].as_str().expect("an id").to_owned()),
+            );
+            assert_eq!(ids.len(), 3, "{info}");
             all.push((group.callbacks.len(), ids));
         }
     }

@@ -12,9 +12,10 @@
 
 use crate::support::acknowledged::Acknowledged;
 use crate::support::load::{Load, Stream};
-use crate::support::requests::{batch, fetch_one, produce_one, topic_name};
+use crate::support::requests::{batch, fetch_one, produce_one};
 use chaos::Table;
 use harness::cluster::Cluster;
+use harness::requests::topic_name;
 use harness::wait::until;
 use harness::wire::Wire;
 use kafka_protocol::ResponseError::{NotLeaderOrFollower, OffsetOutOfRange};

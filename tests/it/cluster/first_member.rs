@@ -1,8 +1,9 @@
 //! A single node gets more members, although no statement has declared the node itself.
 
 use crate::support::scripts::{assert_says, until_advises, until_says};
-use harness::cluster::{Cluster, ClusterFlags, node_id};
+use harness::cluster::{Cluster, ClusterFlags};
 use harness::daemon::free_port;
+use harness::launch::node_id;
 use harness::process::Process;
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;

@@ -4,10 +4,11 @@
 //! response.
 
 use crate::resp::wire::Wire as RespWire;
-use crate::support::requests::{batches, fetch_partition, fetch_request, fetch_topic, produce_request, records};
+use crate::support::requests::{batches, records};
 use harness::cluster::Cluster;
 use harness::connection::Connection;
 use harness::process::Process;
+use harness::requests::{fetch_partition, fetch_request, fetch_topic, produce_request};
 use harness::wait::{TIMEOUT, eventually, until, until_some};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{ApiKey, FetchResponse, ProduceResponse};
@@ -20,12 +21,9 @@ const RECORD_BYTES: usize = 2000;
 fn form() -> Cluster {
     let cluster = Cluster::form(3);
     cluster.define_topic("t", 1);
-    cluster.wait_for(
-        "the partition has three copies",
-        &[0, 1, 2],
-        &cluster.topic("t"),
-        |topic| topic.contains("in_sync: ['m0', 'm1', 'm2']"),
-    );
+    cluster.until_topic("the partition has three copies", &[0, 1, 2], "t", |topic| {
+        topic.partitions[0].in_sync.len() == 3
+    });
     cluster
 }
 

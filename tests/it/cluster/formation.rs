@@ -1,11 +1,12 @@
 //! Stores that are formed, changed and recovered with TessariQL.
 
 use crate::support::requests::{batch, create, elect_preferred_leaders, produce};
-use harness::cluster::{Cluster, led, metadata, node_id, stored_partitions};
+use harness::cluster::{Cluster, led, metadata, stored_partitions};
+use harness::info::TopicInfo;
+use harness::launch::node_id;
 use harness::process::Process;
-use harness::wait::{TIMEOUT, until};
+use harness::wait::{eventually, until};
 use harness::wire::Wire;
-use std::time::Instant;
 
 #[test]
 fn three_nodes_form_a_store_and_survive_the_loss_of_one() {
@@ -17,26 +18,14 @@ fn three_nodes_form_a_store_and_survive_the_loss_of_one() {
     });
     // Every partition has a leader, and all three members report the same ones.
     let topic = "USE NAMESPACE shop DATABASE orders; INFO FOR TOPIC t";
-    cluster.wait_for("every partition has a leader", &[0, 1, 2], topic, |reported| {
-        Cluster::leaders(reported).len() == 6
+    eventually("the members report the same leaders, which are spread", || {
+        let reported = [0, 1, 2].map(|n| cluster.value::<TopicInfo>(&[n], topic).leaders());
+        let is_spread = reported[0]
+            .as_ref()
+            .is_some_and(|leaders| (0..3).all(|n| leaders.contains(&n)));
+        let is_agreed = reported.iter().all(|leaders| *leaders == reported[0]);
+        (is_spread && is_agreed).then_some(()).ok_or(reported)
     });
-    let start = Instant::now();
-    loop {
-        let reported: Vec<Vec<String>> = (0..3)
-            .map(|n| Cluster::leaders(&cluster.anywhere(&[n], topic)))
-            .collect();
-        let mut led: Vec<&String> = reported[0].iter().collect();
-        led.sort();
-        led.dedup();
-        if reported[0] == reported[1] && reported[1] == reported[2] && led.len() == 3 {
-            break;
-        }
-        assert!(
-            start.elapsed() < TIMEOUT,
-            "leaders differ, or are not spread: {reported:?}"
-        );
-        std::thread::sleep(std::time::Duration::from_millis(50));
-    }
 
     cluster.nodes[0].kill();
     cluster.anywhere(&[1, 2], "DEFINE NAMESPACE after");
@@ -44,9 +33,8 @@ fn three_nodes_form_a_store_and_survive_the_loss_of_one() {
     cluster.wait("the loss is reported", &[1, 2], |reported| {
         reported.contains("state: 'unreachable'")
     });
-    cluster.wait_for("its partitions are led by others", &[1, 2], topic, |reported| {
-        let led = Cluster::leaders(reported);
-        led.len() == 6 && !led.contains(&node_id(0))
+    cluster.until_topic("its partitions are led by others", &[1, 2], "t", |topic| {
+        topic.is_led() && !topic.is_led_by(0)
     });
     let health = "INFO FOR HEALTH";
     cluster.wait_for("its loss is a problem", &[1, 2], health, |reported| {
@@ -61,9 +49,7 @@ fn three_nodes_form_a_store_and_survive_the_loss_of_one() {
     cluster.wait_for("it responds", &[0, 1, 2], health, |reported| {
         !reported.contains("does not respond")
     });
-    cluster.wait_for("it leads its share again", &[0, 1, 2], topic, |reported| {
-        Cluster::leaders(reported).contains(&node_id(0))
-    });
+    cluster.until_topic("it leads its share again", &[0, 1, 2], "t", |topic| topic.is_led_by(0));
 }
 
 /// Regression: after a leader was killed, reads failed, because the member knew no other leader yet.
@@ -230,30 +216,18 @@ fn a_range_that_was_moved_to_others_leaves_nothing_behind() {
     for number in 0..2 {
         cluster.anywhere(&[0], &cluster.row(number));
     }
-    let leads = |reported: &str, number: usize| -> Vec<u32> {
-        let leaders = Cluster::leaders(reported).into_iter().enumerate();
-        let led = leaders.filter(|(_, leader)| *leader == node_id(number));
-        led.map(|(partition, _)| partition as u32).collect()
-    };
-    let topic = cluster.topic("t");
     let wait_until_moved = |cluster: &Cluster| {
-        let start = Instant::now();
-        loop {
-            let reported = cluster.anywhere(&[0, 1], &topic);
-            let settled = |number: usize| {
-                !leads(&reported, number).is_empty()
-                    && stored_partitions(&cluster.nodes[number]) == leads(&reported, number)
+        eventually("each member stores only what it leads", || {
+            let leaders = cluster.value::<TopicInfo>(&[0, 1], &cluster.topic("t")).leaders();
+            let stored = [0, 1].map(|number| stored_partitions(&cluster.nodes[number]));
+            let is_settled = |number: usize| {
+                let led = (0..)
+                    .zip(leaders.iter().flatten())
+                    .filter(|(_, leader)| **leader == number);
+                !stored[number].is_empty() && stored[number] == Vec::from_iter(led.map(|(partition, _)| partition))
             };
-            if settled(0) && settled(1) {
-                break;
-            }
-            let held = [
-                stored_partitions(&cluster.nodes[0]),
-                stored_partitions(&cluster.nodes[1]),
-            ];
-            assert!(start.elapsed() < TIMEOUT, "{held:?}\n{reported}\n{}", cluster.logs());
-            std::thread::sleep(std::time::Duration::from_millis(200));
-        }
+            (is_settled(0) && is_settled(1)).then_some(()).ok_or((leaders, stored))
+        });
     };
     wait_until_moved(&cluster);
     // This lasts across a restart, and no record is missing.
@@ -378,24 +352,20 @@ fn a_topic_lost_with_its_only_replica_can_be_declared_again() {
          USE DATABASE d; DEFINE TOPIC IF NOT EXISTS t PARTITIONS 12 BY id;",
     );
     let topic = "USE NAMESPACE lone DATABASE d; INFO FOR TOPIC t";
-    let led = |reported: &str| Cluster::leaders(reported).len();
-    cluster.wait_for("each has a leader", &[0, 1], topic, |reported| led(reported) == 12);
+    cluster.until_value("each has a leader", &[0, 1], topic, TopicInfo::is_led);
     cluster.nodes[2].kill();
     cluster.wait("its silence is noticed", &[0, 1], |reported| {
         reported.contains("unreachable")
     });
     cluster.drop_member(0, 2);
-    let start = Instant::now();
-    let mut reported = String::new();
-    while led(&reported) < 12 {
-        assert!(start.elapsed() < TIMEOUT, "{reported}\n{}", cluster.logs());
+    until("a new topic has leaders", || {
         // Fails if an earlier attempt succeeded but its response was lost.
         cluster.nodes[0].ask("USE NAMESPACE lone DATABASE d; DROP TOPIC t");
         let declare = "USE NAMESPACE lone DATABASE d; DEFINE TOPIC IF NOT EXISTS t PARTITIONS 12 BY id";
         cluster.anywhere(&[0, 1], declare);
         std::thread::sleep(std::time::Duration::from_secs(1));
-        reported = cluster.anywhere(&[0], topic);
-    }
+        cluster.value::<TopicInfo>(&[0], topic).is_led()
+    });
 }
 
 #[test]
@@ -445,9 +415,7 @@ fn a_member_with_a_first_owner_never_serves_a_store_without_users() {
     );
     // The store itself gives no leadership to a member with closed ports.
     elect_preferred_leaders(&cluster.nodes[0]);
-    cluster.wait_for("the member leads", &[0], &cluster.topic("t"), |reported| {
-        Cluster::leaders(reported).contains(&node_id(1))
-    });
+    cluster.until_topic("the member leads", &[0], "t", |topic| topic.is_led_by(1));
     let mut wire = Wire::connect(cluster.nodes[0].kafka);
     until("no client is sent to its closed port", || {
         led(&mut wire, "shop.orders.t").iter().all(|(leader, _)| *leader == 1)

@@ -1,12 +1,12 @@
 //! Any member serves any request. The clients in these tests know only one of the three members.
 
 use crate::support::acknowledged::next;
-use crate::support::requests::produce_request;
 use bytes::Bytes;
 use harness::cluster::Cluster;
 use harness::install;
 use harness::program::try_piped;
-use harness::wait::TIMEOUT;
+use harness::requests::produce_request;
+use harness::wait::{TIMEOUT, eventually};
 use harness::wire::Wire;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::*;
@@ -237,18 +237,12 @@ fn leaders(cluster: &Cluster, topic: &str) -> Vec<Vec<(i32, i32)>> {
 
 /// Leaders and epochs, once all members report the same.
 fn agreed(cluster: &Cluster, topic: &str) -> Vec<(i32, i32)> {
-    let start = Instant::now();
-    loop {
+    eventually("the members agree", || {
         let reported = leaders(cluster, topic);
-        if reported
-            .iter()
-            .all(|one| *one == reported[0] && one.iter().all(|(leader, _)| *leader >= 0))
-        {
-            return reported[0].clone();
-        }
-        assert!(start.elapsed() < TIMEOUT, "members never agree: {reported:?}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+        let first = reported[0].clone();
+        let is_agreed = reported.iter().all(|one| *one == first) && first.iter().all(|(leader, _)| *leader >= 0);
+        is_agreed.then_some(first).ok_or(reported)
+    })
 }
 
 fn leaders_reported(port: u16, topic: &str) -> Vec<(i32, i32)> {

@@ -1,8 +1,8 @@
 //! How long a classic rebalance waits for a member that the new coordinator has not heard from.
 
-use crate::support::requests::text;
 use harness::cluster::Cluster;
 use harness::process::Process;
+use harness::requests::text;
 use harness::wait::{until, until_some};
 use harness::wire::Wire;
 use kafka_protocol::ResponseError::UnknownMemberId;

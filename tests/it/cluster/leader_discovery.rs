@@ -1,8 +1,9 @@
 //! How clients learn of leaders while a member ends or starts.
 
-use crate::support::requests::{elect_preferred_leaders, fetch_one, text, topic_name};
-use harness::cluster::{Cluster, node_id};
+use crate::support::requests::{elect_preferred_leaders, fetch_one};
+use harness::cluster::Cluster;
 use harness::process::Process;
+use harness::requests::{text, topic_name};
 use harness::wait::until;
 use harness::wire::Wire;
 use kafka_protocol::ResponseError::NotLeaderOrFollower;
@@ -90,12 +91,9 @@ fn a_restarted_member_is_neither_listed_nor_given_leaderships_before_its_port_is
     assert_ne!(stopped, 2);
     assert!(cluster.nodes[stopped].terminate().success());
     let remaining = 1 - stopped;
-    cluster.wait_for(
-        "the serving member leads",
-        &[remaining],
-        &cluster.topic("t"),
-        |reported| Cluster::leaders(reported) == vec![node_id(remaining); 3],
-    );
+    cluster.until_topic("the serving member leads", &[remaining], "t", |topic| {
+        topic.leaders() == Some(vec![remaining; 3])
+    });
 }
 
 #[test]

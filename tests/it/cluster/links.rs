@@ -9,9 +9,10 @@ mod two_networks;
 
 use super::balancer::TOPIC;
 use super::balancer::watch::Watch;
-use crate::support::requests::{produce_one, text};
+use crate::support::requests::produce_one;
 use bytes::Bytes;
 use harness::firewall::Loss;
+use harness::requests::text;
 use harness::wait::until;
 use harness::wire::Wire;
 use kafka_protocol::ResponseError;

@@ -4,6 +4,7 @@ use super::late::client::{self, TOPIC};
 use crate::support::requests::{large, produce};
 use crate::support::scripts::{until_advises, until_says};
 use harness::cluster::{Cluster, metadata};
+use harness::info::Health;
 use harness::process::{Process, run};
 use harness::wait::{until, until_some};
 use harness::wire::Wire;
@@ -55,12 +56,11 @@ pub(crate) fn die_during_a_move(cluster: &mut Cluster) -> [usize; 2] {
 fn advised_statement(cluster: &Cluster, node: usize) -> String {
     let what = format!("[1 partition ({TOPIC})");
     until_advises(&cluster.nodes[node], &what, GIVE_UP);
-    let health = cluster.anywhere(&[node], "INFO FOR HEALTH");
-    let mut problems = health.split("{ advice: ").filter(|problem| problem.contains(&what));
-    let (_, rest) = problems
-        .find_map(|problem| problem.split_once(GIVE_UP))
+    let health: Health = cluster.value(&[node], "INFO FOR HEALTH");
+    let mut problems = health.problems.iter().filter(|problem| problem.what.contains(&what));
+    let (_, range) = problems
+        .find_map(|problem| problem.advice.split_once(GIVE_UP))
         .expect("advice");
-    let range = rest.split('\'').next().expect("a range");
     format!("{GIVE_UP}{range}")
 }
 

@@ -1,6 +1,7 @@
 //! What happens to a cluster over the years: certificates expire, addresses change, and members are down or replaced.
 
 use harness::cluster::{Cluster, ClusterFlags, YEAR};
+use harness::info::TopicInfo;
 use harness::wait::until;
 use std::time::{Duration, SystemTime};
 
@@ -77,8 +78,6 @@ fn new_partitions_avoid_a_member_that_is_down() {
             "USE NAMESPACE {namespace}; DEFINE DATABASE IF NOT EXISTS d; USE DATABASE d; \
              DEFINE TOPIC IF NOT EXISTS t PARTITIONS 6 BY id; INFO FOR TOPIC t"
         );
-        cluster.wait_for("all partitions have leaders", &[0], &script, |reported| {
-            Cluster::leaders(reported).len() == 6
-        });
+        cluster.until_value("all partitions have leaders", &[0], &script, TopicInfo::is_led);
     }
 }

@@ -1,11 +1,10 @@
 //! When a restarted member opens its client ports.
 
 use harness::cluster::Cluster;
-use harness::wait::TIMEOUT;
+use harness::wait::until;
 use harness::wire::Wire;
 use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse};
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
 
 /// The member's catalog is outdated, and the others are suspended. Only the wait prevents clients from getting outdated
 /// metadata.
@@ -21,22 +20,15 @@ fn client_ports_open_after_the_catalog_has_caught_up() {
     }
     cluster.nodes[2].begin();
     let late = &cluster.nodes[2];
-    let until = |what: &str, done: &dyn Fn() -> bool| {
-        let start = Instant::now();
-        while !done() {
-            assert!(start.elapsed() < TIMEOUT, "{what}: {}", late.log());
-            std::thread::sleep(Duration::from_millis(5));
-        }
-    };
     let is_open = || TcpStream::connect(("127.0.0.1", late.kafka)).is_ok();
-    until("it says that it is not ready", &|| {
+    until("it says that it is not ready", || {
         late.get("/ready").is_some_and(|(status, _)| status == 503)
     });
     assert!(!is_open());
     for node in &cluster.nodes[..2] {
         node.signal(libc::SIGCONT);
     }
-    until("it opens", &is_open);
+    until("it opens", is_open);
     let mut wire = Wire::connect(late.kafka);
     let request = MetadataRequest::default().with_topics(None);
     let reported: MetadataResponse = wire.call(ApiKey::Metadata, 9, &request);

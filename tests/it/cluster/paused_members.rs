@@ -3,11 +3,10 @@
 use super::late::client::{self, TOPIC};
 use crate::kafka::groups::coordinator;
 use crate::resp::wire::Wire as RespWire;
-use crate::support::requests::{
-    elect_preferred_leaders, fetch_partition, fetch_request, fetch_topic, text, topic_name,
-};
+use crate::support::requests::elect_preferred_leaders;
 use harness::cluster::{Cluster, led};
 use harness::process::Process;
+use harness::requests::{fetch_partition, fetch_request, fetch_topic, text, topic_name};
 use harness::wait::{until, until_some};
 use harness::wire::Wire;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;

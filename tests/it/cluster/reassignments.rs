@@ -103,11 +103,10 @@ fn a_new_topic_avoids_ranges_that_lack_voters() {
 #[ignore = "slow"]
 fn a_reassignment_does_not_wait_for_the_records_of_a_dropped_topic() {
     let (cluster, _) = with_incomplete_replicas();
-    let is_settled = |reported: &str| reported.matches("state: 'voting'").count() == 3;
-    cluster.wait("members catch up", &[0], |reported| !is_settled(reported));
+    cluster.until_members("members catch up", &[0], |info| info.voting() != 3);
     // The first namespace's coordinator range also has the first partition, so the range keeps its goal.
     cluster.verdict(0, &format!("DROP TOPIC {TOPIC}"));
-    cluster.wait("the move is complete", &[0], is_settled);
+    cluster.until_members("the move is complete", &[0], |info| info.voting() == 3);
 }
 
 #[test]

@@ -4,11 +4,12 @@
 //! A closed connection counts as a refusal.
 
 use crate::resp::wire::Wire as RespWire;
-use crate::support::requests::{batch, produce_request, text, topic_name};
+use crate::support::requests::batch;
 use bytes::Bytes;
 use harness::cluster::Cluster;
 use harness::connection::Connection;
 use harness::firewall::{Firewall, Loss};
+use harness::requests::{produce_request, text, topic_name};
 use harness::wait::{TIMEOUT, until, until_some};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
@@ -40,12 +41,9 @@ impl Store {
             &["--lease-ms=1200"],
         );
         cluster.define_topic("t", 1);
-        cluster.wait_for(
-            "the partition has three copies",
-            &[0, 1, 2],
-            &cluster.topic("t"),
-            |topic| topic.contains("in_sync: ['m0', 'm1', 'm2']"),
-        );
+        cluster.until_topic("the partition has three copies", &[0, 1, 2], "t", |topic| {
+            topic.partitions[0].in_sync.len() == 3
+        });
         Self { cluster, firewall }
     }
 

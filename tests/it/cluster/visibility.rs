@@ -1,10 +1,12 @@
 //! Metrics and logs show what the cluster does, and tell a failure from maintenance.
 
-use crate::support::requests::{batch, fetch_from, produce, text};
+use crate::support::requests::{batch, fetch_from, produce};
 use cluster::timing::Timing;
-use harness::cluster::{Cluster, node_id};
+use harness::cluster::Cluster;
+use harness::launch::node_id;
 use harness::paths;
 use harness::process::Process;
+use harness::requests::text;
 use harness::wait::until;
 use harness::wire::Wire;
 use kafka_protocol::ResponseError;

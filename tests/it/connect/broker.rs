@@ -4,7 +4,7 @@ use differential::kafka::Kafka;
 use futures::executor::block_on;
 use harness::cluster::Cluster;
 use harness::process::Process;
-use harness::wait::TIMEOUT;
+use harness::wait::{TIMEOUT, eventually};
 use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
@@ -229,14 +229,9 @@ impl Broker {
         let mut partitions = TopicPartitionList::new();
         partitions.add_partition_range(topic, 0, count - 1);
         // Apache Kafka refuses the first request for a group while it looks for the coordinator.
-        let start = Instant::now();
-        loop {
-            match consumer.committed_offsets(partitions.clone(), TIMEOUT) {
-                Ok(committed) => return committed,
-                Err(e) if start.elapsed() > TIMEOUT => panic!("no committed offset: {e}"),
-                Err(_) => std::thread::sleep(Duration::from_millis(100)),
-            }
-        }
+        eventually("the committed offsets", || {
+            consumer.committed_offsets(partitions.clone(), TIMEOUT)
+        })
     }
 
     /// Refuses the next commits. For mocked brokers.

@@ -3,9 +3,10 @@
 use super::Broker;
 use crate::support::full_pipe::FullPipe;
 use harness::daemon::free_port;
+use harness::http::http_get;
 use harness::paths;
-use harness::process::{http_get, peak_memory_kib};
-use harness::wait::{TIMEOUT, until_some};
+use harness::process::peak_memory_kib;
+use harness::wait::{TIMEOUT, eventually, until_some};
 use serde_json::Value;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
@@ -127,11 +128,10 @@ impl Connector {
 
     /// Waits until `/state` meets the condition.
     pub fn wait(&self, what: &str, as_it_should: impl Fn(&Value) -> bool) {
-        let start = Instant::now();
-        while !self.state().is_some_and(|state| as_it_should(&state)) {
-            assert!(start.elapsed() < TIMEOUT, "{what}: {:?}\n{}", self.state(), self.log());
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        eventually(what, || match self.state() {
+            Some(state) if as_it_should(&state) => Ok(()),
+            other => Err(other),
+        });
     }
 
     #[allow(unsafe_code)]

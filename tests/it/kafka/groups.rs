@@ -3,7 +3,7 @@
 use crate::support::group_member::{CONSUMER_PROTOCOL, Ledger, Member, STATIC};
 use harness::cluster::Cluster;
 use harness::process::Process;
-use harness::wait::{TIMEOUT, until};
+use harness::wait::{TIMEOUT, until, until_some};
 use harness::wire::Wire;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::*;
@@ -99,18 +99,15 @@ fn members_of_the_consumer_protocol_rise_to_four_and_fall_to_one() {
 
 pub(crate) fn coordinator(cluster: &Cluster, group: &str) -> usize {
     let request = FindCoordinatorRequest::default().with_key(StrBytes::from_string(group.to_owned()));
-    let start = Instant::now();
-    loop {
-        for node in &cluster.nodes {
+    until_some("the group has a coordinator", || {
+        cluster.nodes.iter().find_map(|node| {
             let found: FindCoordinatorResponse = Wire::connect(node.kafka).call(ApiKey::FindCoordinator, 3, &request);
-            let port = |node: &Process| i32::from(node.kafka) == found.port;
-            if let Some(member) = cluster.nodes.iter().position(port) {
-                return member;
-            }
-        }
-        assert!(start.elapsed() < TIMEOUT, "{group} has no coordinator");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+            cluster
+                .nodes
+                .iter()
+                .position(|node| i32::from(node.kafka) == found.port)
+        })
+    })
 }
 
 #[test]

@@ -1,9 +1,9 @@
 //! Named listeners: each client gets the addresses of the listener that it asks.
 
-use crate::support::requests::text;
 use harness::cluster::Cluster;
 use harness::daemon::free_port;
 use harness::process::Process;
+use harness::requests::text;
 use harness::wait::until;
 use harness::wire::Wire;
 use kafka_protocol::messages::*;

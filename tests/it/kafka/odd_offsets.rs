@@ -2,9 +2,10 @@
 
 use crate::cluster::late::client::{GROUP, TOPIC, append, commit, commit_request, committed};
 use crate::security::tenants::share_worker::configure;
-use crate::support::requests::{create, text, topic_name};
+use crate::support::requests::create;
 use crate::support::scripts::assert_says;
 use harness::process::{Process, run};
+use harness::requests::{text, topic_name};
 use harness::wait::until;
 use harness::wire::Wire;
 use kafka_protocol::messages::alter_share_group_offsets_request::{

@@ -1,10 +1,11 @@
 //! `--kafka-plain-names` and `--kafka-auto-create`: what each flag allows to which user. The differential suite
 //! compares the responses with Kafka's.
 
-use crate::support::requests::{batch, produce_one, text, topic_id, topic_name};
+use crate::support::requests::{batch, produce_one, topic_id};
 use differential::scenarios::requests::{commit, create_topic, metadata, offsets};
 use harness::cluster::Cluster;
 use harness::process::Process;
+use harness::requests::{text, topic_name};
 use harness::wait::until;
 use harness::wire::Wire;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;

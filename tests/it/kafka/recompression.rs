@@ -3,13 +3,14 @@
 use crate::resp;
 use crate::support::requests::{
     create, elect_preferred_leaders, fetch_one, list_offset, memory_kib, new_producer_id, node, produce, produce_one,
-    produce_request, records, until_led,
+    records, until_led,
 };
 use bytes::Bytes;
 use differential::batch::{Batch, Codec, describe_records};
 use harness::cluster::Cluster;
 use harness::process::Process;
 use harness::program::piped;
+use harness::requests::produce_request;
 use harness::wait::{until, until_some};
 use harness::wire::Wire;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};

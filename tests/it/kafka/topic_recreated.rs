@@ -1,10 +1,11 @@
 //! A topic is dropped and declared again under the same name, while clients write to it and read from it.
 
-use crate::support::requests::{batch, create, produce_one, text, topic_id};
+use crate::support::requests::{batch, create, produce_one, topic_id};
 use crate::support::watcher::Watcher;
 use differential::scenarios::requests::{commit, offsets};
 use harness::cluster::Cluster;
 use harness::process::Process;
+use harness::requests::text;
 use harness::wait::{TIMEOUT, until, until_some};
 use harness::wire::Wire;
 use kafka_protocol::ResponseError;

@@ -1,8 +1,9 @@
 //! A client that stops reading its responses holds up no validation or conversion of other clients.
 
-use crate::support::requests::{create, large, list_offset, produce_one, produce_request, topic_name};
+use crate::support::requests::{create, large, list_offset, produce_one};
 use differential::batch::{Batch, Codec};
 use harness::process::Process;
+use harness::requests::{produce_request, topic_name};
 use harness::wait::until;
 use harness::wire::Wire;
 use kafka_protocol::messages::ApiKey;

@@ -5,11 +5,11 @@ use crate::support::load::{Load, Stream};
 use harness::cluster::Cluster;
 use harness::install;
 use harness::paths;
-use harness::wait::TIMEOUT;
+use harness::wait::eventually;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 pub const PLAYWRIGHT: &str = "playwright-core@1.66.1";
 const PAYMENTS: Stream = Stream {
@@ -37,12 +37,8 @@ fn commit(bootstrap: &str, group: &str) {
     let mut list = TopicPartitionList::new();
     list.add_partition_offset(PAYMENTS.topic, 0, Offset::Offset(0))
         .expect("an offset");
-    let start = Instant::now();
-    while let Err(error) = consumer.commit(&list, CommitMode::Sync) {
-        // The group may not have a coordinator yet.
-        assert!(start.elapsed() < TIMEOUT, "{error}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    // The group may not have a coordinator yet.
+    eventually("the commit", || consumer.commit(&list, CommitMode::Sync));
 }
 
 #[test]

@@ -3,9 +3,10 @@
 use crate::support::requests::{batch, create, produce_one};
 use harness::cluster::Cluster;
 use harness::daemon::free_port;
+use harness::http::http_get;
 use harness::install::unpacked;
 use harness::paths;
-use harness::process::{Process, http_get};
+use harness::process::Process;
 use harness::wait::until;
 use harness::wire::Wire;
 use std::fs::File;

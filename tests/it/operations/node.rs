@@ -1,6 +1,7 @@
 //! Start, stop, and command-line errors.
 
-use harness::process::{Process, http_get, run};
+use harness::http::http_get;
+use harness::process::{Process, run};
 use std::net::TcpListener;
 
 #[test]

@@ -4,7 +4,8 @@ use crate::resp::wire::Wire;
 use crate::support::full_pipe::FullPipe;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use harness::process::{Process, http};
+use harness::http::http;
+use harness::process::Process;
 use harness::wait::until;
 
 const PASSWORD: &str = "correct horse";

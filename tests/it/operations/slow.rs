@@ -5,9 +5,10 @@
 mod cpu;
 
 use super::console::PLAYWRIGHT;
-use crate::support::requests::{create, large, node, produce_request};
+use crate::support::requests::{create, large, node};
 use harness::cluster::Cluster;
 use harness::process::{Process, run};
+use harness::requests::produce_request;
 use harness::wait::eventually;
 use harness::wire::Wire;
 use harness::{install, paths};

@@ -14,7 +14,6 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{Offset, TopicPartitionList};
 use serde_json::{Value, json};
 use std::io::Write;
-use std::time::Instant;
 
 #[test]
 #[ignore = "needs Python"]
@@ -386,13 +385,7 @@ fn what_kafka_writes_resp_reads_and_the_reverse() {
         .add_partition_offset("t", 0, Offset::Offset(4))
         .expect("an offset");
     consumer.assign(&partitions).expect("assigned");
-    let start = Instant::now();
-    let message = loop {
-        if let Some(message) = consumer.poll(TIMEOUT) {
-            break message.expect("a message");
-        }
-        assert!(start.elapsed() < TIMEOUT, "a message in time");
-    };
+    let message = consumer.poll(TIMEOUT).expect("a message in time").expect("a message");
     assert_eq!((message.offset(), message.key()), (4, None));
     assert_eq!(message.payload(), Some(&br#"{"customer":"c-17","total":"33.10"}"#[..]));
     assert!(message.timestamp().to_millis().is_some_and(|at| at > 1_600_000_000_000));

@@ -4,8 +4,9 @@
 //! Latencies are printed, not checked: `cargo test --test it abuse -- --include-ignored --nocapture` shows them.
 
 use crate::support::requests::{batch, create, produce_one};
-use harness::process::{Process, http};
-use harness::wait::TIMEOUT;
+use harness::http::http;
+use harness::process::Process;
+use harness::wait::{TIMEOUT, eventually, until};
 use harness::wire::Wire;
 use record::{BatchBuilder, HEADER_LEN, NewRecord, batch_crc};
 use std::io::{ErrorKind, Read, Write};
@@ -59,15 +60,8 @@ fn check_memory(what: &str, node: &Process) {
 }
 
 fn connect(port: u16) -> TcpStream {
-    let start = Instant::now();
-    loop {
-        match TcpStream::connect(("127.0.0.1", port)) {
-            Ok(stream) => return stream,
-            // The listener's queue is full for a moment.
-            Err(error) => assert!(start.elapsed() < TIMEOUT, "{error}"),
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    // The listener's queue may be full for a moment.
+    eventually("a connection", || TcpStream::connect(("127.0.0.1", port)))
 }
 
 /// Sends as much as the socket accepts without blocking.
@@ -89,10 +83,9 @@ fn ten_thousand_silent_connections_take_little() {
     let (node, mut good) = node();
     measure("quiet", &mut good);
     let silent: Vec<_> = (0..10_000).map(|_| connect(node.kafka)).collect();
-    let start = Instant::now();
-    while node.metric("tessaridb_kafka_connections") < 10_001 {
-        assert!(start.elapsed() < TIMEOUT);
-    }
+    until("all are accepted", || {
+        node.metric("tessaridb_kafka_connections") > 10_000
+    });
     measure("10,000 silent connections", &mut good);
     check_memory("10,000 silent connections", &node);
     // One byte per connection, so that the node begins to read each of them.
@@ -273,15 +266,10 @@ fn a_flood_of_wrong_passwords_does_not_block_other_users() {
 #[test]
 fn excess_http_connections_get_an_error() {
     let node = Process::start(&["--max-http-connections", "2"]);
-    let start = Instant::now();
-    // The connection of the readiness check may still be open.
-    while node.metric("tessaridb_http_connections") > 1 {
-        assert!(start.elapsed() < TIMEOUT);
-    }
-    let mut response = String::new();
-    while !response.starts_with("HTTP/1.1 503") {
-        assert!(start.elapsed() < TIMEOUT, "{response:?}");
-        response.clear();
+    until("the connection of the readiness check is closed", || {
+        node.metric("tessaridb_http_connections") <= 1
+    });
+    let response = eventually("the oldest connection is refused", || {
         let mut oldest = connect(node.http);
         // After this response, the node serves the earlier connection, too.
         node.get("/health");
@@ -289,12 +277,18 @@ fn excess_http_connections_get_an_error() {
         oldest
             .set_read_timeout(Some(Duration::from_millis(200)))
             .expect("timeout");
+        let mut response = String::new();
         let _ = oldest.read_to_string(&mut response);
-    }
+        if response.starts_with("HTTP/1.1 503") {
+            Ok(response)
+        } else {
+            Err(response)
+        }
+    });
     assert!(response.contains("too many connections"), "{response}");
-    while node.get("/health").is_none_or(|(status, _)| status != 200) {
-        assert!(start.elapsed() < TIMEOUT);
-    }
+    until("it serves again", || {
+        node.get("/health").is_some_and(|(status, _)| status == 200)
+    });
     let refused = node.metric("tessaridb_http_connections_closed_total{reason=\"connections\"}");
     assert!(refused > 0);
 }
@@ -319,10 +313,9 @@ fn counters_show_what_clients_do() {
         assert_eq!(produce_one(&mut good, "t", batch(1)).0, 0);
     }
     // A request is counted after its response is sent, so the client may see the response first.
-    let start = Instant::now();
-    while node.metric("tessaridb_kafka_request_seconds_count{api=\"Produce\"}") < 5 {
-        assert!(start.elapsed() < TIMEOUT);
-    }
+    until("all are counted", || {
+        node.metric("tessaridb_kafka_request_seconds_count{api=\"Produce\"}") >= 5
+    });
     assert_eq!(
         node.metric("tessaridb_kafka_request_seconds_bucket{le=\"+Inf\",api=\"Produce\"}"),
         5

@@ -1,6 +1,7 @@
 //! The PROXY protocol on the client ports.
 
-use harness::process::{Process, http};
+use harness::http::http;
+use harness::process::Process;
 use harness::wait::until;
 use harness::wire::Wire;
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};

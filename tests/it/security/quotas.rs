@@ -3,6 +3,7 @@
 use crate::resp::wire::Wire as RespWire;
 use crate::support::requests::*;
 use harness::process::Process;
+use harness::requests::*;
 use harness::wait::until;
 use harness::wire::Wire;
 use kafka_protocol::messages::describe_user_scram_credentials_request::UserName;

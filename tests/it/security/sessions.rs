@@ -1,7 +1,8 @@
 //! The sessions of the HTTP port on a cluster.
 
 use harness::cluster::Cluster;
-use harness::process::{Process, http};
+use harness::http::http;
+use harness::process::Process;
 use harness::wait::until;
 use serde_json::Value;
 

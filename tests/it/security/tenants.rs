@@ -78,7 +78,7 @@ impl SharedStore {
     /// The value of a series in the metrics, or 0 if it has none yet.
     fn metric(&self, series: &str) -> usize {
         let request = format!("GET /metrics HTTP/1.1\r\n{}Connection: close\r\n\r\n", headers("root"));
-        let (status, text) = harness::process::http(self.node.http, &request).unwrap();
+        let (status, text) = harness::http::http(self.node.http, &request).unwrap();
         assert_eq!(status, 200, "{text}");
         let value = text
             .lines()

@@ -2,9 +2,10 @@
 
 use crate::support::requests::{batch, create, produce_one};
 use harness::certificates::Certificates;
+use harness::http::http_get;
 use harness::install;
 use harness::paths;
-use harness::process::{Process, http_get, run};
+use harness::process::{Process, run};
 use harness::wait::{TIMEOUT, until};
 use harness::wire::Wire;
 use std::io::{Read, Write};

@@ -1,7 +1,8 @@
 //! Users, authentication over HTTP and from the shell, and the handling of passwords.
 
+use harness::http::{http, http_get};
 use harness::paths;
-use harness::process::{Process, http, http_get};
+use harness::process::Process;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;

@@ -1,9 +1,8 @@
 //! A node with few file descriptors.
 
-use crate::support::requests::{
-    batch, create, fetch_one, fetch_partition, fetch_request, fetch_topic, large, produce, produce_one, records,
-};
+use crate::support::requests::{batch, create, fetch_one, large, produce, produce_one, records};
 use harness::process::Process;
+use harness::requests::{fetch_partition, fetch_request, fetch_topic};
 use harness::wait::until;
 use harness::wire::Wire;
 use kafka_protocol::messages::{ApiKey, FetchResponse};

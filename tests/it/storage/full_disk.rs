@@ -1,7 +1,7 @@
 //! A node with a full disk: the errors for clients and operators, and the recovery when space is freed.
 
 use crate::support::requests::{batch, create, fetch_from, large, produce};
-use harness::cluster::{Cluster, node_id};
+use harness::cluster::Cluster;
 use harness::process::Process;
 use harness::wait::until;
 use harness::wire::Wire;
@@ -101,9 +101,7 @@ fn a_member_with_a_full_disk_steps_back_until_space_is_freed() {
                 produce(&mut wire, &name, &[(partition, records.clone())])[0].error_code == 0
             });
         }
-        cluster.wait_for("it leads nothing", &[0], &cluster.topic(topic), |info| {
-            !Cluster::leaders(info).contains(&node_id(2))
-        });
+        cluster.until_topic("it leads nothing", &[0], topic, |topic| !topic.is_led_by(2));
         until("it is not ready", || {
             full.get("/ready").is_some_and(|(status, _)| status == 503)
         });

@@ -1,9 +1,10 @@
 //! Space can always be freed: no write of a client uses up the headroom of a full disk.
 
 use super::full_disk::on_a_disk;
-use crate::support::requests::{create, large, produce_one, text, topic_name};
+use crate::support::requests::{create, large, produce_one};
 use harness::cluster::Cluster;
 use harness::process::Process;
+use harness::requests::{text, topic_name};
 use harness::wait::until;
 use harness::wire::Wire;
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};

@@ -3,14 +3,14 @@
 use crate::support::acknowledged::Acknowledged;
 use chaos::Table;
 use harness::process::Process;
-use harness::wait::TIMEOUT;
+use harness::wait::until;
 use rand::Rng;
 use rdkafka::error::KafkaError;
 use rdkafka::producer::{BaseRecord, Producer};
 use rdkafka::types::RDKafkaErrorCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const PARTITIONS: i32 = 3;
 const TOPIC: &str = "shop.orders.killed";
@@ -70,12 +70,10 @@ fn nothing_acknowledged_is_lost_doubled_or_reordered_by_kill_9() {
         let before = acknowledged.count();
         std::thread::sleep(Duration::from_millis(random.random_range(1..longest)));
         // After every restart the node must acknowledge something, or the load would prove nothing.
-        let start = Instant::now();
-        while acknowledged.count() == before {
+        until("a record is acknowledged", || {
             assert!(!load.is_finished(), "the producer ended early");
-            assert!(start.elapsed() < TIMEOUT, "nothing is acknowledged: {}", node.log());
-            std::thread::sleep(Duration::from_millis(1));
-        }
+            acknowledged.count() != before
+        });
         node.kill();
         node.restart();
     }

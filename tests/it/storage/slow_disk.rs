@@ -6,7 +6,7 @@ use crate::support::acknowledged::Acknowledged;
 use crate::support::load::{Load, Stream};
 use crate::support::requests::{batch, elect_preferred_leaders, leader_epochs, produce};
 use crate::support::scripts::until_advises;
-use harness::cluster::{Cluster, metadata, node_id};
+use harness::cluster::{Cluster, metadata};
 use harness::install;
 use harness::wait::until;
 use harness::wire::Wire;
@@ -111,11 +111,9 @@ impl SlowDisks {
     }
 
     fn until_it_leads(&self, leads: bool) {
-        self.cluster
-            .wait_for("leaderships move", &[0], &self.cluster.topic("kept"), |topic| {
-                let leaders = Cluster::leaders(topic);
-                leaders.len() == STREAM.partitions && leaders.contains(&node_id(2)) == leads
-            });
+        self.cluster.until_topic("leaderships move", &[0], "kept", |topic| {
+            topic.is_led() && topic.is_led_by(2) == leads
+        });
     }
 }
 
@@ -194,8 +192,9 @@ fn a_catalog_that_lags_is_reported_until_the_disk_works_again() {
         store
             .cluster
             .anywhere(&[0], &format!("ALTER REPLICA {member} ROLES serving, writable"));
-        let leads_nothing = |info: &str| info.matches("leading: 0,").count() == 2;
-        store.cluster.wait("it is drained", &[0], leads_nothing);
+        store.cluster.until_members("it is drained", &[0], |info| {
+            info.members.iter().filter(|member| member.leading == Some(0)).count() == 2
+        });
         let roles = format!("ALTER REPLICA {member} ROLES serving, writable, coordinating");
         store.cluster.anywhere(&[0], &roles);
     }

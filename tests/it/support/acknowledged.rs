@@ -1,7 +1,7 @@
 //! Compares the acknowledgements of idempotent producers with the log: it must contain every acknowledged record once,
 //! in order.
 
-use harness::wait::TIMEOUT;
+use harness::wait::{TIMEOUT, eventually};
 use rdkafka::Message;
 use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
@@ -187,16 +187,12 @@ impl Acknowledged {
 
 /// First and end offset of a partition. Retries while its leadership moves.
 pub fn watermarks(consumer: &BaseConsumer, topic: &str, partition: i32) -> (i64, i64) {
-    let start = Instant::now();
-    loop {
-        match consumer.fetch_watermarks(topic, partition, TIMEOUT) {
-            Ok(watermarks) => return watermarks,
-            Err(error) => assert!(start.elapsed() < TIMEOUT, "watermarks of {partition}: {error}"),
-        }
-        // librdkafka may keep the metadata from the middle of the move. The next attempt reports any error.
-        let _ = consumer.fetch_metadata(Some(topic), TIMEOUT);
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    eventually(&format!("the watermarks of partition {partition}"), || {
+        consumer.fetch_watermarks(topic, partition, TIMEOUT).inspect_err(|_| {
+            // librdkafka may keep the metadata from the middle of the move. The next attempt reports any error.
+            let _ = consumer.fetch_metadata(Some(topic), TIMEOUT);
+        })
+    })
 }
 
 /// The next record. Retries, because librdkafka's poll may return early, or return transient errors.

@@ -66,7 +66,7 @@ impl Machine {
                 documented(name, title, "sh")
             ))
             .current_dir(self.directory.path())
-            .envs(harness::daemon::NO_DISK_WARNINGS)
+            .envs(harness::launch::NO_DISK_WARNINGS)
             .env("PATH", path + &std::env::var("PATH").expect("PATH"));
         if let Some(database) = &self.database {
             command

@@ -4,18 +4,16 @@ use bytes::Bytes;
 use differential::batch::Codec as Compression;
 use harness::connection::request_frame;
 use harness::process::Process;
-use harness::wait::{TIMEOUT, until};
+use harness::requests::{fetch_partition, fetch_request, fetch_topic, produce_request, text, topic_name};
+use harness::wait::{eventually, until};
 use harness::wire::Wire;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::*;
-use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
+use kafka_protocol::protocol::{Decodable, Encodable};
 use record::{BatchBuilder, NewRecord, batch_crc};
-use std::time::{Duration, Instant};
 use uuid::Uuid;
 
 pub const DATABASE: &str = "shop.orders";
@@ -24,14 +22,6 @@ pub fn node() -> (Process, Wire) {
     let node = Process::with_database();
     let wire = Wire::connect(node.kafka);
     (node, wire)
-}
-
-pub fn text(s: &str) -> StrBytes {
-    StrBytes::from_string(s.to_owned())
-}
-
-pub fn topic_name(s: &str) -> TopicName {
-    TopicName(text(s))
 }
 
 /// Declares `shop.orders.<name>` and returns its id.
@@ -64,16 +54,12 @@ pub fn create(wire: &mut Wire, name: &str, partitions: i32, configs: &[(&str, &s
 pub fn until_led(wire: &mut Wire, name: &str) {
     let topic = metadata_request::MetadataRequestTopic::default().with_name(Some(topic_name(name)));
     let request = MetadataRequest::default().with_topics(Some(vec![topic]));
-    let start = Instant::now();
-    loop {
-        let response: MetadataResponse = wire.call(ApiKey::Metadata, 9, &request);
-        let topic = &response.topics[0];
-        if topic.error_code == 0 && topic.partitions.iter().all(|partition| partition.error_code == 0) {
-            return;
-        }
-        assert!(start.elapsed() < TIMEOUT, "{name} is never led: {topic:?}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    eventually("each partition has a leader", || {
+        let mut response: MetadataResponse = wire.call(ApiKey::Metadata, 9, &request);
+        let topic = response.topics.remove(0);
+        let is_led = topic.error_code == 0 && topic.partitions.iter().all(|partition| partition.error_code == 0);
+        is_led.then_some(()).ok_or(topic)
+    });
 }
 
 /// The leader epoch of each partition. It rises with each election.
@@ -147,22 +133,6 @@ pub fn large(bytes: usize) -> Bytes {
     builder.build().expect("a batch")
 }
 
-pub fn produce_request(acks: i16, topic: &str, batches: &[(i32, Bytes)]) -> ProduceRequest {
-    let partitions = batches.iter().map(|(index, bytes)| {
-        PartitionProduceData::default()
-            .with_index(*index)
-            .with_records(Some(bytes.clone()))
-    });
-    ProduceRequest::default()
-        .with_acks(acks)
-        .with_timeout_ms(30_000)
-        .with_topic_data(vec![
-            TopicProduceData::default()
-                .with_name(topic_name(topic))
-                .with_partition_data(partitions.collect()),
-        ])
-}
-
 /// Produces with acks=all and returns the responses for the partitions.
 pub fn produce(wire: &mut Wire, topic: &str, batches: &[(i32, Bytes)]) -> Vec<PartitionProduceResponse> {
     let mut response: ProduceResponse = wire.call(ApiKey::Produce, 9, &produce_request(-1, topic, batches));
@@ -174,29 +144,6 @@ pub fn produce(wire: &mut Wire, topic: &str, batches: &[(i32, Bytes)]) -> Vec<Pa
 pub fn produce_one(wire: &mut Wire, topic: &str, bytes: Bytes) -> (i16, i64) {
     let response = &produce(wire, topic, &[(0, bytes)])[0];
     (response.error_code, response.base_offset)
-}
-
-pub fn fetch_partition(partition: i32, offset: i64, max_bytes: i32) -> FetchPartition {
-    FetchPartition::default()
-        .with_partition(partition)
-        .with_fetch_offset(offset)
-        .with_partition_max_bytes(max_bytes)
-}
-
-pub fn fetch_topic(topic: &str, partitions: Vec<FetchPartition>) -> FetchTopic {
-    FetchTopic::default()
-        .with_topic(topic_name(topic))
-        .with_partitions(partitions)
-}
-
-pub fn fetch_request(topics: Vec<FetchTopic>) -> FetchRequest {
-    FetchRequest::default()
-        .with_replica_id(BrokerId(-1))
-        .with_max_wait_ms(0)
-        .with_min_bytes(1)
-        .with_max_bytes(50 << 20)
-        .with_session_epoch(-1)
-        .with_topics(topics)
 }
 
 pub fn fetch_one(wire: &mut Wire, topic: &str, offset: i64) -> PartitionData {

@@ -30,7 +30,7 @@ impl Sandbox {
         let paths = paths.iter().map(PathBuf::from).chain(std::env::split_paths(&system));
         let mut command = command(directory.path(), &script);
         command
-            .envs(harness::daemon::NO_DISK_WARNINGS)
+            .envs(harness::launch::NO_DISK_WARNINGS)
             .env("PACKAGE", debian_package())
             .env("PATH", std::env::join_paths(paths).expect("no colons"));
         Self {

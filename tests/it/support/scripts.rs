@@ -1,5 +1,6 @@
 //! Assertions about the responses to scripts.
 
+use harness::info::{Health, Problem};
 use harness::process::Process;
 use harness::wait::{TIMEOUT, eventually, poll};
 use std::thread::sleep;
@@ -28,13 +29,12 @@ pub fn until_says(node: &Process, script: &str, expected: &str) {
 /// Waits until health reports a problem whose description contains `what`, and whose advice contains `advice`.
 #[track_caller]
 pub fn until_advises(node: &Process, what: &str, advice: &str) {
-    let matches = |problem: &str| {
-        let parts = problem.split_once(", severity: ");
-        parts.is_some_and(|(advised, described)| advised.contains(advice) && described.contains(what))
-    };
-    eventually(&format!("{what}: {advice}"), || match node.ask("INFO FOR HEALTH") {
-        Some((200, health)) if health.split("{ advice: ").any(matches) => Ok(()),
-        other => Err(other),
+    let matches = |problem: &Problem| problem.what.contains(what) && problem.advice.contains(advice);
+    eventually(&format!("{what}: {advice}"), || {
+        match node.api().value::<Health>("INFO FOR HEALTH") {
+            Ok(health) if health.problems.iter().any(matches) => Ok(()),
+            other => Err(other),
+        }
     });
 }
 

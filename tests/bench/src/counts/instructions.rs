@@ -6,8 +6,8 @@ use crate::latency;
 use crate::workload::{Load, Mode};
 use anyhow::{Context, Result, anyhow, ensure};
 use harness::connection::Connection;
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::{ApiKey, FetchRequest, TopicName};
+use harness::requests::{fetch_partition, fetch_request, fetch_topic};
+use kafka_protocol::messages::ApiKey;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -98,17 +98,8 @@ pub fn beside_waiting_fetches(store: &Store) -> Result<f64> {
     let written = store.topic("written", 1)?;
     let alone = per_produce(store, &written, 1)?;
     let awaited = store.topic("awaited", 20)?;
-    let partition = |index| {
-        let partition = FetchPartition::default().with_partition(index);
-        partition.with_partition_max_bytes(1 << 20)
-    };
-    let topic = FetchTopic::default()
-        .with_topic(TopicName(awaited.topic.into()))
-        .with_partitions((0..20).map(partition).collect());
-    let request = FetchRequest::default()
-        .with_max_wait_ms(300_000)
-        .with_min_bytes(1)
-        .with_topics(vec![topic]);
+    let partitions = (0..20).map(|index| fetch_partition(index, 0, 1 << 20));
+    let request = fetch_request(vec![fetch_topic(&awaited.topic, partitions.collect())]).with_max_wait_ms(300_000);
     let wait = |_| {
         let mut connection = Connection::open(store.nodes.bootstrap().parse()?, Duration::from_secs(120))?;
         connection.send(ApiKey::Fetch, 11, &request)?;

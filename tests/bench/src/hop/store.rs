@@ -6,10 +6,13 @@ use crate::compare::machine::settle;
 use crate::compare::subject::{Kind, run_load};
 use crate::meter::round;
 use crate::partitions::USE;
-use crate::peer::{Brokers, TIMEOUT, add_members_at, declare_database, node_id, peer_address, script, start_nodes};
+use crate::peer::{Brokers, TIMEOUT, declare_database, peer_address, script, start_nodes};
 use crate::workload::Mode;
 use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
+use harness::http::Api;
+use harness::info::TopicInfo;
+use harness::launch::form_store;
 use harness::wait::poll;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
@@ -57,7 +60,7 @@ impl Store {
         let brokers = start_nodes(&binary, &dir.join(kind.title()), NODES, kind.port(), http)?;
         let links = Arc::new(Links::default());
         let proxies = (0..NODES).map(|member| Ok(links.proxy(peer_address(http, member))?.to_string()));
-        add_members_at(&binary, &proxies.collect::<Result<Vec<_>>>()?, http)?;
+        form_store(Api::local(http), &proxies.collect::<Result<Vec<_>>>()?)?;
         declare_database(&binary, http)?;
         Ok(Self {
             kind,
@@ -133,11 +136,9 @@ impl Store {
     /// The member that leads the first partition.
     fn leader(&self, workload: &Workload) -> Result<u16> {
         poll(TIMEOUT, || {
-            let info = self.script(0, &format!("INFO FOR TOPIC {}", workload.topic()))?;
-            let (_, rest) = info.split_once("leader: ").context("the topic has no partition")?;
-            (0..NODES)
-                .find(|member| rest.starts_with(&format!("'{}'", node_id(*member))))
-                .context("the first partition has no leader")
+            let topic: TopicInfo =
+                Api::local(self.http).value(&format!("{USE} INFO FOR TOPIC {}", workload.topic()))?;
+            Ok(topic.leaders().context("a partition has no leader")?[0] as u16)
         })
     }
 

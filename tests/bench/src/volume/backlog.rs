@@ -129,6 +129,5 @@ pub fn snapshot(store: &Store) -> Result<Report> {
     )?;
     let records = write_backlog(store)?;
     until("a topic is compacted", || Ok(metric(HTTP, REMOVED_BYTES) > 0))?;
-    let program = store.program.clone();
-    beside(store, records, move || add_members(&program, 3, HTTP))
+    beside(store, records, || add_members(3, HTTP))
 }

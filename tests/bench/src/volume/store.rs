@@ -112,7 +112,7 @@ impl Store {
             command.args(words.clone()).args(&self.options.node_arguments);
         })?;
         if row.nodes() > 1 && row != Row::Snapshot {
-            add_members(&self.program, row.nodes(), HTTP)?;
+            add_members(row.nodes(), HTTP)?;
             self.bootstrap = self.nodes.bootstrap();
         }
         declare_database(&self.program, HTTP)

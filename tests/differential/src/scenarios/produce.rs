@@ -43,8 +43,8 @@ fn versions(s: &mut Session) -> Result<()> {
             ("a negative partition", produce(&topic, -1, good.clone())),
             ("an unknown topic", produce(&missing, 0, good.clone())),
             ("no bytes", produce(&topic, 0, Bytes::new())),
-            ("no partitions", produce_all(&topic, vec![])),
-            ("no topics", produce_all(&topic, vec![]).with_topic_data(vec![])),
+            ("no partitions", produce_all(&topic, &[])),
+            ("no topics", produce_all(&topic, &[]).with_topic_data(vec![])),
             ("a timeout of zero", produce(&topic, 0, good.clone()).with_timeout_ms(0)),
         ] {
             s.call(format!("v{version} {what}"), version, &request)?;
@@ -105,16 +105,16 @@ fn many(s: &mut Session) -> Result<()> {
         .with(|batch| batch.crc_lie = 9)
         .encode()?;
     for version in [3, 8, 12, 13] {
-        let batches = vec![
-            (0, Some(good.clone())),
-            (1, Some(bad.clone())),
-            (2, Some(good.clone())),
-            (7, Some(good.clone())),
+        let batches = [
+            (0, good.clone()),
+            (1, bad.clone()),
+            (2, good.clone()),
+            (7, good.clone()),
         ];
         s.call(
             format!("v{version} good, bad, good, unknown"),
             version,
-            &produce_all(&topic, batches),
+            &produce_all(&topic, &batches),
         )?;
         let mut request = produce(&topic, 0, good.clone());
         request.topic_data.extend(produce(&missing, 0, good.clone()).topic_data);
@@ -137,7 +137,7 @@ fn twice(s: &mut Session) -> Result<()> {
     let mut fresh = (0..).step_by(4);
     for version in [3, 8, 12, 13] {
         let at = fresh.next().unwrap_or_default();
-        let both = produce_all(&topic, vec![(at, Some(first.clone())), (at, Some(second.clone()))]);
+        let both = produce_all(&topic, &[(at, first.clone()), (at, second.clone())]);
         s.call(format!("v{version} a partition twice"), version, &both)?;
         let mut request = produce(&topic, at + 1, first.clone());
         request
@@ -177,7 +177,7 @@ fn sizes(s: &mut Session) -> Result<()> {
                 &produce(&topic, 0, records.clone()),
             )?;
         }
-        let both = produce_all(&topic, vec![(0, Some(far.clone())), (1, Some(fits.clone()))]);
+        let both = produce_all(&topic, &[(0, far.clone()), (1, fits.clone())]);
         s.call(format!("v{version} too long for one of two"), version, &both)?;
     }
     let squeezed = Batch::of(s.time(), &[&"x".repeat(100_000)])
@@ -398,11 +398,9 @@ fn null_records(s: &mut Session) -> Result<()> {
     };
     s.timeout(Duration::from_secs(3));
     for version in [3, 9] {
-        s.call(
-            format!("v{version} null"),
-            version,
-            &produce_all(&topic, vec![(0, None)]),
-        )?;
+        let mut null = produce(&topic, 0, Bytes::new());
+        null.topic_data[0].partition_data[0].records = None;
+        s.call(format!("v{version} null"), version, &null)?;
     }
     Ok(())
 }

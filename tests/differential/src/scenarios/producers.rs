@@ -244,12 +244,8 @@ fn partitions(s: &mut Session) -> Result<()> {
     let batch = |time: i64, sequence: i32| Batch::of(time, &["a", "b"]).from_producer(id, epoch, sequence).encode();
     let time = s.time();
     let all = |sequence: i32| -> Result<ProduceRequest> {
-        Ok(produce_all(
-            &topic,
-            (0..3)
-                .map(|p| Ok((p, Some(batch(time, sequence)?))))
-                .collect::<Result<_>>()?,
-        ))
+        let batches = (0..3).map(|partition| Ok((partition, batch(time, sequence)?)));
+        Ok(produce_all(&topic, &batches.collect::<Result<Vec<_>>>()?))
     };
     s.call("0 to each", 9, &all(0)?)?;
     s.call("2 to the first", 9, &produce(&topic, 0, batch(time, 2)?))?;

@@ -1,8 +1,8 @@
 //! Requests in their simplest form, to be modified by scenarios.
 
 use bytes::Bytes;
+use harness::requests::{fetch_partition, fetch_request, fetch_topic, produce_request};
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -11,7 +11,6 @@ use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartiti
 use kafka_protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
 };
-use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{
     CreateTopicsRequest, FetchRequest, HeartbeatRequest, InitProducerIdRequest, JoinGroupRequest, LeaveGroupRequest,
@@ -21,15 +20,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-/// Converts text to the codec's type.
-pub fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
-}
-
-/// A topic name as written.
-pub fn topic_name(name: &str) -> TopicName {
-    TopicName(text(name))
-}
+pub use harness::requests::{text, topic_name};
 
 /// A topic in requests: by name in older versions, by id in newer ones.
 #[derive(Clone, Debug)]
@@ -42,23 +33,14 @@ pub struct Topic {
 
 /// One batch for one partition.
 pub fn produce(topic: &Topic, partition: i32, records: Bytes) -> ProduceRequest {
-    produce_all(topic, vec![(partition, Some(records))])
+    produce_all(topic, &[(partition, records)])
 }
 
 /// Bytes for several partitions, with acks=all.
-pub fn produce_all(topic: &Topic, partitions: Vec<(i32, Option<Bytes>)>) -> ProduceRequest {
-    let partitions = partitions
-        .into_iter()
-        .map(|(index, records)| PartitionProduceData::default().with_index(index).with_records(records))
-        .collect();
-    let topic = TopicProduceData::default()
-        .with_name(topic.name.clone())
-        .with_topic_id(topic.id)
-        .with_partition_data(partitions);
-    ProduceRequest::default()
-        .with_acks(-1)
-        .with_timeout_ms(10_000)
-        .with_topic_data(vec![topic])
+pub fn produce_all(topic: &Topic, partitions: &[(i32, Bytes)]) -> ProduceRequest {
+    let mut request = produce_request(-1, &topic.name, partitions).with_timeout_ms(10_000);
+    request.topic_data[0].topic_id = topic.id;
+    request
 }
 
 /// A fetch of at most 1 MiB from one partition, without waiting.
@@ -70,22 +52,9 @@ pub fn fetch(topic: &Topic, partition: i32, offset: i64) -> FetchRequest {
 pub fn fetch_all(topic: &Topic, partitions: &[(i32, i64)]) -> FetchRequest {
     let partitions = partitions
         .iter()
-        .map(|(partition, offset)| {
-            FetchPartition::default()
-                .with_partition(*partition)
-                .with_fetch_offset(*offset)
-                .with_partition_max_bytes(1 << 20)
-        })
-        .collect();
-    let topic = FetchTopic::default()
-        .with_topic(topic.name.clone())
-        .with_topic_id(topic.id)
-        .with_partitions(partitions);
-    FetchRequest::default()
-        .with_max_wait_ms(0)
-        .with_min_bytes(0)
-        .with_max_bytes(8 << 20)
-        .with_topics(vec![topic])
+        .map(|(partition, offset)| fetch_partition(*partition, *offset, 1 << 20));
+    let topic = fetch_topic(&topic.name, partitions.collect()).with_topic_id(topic.id);
+    fetch_request(vec![topic]).with_min_bytes(0).with_max_bytes(8 << 20)
 }
 
 /// ListOffsets for pairs of partition and timestamp; -1: latest, -2: earliest.

@@ -4,7 +4,7 @@ use super::store::TestStore;
 use super::worker::{FAST_CONNECT, Worker};
 use super::{run, until, until_ok};
 use harness::daemon::free_port;
-use harness::process::http;
+use harness::http::http;
 use serde_json::{Value, json};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;

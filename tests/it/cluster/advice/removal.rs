@@ -47,7 +47,8 @@ fn health_names_dropped_members_that_died_too_early_and_their_topics() {
         }
     }
     let node = &cluster.nodes[others[0]];
-    assert_eq!(node.script("INFO FOR NODE").matches("alive: false").count(), 2);
+    let members = node.node_info().expect("a response").members;
+    assert_eq!(members.iter().filter(|member| member.alive == Some(false)).count(), 2);
     let (_, status, _) = run(&["status", "--at", &format!("127.0.0.1:{}", node.http)], Path::new("."));
     assert_eq!(status.matches("draining, unreachable").count(), 2, "{status}");
     until("the metrics count both", || {

@@ -1,15 +1,13 @@
 //! Debian's haproxy, unpacked in target/. Nothing is installed on the machine.
 
 use harness::certificates::Certificates;
-use harness::daemon::free_port;
+use harness::daemon::{Daemon, free_port};
+use harness::http::http_get;
 use harness::install::unpacked;
 use harness::paths;
-use harness::process::http_get;
-use harness::wait::TIMEOUT;
-use std::fs::File;
+use std::env::consts::ARCH;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
 use tempfile::TempDir;
 
 /// haproxy and its dependencies that a minimal system lacks.
@@ -27,7 +25,7 @@ pub fn configuration() -> PathBuf {
 pub fn command() -> Command {
     let root = unpacked(&PACKAGES);
     let mut command = Command::new(root.join("usr/sbin/haproxy"));
-    command.env("LD_LIBRARY_PATH", root.join("usr/lib/x86_64-linux-gnu"));
+    command.env("LD_LIBRARY_PATH", root.join(format!("usr/lib/{ARCH}-linux-gnu")));
     command
 }
 
@@ -40,7 +38,7 @@ pub struct MemberPorts {
 
 /// haproxy with the configuration from deploy/, in front of three members.
 pub struct Balancer {
-    child: Child,
+    process: Daemon,
     dir: TempDir,
     /// Port for TessariQL.
     pub http: u16,
@@ -83,29 +81,15 @@ impl Balancer {
     ) -> Self {
         let http = free_port();
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let log = File::create(dir.path().join("log")).expect("a log");
         command
             // Run in the foreground, as one process.
             .arg("-db")
             .arg("-f")
             .arg(configuration())
-            .envs(Self::environment(members, kafka, http))
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().expect("a log"))
-            .stderr(log);
-        let mut balancer = Self {
-            child: command.spawn().expect("haproxy starts"),
-            dir,
-            http,
-        };
-        let start = Instant::now();
-        while !is_ready(http) {
-            let ended = balancer.child.try_wait().expect("wait");
-            assert!(ended.is_none(), "haproxy ended with {ended:?}: {}", balancer.log());
-            assert!(start.elapsed() < TIMEOUT, "no member is reached: {}", balancer.log());
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        balancer
+            .envs(Self::environment(members, kafka, http));
+        let mut process = Daemon::spawn(&mut command, &dir.path().join("log")).expect("haproxy starts");
+        process.until_ready(|| is_ready(http)).expect("a member is reached");
+        Self { process, dir, http }
     }
 
     /// haproxy's log, which shows when members become available or unavailable.
@@ -116,8 +100,7 @@ impl Balancer {
 
 impl Drop for Balancer {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.process.kill();
         if std::thread::panicking() {
             eprintln!("--- log of haproxy ---\n{}", self.log());
         }

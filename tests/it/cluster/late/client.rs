@@ -1,8 +1,8 @@
 //! A Kafka client of one member. It has one request in flight, and repeats it on a new connection until it succeeds.
 
-use crate::support::requests::{fetch_partition, fetch_request, fetch_topic, produce_request, text, topic_name};
 use anyhow::{Context, Result, ensure};
 use harness::process::Process;
+use harness::requests::{fetch_partition, fetch_request, fetch_topic, produce_request, text, topic_name};
 use harness::wait::eventually;
 use harness::wire::Wire;
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};

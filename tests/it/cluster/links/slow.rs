@@ -1,10 +1,11 @@
 //! A member whose link is too slow for the load.
 
 use super::network::ALL;
-use crate::support::requests::{elect_preferred_leaders, leader_epochs, produce_request};
+use crate::support::requests::{elect_preferred_leaders, leader_epochs};
 use bytes::Bytes;
 use harness::cluster::Cluster;
 use harness::firewall::Firewall;
+use harness::requests::produce_request;
 use harness::wait::until;
 use harness::wire::Wire;
 use kafka_protocol::messages::{ApiKey, ProduceResponse};

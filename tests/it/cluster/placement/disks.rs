@@ -153,7 +153,10 @@ fn healing_leaves_capacity_for_writes_and_health_reports_the_rest() {
     cluster.anywhere(&[0], "ALTER TOPIC shop.orders.bulk RETAIN 1s");
     cluster.drop_member(0, 3);
     // Health warns of disks of this size for good.
-    cluster.wait_for("the replicas are rebuilt", &[0], "INFO FOR HEALTH", |health| {
-        health.matches("what: ").count() == health.matches("advice: 'Enlarge the disk").count()
+    cluster.until_health("the replicas are rebuilt", &[0], |health| {
+        health
+            .problems
+            .iter()
+            .all(|problem| problem.advice.starts_with("Enlarge the disk"))
     });
 }

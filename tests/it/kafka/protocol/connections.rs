@@ -1,6 +1,7 @@
 //! Connections: their limits, and shutdown.
 
 use super::*;
+use harness::wait::until;
 
 /// An idle connection is closed, but a connection that waits for a response stays open.
 #[test]
@@ -50,16 +51,10 @@ fn connections_from_one_address_are_limited() {
     assert!(Wire::connect(node.kafka).is_closed());
     drop(first);
     // The slot is free once the node notices the closed connection.
-    let start = Instant::now();
-    loop {
-        let mut again = Wire::connect(node.kafka);
-        let correlation = again.send(ApiKey::ApiVersions, 0, &ApiVersionsRequest::default());
-        if let Some(response) = again.next_frame() {
-            assert_eq!(i32::from_be_bytes(*response.first_chunk().expect("an id")), correlation);
-            break;
-        }
-        assert!(start.elapsed() < harness::wait::TIMEOUT);
-    }
+    until("a new connection is served", || {
+        let response = Wire::connect(node.kafka).ask(ApiKey::ApiVersions, 0, &ApiVersionsRequest::default());
+        response.is_some_and(|response: ApiVersionsResponse| response.error_code == 0)
+    });
     ask(&mut second);
 }
 
@@ -73,10 +68,7 @@ fn a_stop_completes_what_waits() {
     let before = received();
     let waiting = wire.send(ApiKey::Fetch, 11, &request);
     // The node need not respond to a request that it has not read yet, so wait until it has read the request.
-    let start = Instant::now();
-    while received() == before {
-        assert!(start.elapsed() < harness::wait::TIMEOUT, "the node does not read it");
-    }
+    until("the node reads the request", || received() != before);
     let status = node.terminate();
     assert!(status.success(), "{status:?}");
     let response: FetchResponse = wire.receive(ApiKey::Fetch, 11, waiting);

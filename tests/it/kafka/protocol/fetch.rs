@@ -1,6 +1,7 @@
 //! Fetch: limits, waits, sessions, epochs, and offsets by time.
 
 use super::*;
+use harness::wait::eventually;
 
 /// F48: a fetch from an offset within a batch returns the whole batch.
 #[test]
@@ -194,17 +195,14 @@ fn fetch_sessions_follow_their_epochs() {
     create(&mut wire, "t", 3, &[]);
     let three = (0..3).map(|p| fetch_partition(p, 0, 1000)).collect();
     let full = fetch_request(vec![fetch_topic("t", three)]).with_session_epoch(0);
-    let start = Instant::now();
-    let first = loop {
+    let first = eventually("all partitions have leaders", || {
         let first: FetchResponse = wire.call(ApiKey::Fetch, 11, &full);
         assert_ne!(first.session_id, 0);
         assert_eq!(first.responses[0].partitions.len(), 3);
         // A partition that was just declared may have no leader yet. The end of that error would be reported, too.
-        if first.responses[0].partitions.iter().all(|p| p.error_code == 0) {
-            break first;
-        }
-        assert!(start.elapsed() < TIMEOUT, "{first:?}");
-    };
+        let is_led = first.responses[0].partitions.iter().all(|p| p.error_code == 0);
+        if is_led { Ok(first) } else { Err(first) }
+    });
     let next = |epoch: i32| {
         fetch_request(vec![])
             .with_session_id(first.session_id)

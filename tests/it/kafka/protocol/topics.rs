@@ -2,6 +2,7 @@
 
 use super::*;
 use harness::cluster::Cluster;
+use harness::wait::eventually;
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResult;
 
@@ -95,13 +96,9 @@ fn a_recreated_topic_has_another_id() {
     assert_eq!(response.responses[0].topic_id, old);
     assert_eq!(response.responses[0].partitions[0].error_code, 100);
     let to = |id: Uuid| {
-        let data = TopicProduceData::default()
-            .with_topic_id(id)
-            .with_partition_data(vec![PartitionProduceData::default().with_records(Some(batch(1)))]);
-        ProduceRequest::default()
-            .with_acks(-1)
-            .with_timeout_ms(30_000)
-            .with_topic_data(vec![data])
+        let mut request = produce_request(-1, "", &[(0, batch(1))]);
+        request.topic_data[0].topic_id = id;
+        request
     };
     for (id, code, offset) in [(old, 100, -1), (new, 0, 0), (new, 0, 1)] {
         let response: ProduceResponse = wire.call(ApiKey::Produce, 13, &to(id));
@@ -401,16 +398,12 @@ fn config<'a>(described: &'a DescribeConfigsResult, key: &str) -> &'a str {
 
 /// The broker ids in a member's metadata, once it lists `count` of them.
 fn brokers(wire: &mut Wire, count: usize) -> Vec<BrokerId> {
-    let start = Instant::now();
-    loop {
-        let request = MetadataRequest::default().with_topics(Some(vec![]));
+    let request = MetadataRequest::default().with_topics(Some(vec![]));
+    eventually("all brokers are listed", || {
         let response: MetadataResponse = wire.call(ApiKey::Metadata, 9, &request);
-        if response.brokers.len() == count {
-            return response.brokers.iter().map(|broker| broker.node_id).collect();
-        }
-        assert!(start.elapsed() < TIMEOUT, "{:?}", response.brokers);
-        std::thread::sleep(Duration::from_millis(20));
-    }
+        let ids = Vec::from_iter(response.brokers.iter().map(|broker| broker.node_id));
+        if ids.len() == count { Ok(ids) } else { Err(ids) }
+    })
 }
 
 /// Regression: a topic with three replicas was accepted and reported, although its namespace had two.

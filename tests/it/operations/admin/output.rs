@@ -1,9 +1,10 @@
 //! What the commands show to people, and what their help offers.
 
 use super::{command, node_with_group, result};
-use crate::support::requests::{batch, produce_request};
+use crate::support::requests::batch;
 use harness::cluster::Cluster;
 use harness::process::{Process, run};
+use harness::requests::produce_request;
 use harness::wait::{eventually, until};
 use harness::wire::Wire;
 use kafka_protocol::messages::{ApiKey, ProduceResponse};

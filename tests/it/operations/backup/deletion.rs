@@ -2,8 +2,9 @@
 //! early.
 
 use super::{DirectoryBucket, assert_says, offsets, save};
-use crate::support::requests::{batch, produce_one, topic_name};
+use crate::support::requests::{batch, produce_one};
 use harness::process::Process;
+use harness::requests::topic_name;
 use harness::slow_bucket::SlowBucket;
 use harness::wire::Wire;
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};

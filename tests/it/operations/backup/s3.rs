@@ -9,6 +9,7 @@ use harness::seaweedfs::{self, KEYS, SeaweedFs};
 use harness::wait::{TIMEOUT, eventually, until};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
+use serde_json::Value;
 use std::time::{Duration, Instant};
 
 const STREAM: Stream = Stream {
@@ -83,12 +84,8 @@ fn six_lost_members_are_restored_on_three_and_on_one() {
     let counted = Instant::now();
     let mut points = std::collections::BTreeSet::new();
     until("two more points", || {
-        let info = cluster.anywhere(&[3], "INFO FOR BACKUP");
-        points.extend(
-            info.split("newest: ")
-                .nth(1)
-                .and_then(|rest| Some(rest.split_once(',')?.0.to_owned())),
-        );
+        let info: Value = cluster.value(&[3], "INFO FOR BACKUP");
+        points.extend(info["newest"].as_str().map(str::to_owned));
         points.len() > 2
     });
     cluster.nodes.iter_mut().for_each(Process::wipe);

@@ -3,12 +3,11 @@
 use super::file;
 use harness::paths;
 use harness::program::Program;
-use harness::wait::TIMEOUT;
+use harness::wait::until;
 use serde_json::json;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Instant;
 
 struct LocalCluster {
     script: Program,
@@ -22,7 +21,7 @@ impl LocalCluster {
             .arg(directory)
             .arg("--free-ports")
             .arg("--binary")
-            .envs(harness::daemon::NO_DISK_WARNINGS)
+            .envs(harness::launch::NO_DISK_WARNINGS)
             .arg(paths::broker());
         let mut script = Program::start(&mut command);
         script.until("Ctrl-C stops all");
@@ -100,10 +99,9 @@ fn a_local_cluster_serves_clients_outlives_a_kill_and_goes_on_where_it_was_stopp
     assert!(signal(cluster.pid("two"), libc::SIGKILL), "two runs");
     cluster.script.until("two ended with -9");
     cluster.script.until("two: process ");
-    let start = Instant::now();
-    while cluster.paste("To see the members").matches("state: 'voting'").count() != 3 {
-        assert!(start.elapsed() < TIMEOUT, "two is not back");
-    }
+    until("two is back", || {
+        cluster.paste("To see the members").matches("state: 'voting'").count() == 3
+    });
     // Read through the member that was killed.
     let records = cluster.paste("paste:");
     assert_eq!(records.lines().count(), 3, "{records}");

@@ -3,8 +3,9 @@
 use super::{output, text};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use harness::http::http;
 use harness::paths;
-use harness::process::{Process, http};
+use harness::process::Process;
 use harness::wait::{TIMEOUT, until};
 use std::io::{Read, Write};
 use std::net::TcpStream;

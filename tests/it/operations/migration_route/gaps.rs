@@ -1,9 +1,10 @@
 //! What Kafka clients get for offsets without records.
 
 use super::{Migrator, batch_at, batch_with, source, start};
-use crate::support::requests::{batch, fetch_partition, fetch_request, fetch_topic, produce_one};
+use crate::support::requests::{batch, produce_one};
 use harness::cluster::Cluster;
 use harness::process::Process;
+use harness::requests::{fetch_partition, fetch_request, fetch_topic};
 use harness::wait::until_some;
 use harness::wire::Wire;
 use kafka_protocol::messages::{ApiKey, FetchResponse};

@@ -1,7 +1,7 @@
 //! A tessaridb process on a pseudo-terminal.
 
 use harness::paths;
-use harness::wait::TIMEOUT;
+use harness::wait::{TIMEOUT, eventually};
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsRawFd, FromRawFd};
@@ -9,7 +9,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command};
 use std::sync::{Arc, Condvar, Mutex};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tempfile::TempDir;
 
 pub const CTRL_C: &str = "\x03";
@@ -112,14 +112,10 @@ impl Terminal {
 
     /// Waits until the process ends, and returns its exit status.
     pub fn ended(&mut self) -> Option<i32> {
-        let end = Instant::now() + TIMEOUT;
-        loop {
-            if let Some(status) = self.child.try_wait().expect("wait") {
-                return status.code();
-            }
-            assert!(Instant::now() < end, "still running: {}", self.text());
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        eventually("the shell ends", || {
+            self.child.try_wait().expect("wait").ok_or_else(|| self.text())
+        })
+        .code()
     }
 }
 

@@ -2,7 +2,8 @@
 
 use super::{repeat, start_producer, until_status};
 use harness::cluster::Cluster;
-use harness::process::{Process, http_get};
+use harness::http::http_get;
+use harness::process::Process;
 use harness::program::Program;
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -80,7 +80,7 @@ pub fn open_cluster(release: &Path, read: Reader<'_>) {
     // A member that finds its directory damaged would recover from the others, under a new node id.
     for (number, node) in cluster.nodes.iter().enumerate() {
         let info = transcript::run(node, "INFO FOR STORE");
-        assert_eq!(info["value"]["node"], harness::cluster::node_id(number));
+        assert_eq!(info["value"]["node"], harness::launch::node_id(number));
     }
 }
 

@@ -3,10 +3,11 @@
 use super::{PASSWORD, checksum};
 use crate::security::authorization::calls::{group, join_request};
 use crate::security::tenants::share_worker::ShareWorker;
-use crate::support::requests::{batch_of, fetch_one, list_offset, produce_one, records, text, topic_id, topic_name};
+use crate::support::requests::{batch_of, fetch_one, list_offset, produce_one, records, topic_id};
 use bytes::Bytes;
 use differential::batch::Codec;
 use harness::process::Process;
+use harness::requests::{text, topic_name};
 use harness::wire::Wire;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};

@@ -1,10 +1,9 @@
 //! A minimal request of each kind. Each function returns the error code.
 
 use super::*;
+use harness::requests::{self, fetch_partition, fetch_topic};
 
-pub fn text(s: &str) -> StrBytes {
-    StrBytes::from_string(s.to_owned())
-}
+pub use harness::requests::text;
 
 pub fn topic(s: &str) -> TopicName {
     TopicName(text(s))
@@ -27,36 +26,14 @@ pub fn batch() -> Bytes {
 }
 
 pub fn produce_request(name: &str, id: Uuid) -> ProduceRequest {
-    let partition = PartitionProduceData::default()
-        .with_index(0)
-        .with_records(Some(batch()));
-    ProduceRequest::default()
-        .with_acks(-1)
-        .with_timeout_ms(30_000)
-        .with_topic_data(vec![
-            TopicProduceData::default()
-                .with_name(topic(name))
-                .with_topic_id(id)
-                .with_partition_data(vec![partition]),
-        ])
+    let mut request = requests::produce_request(-1, name, &[(0, batch())]);
+    request.topic_data[0].topic_id = id;
+    request
 }
 
 pub fn fetch_request(name: &str, id: Uuid, offset: i64, wait_ms: i32) -> FetchRequest {
-    let partition = FetchPartition::default()
-        .with_fetch_offset(offset)
-        .with_partition_max_bytes(1 << 20);
-    FetchRequest::default()
-        .with_replica_id(BrokerId(-1))
-        .with_session_epoch(-1)
-        .with_max_wait_ms(wait_ms)
-        .with_min_bytes(1)
-        .with_max_bytes(1 << 20)
-        .with_topics(vec![
-            FetchTopic::default()
-                .with_topic(topic(name))
-                .with_topic_id(id)
-                .with_partitions(vec![partition]),
-        ])
+    let topic = fetch_topic(name, vec![fetch_partition(0, offset, 1 << 20)]).with_topic_id(id);
+    requests::fetch_request(vec![topic]).with_max_wait_ms(wait_ms)
 }
 
 pub fn produce(wire: &mut Wire, name: &str) -> i16 {

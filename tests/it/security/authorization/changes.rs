@@ -1,6 +1,7 @@
 //! Permissions that change during connections and waiting requests.
 
 use super::*;
+use harness::wait::until;
 
 /// Regression: waiting joins and syncs succeeded although the permission had been revoked.
 #[test]
@@ -26,10 +27,9 @@ fn waiting_joins_and_syncs_are_authorized_again_before_their_response() {
 
     // The reader's JoinGroup waits for the owner's.
     let waits = reader.send(ApiKey::JoinGroup, 3, &requested);
-    let start = std::time::Instant::now();
-    while heartbeat(&mut owner, first.generation_id) != 27 {
-        assert!(start.elapsed() < harness::wait::TIMEOUT);
-    }
+    until("the group rebalances", || {
+        heartbeat(&mut owner, first.generation_id) == 27
+    });
     permissions(&node, "REVOKE read ON GROUP PREFIX '' FROM");
     let second: JoinGroupResponse = owner.call(ApiKey::JoinGroup, 3, &again);
     assert_eq!((second.error_code, second.members.len()), (0, 2));

@@ -5,7 +5,9 @@ use crate::operations::console::PLAYWRIGHT;
 use crate::security::authorization::calls::offset_commit;
 use crate::support::requests;
 use harness::cluster::Cluster;
-use harness::process::{Process, http};
+use harness::http::http;
+use harness::process::Process;
+use harness::requests::{produce_request, text};
 use harness::wait::until;
 use harness::wire::Wire;
 use harness::{install, paths};
@@ -42,7 +44,7 @@ fn send_as(wire: &mut Wire, id: &str, key: ApiKey, request: &impl Encodable) {
     let header = RequestHeader::default()
         .with_request_api_key(key as i16)
         .with_request_api_version(3)
-        .with_client_id(Some(requests::text(id)));
+        .with_client_id(Some(text(id)));
     let mut frame = bytes::BytesMut::new();
     header.encode(&mut frame, key.request_header_version(3)).unwrap();
     request.encode(&mut frame, 3).unwrap();
@@ -51,15 +53,15 @@ fn send_as(wire: &mut Wire, id: &str, key: ApiKey, request: &impl Encodable) {
 
 fn greet_as(wire: &mut Wire, id: &str) {
     let request = ApiVersionsRequest::default()
-        .with_client_software_name(requests::text("handmade"))
-        .with_client_software_version(requests::text("1.2"));
+        .with_client_software_name(text("handmade"))
+        .with_client_software_version(text("1.2"));
     send_as(wire, id, ApiKey::ApiVersions, &request);
     wire.next_frame().expect("a response");
 }
 
 /// Returns the error code.
 fn write_as(wire: &mut Wire, id: &str, topic: &str) -> i16 {
-    let request = requests::produce_request(-1, topic, &[(0, requests::large(500_000))]);
+    let request = produce_request(-1, topic, &[(0, requests::large(500_000))]);
     send_as(wire, id, ApiKey::Produce, &request);
     let response: ProduceResponse = wire.receive(ApiKey::Produce, 3, 0);
     response.responses[0].partition_responses[0].error_code

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::support::requests;
+use harness::requests::{fetch_partition, fetch_topic};
 use harness::wait::until_some;
 use std::collections::BTreeSet;
 
@@ -146,8 +147,8 @@ fn a_read_quota_serves_all_partitions_in_turn() {
         requests::produce(&mut wire, "t", &[(partition, requests::large(100_000))]);
     }
     node.script("ALTER QUOTA FOR DEFAULT USER READ 100000");
-    let partitions = (0..4).map(|index| requests::fetch_partition(index, 0, 1 << 20));
-    let request = requests::fetch_request(vec![requests::fetch_topic("t", partitions.collect())]);
+    let partitions = (0..4).map(|index| fetch_partition(index, 0, 1 << 20));
+    let request = harness::requests::fetch_request(vec![fetch_topic("t", partitions.collect())]);
     let responses = std::iter::repeat_with(|| wire.call::<_, FetchResponse>(ApiKey::Fetch, 11, &request));
     let partitions = responses
         .flat_map(|response| response.responses)

@@ -3,12 +3,13 @@
 use super::*;
 use crate::support::requests;
 use harness::cluster::Cluster;
+use harness::requests::produce_request;
 
 const KAFKA_STORAGE_ERROR: i16 = 56;
 
 /// Produces 100 kB, and returns `throttle_time_ms`.
 fn write(wire: &mut Wire, name: &str) -> i32 {
-    let request = requests::produce_request(-1, name, &[(0, requests::large(100_000))]);
+    let request = produce_request(-1, name, &[(0, requests::large(100_000))]);
     let response: ProduceResponse = wire.call(ApiKey::Produce, 9, &request);
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     response.throttle_time_ms

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::resp::wire::ids;
-use crate::support::requests::produce_request;
+use harness::requests::produce_request;
 use record::{BatchBuilder, NewRecord};
 use std::collections::BTreeSet;
 

@@ -88,7 +88,7 @@ fn flood(store: &SharedStore, script: &str, count: usize) -> Vec<TcpStream> {
     let mut running: Vec<_> = GREEDY.into_iter().cycle().take(count).map(send).collect();
     until("each script runs or is refused", || {
         running.retain(|stream| stream.peek(&mut [0]).is_err());
-        let (_, metrics) = harness::process::http(store.node.http, &request("root", "GET /metrics", "")).unwrap();
+        let (_, metrics) = harness::http::http(store.node.http, &request("root", "GET /metrics", "")).unwrap();
         running.len() < count && metrics.contains(&format!("\ntessaridb_http_scripts_running {}\n", running.len()))
     });
     running
@@ -183,7 +183,7 @@ fn incomplete_requests_of_a_database_take_only_its_share_of_the_memory() {
     let basic = BASE64_STANDARD.encode(format!("root:{PASSWORD}"));
     let request = format!("GET /metrics HTTP/1.0\r\nHost: localhost\r\nAuthorization: Basic {basic}\r\n\r\n");
     let used = || -> u32 {
-        let (_, metrics) = harness::process::http(store.node.http, &request).unwrap();
+        let (_, metrics) = harness::http::http(store.node.http, &request).unwrap();
         let series = r#"tessaridb_memory_used_bytes{budget="arriving_requests"} "#;
         let value = metrics.lines().find_map(|line| line.strip_prefix(series));
         value.expect(&metrics).parse().unwrap()

@@ -86,7 +86,7 @@ fn a_shell_gets_text_without_escapes_that_an_older_one_can_not_parse() {
             headers("root"),
             script.len()
         );
-        harness::process::http(store.node.http, &request).unwrap().1
+        harness::http::http(store.node.http, &request).unwrap().1
     };
     assert!(read("tessaridb/0.2.0").contains('\u{200f}'));
     assert!(read("curl/8").contains("\\u200f"));

@@ -1,10 +1,11 @@
 //! A consumer gets the bytes that were checked, however long it takes to read them.
 
 use super::store::{files, flip};
-use crate::support::requests::{batches, create, fetch_partition, fetch_request, fetch_topic, large, produce_one};
+use crate::support::requests::{batches, create, large, produce_one};
 use bytes::Bytes;
 use harness::connection::request_frame;
 use harness::process::Process;
+use harness::requests::{fetch_partition, fetch_request, fetch_topic};
 use harness::wait::{TIMEOUT, until};
 use harness::wire::Wire;
 use kafka_protocol::messages::{ApiKey, FetchResponse};

@@ -3,7 +3,7 @@
 use crate::support::requests::{fetch_from, large, produce, produce_one};
 use harness::cluster::Cluster;
 use harness::process::{Process, run};
-use harness::wait::{TIMEOUT, until};
+use harness::wait::{TIMEOUT, until, until_some};
 use harness::wire::Wire;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::records::RecordBatchDecoder;
@@ -93,16 +93,11 @@ impl Store {
     /// The member that leads the topic.
     pub fn leader(&self) -> usize {
         let mut wire = Wire::connect(self.nodes()[self.running()[0]].kafka);
-        let start = Instant::now();
-        loop {
+        until_some("the partition has a leader", || {
             // Members get their broker ids in the order of their declaration.
             let leader = harness::cluster::metadata(&mut wire, TOPIC).partitions[0].leader_id.0;
-            if leader > 0 {
-                return leader as usize - 1;
-            }
-            assert!(start.elapsed() < TIMEOUT, "no leader");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+            (leader > 0).then(|| leader as usize - 1)
+        })
     }
 
     /// Appends records. One whose outcome is unknown is sent again, so it may be stored twice.
@@ -281,17 +276,12 @@ impl Store {
         let series = ["tessaridb_scrub_rounds_total", "tessaridb_data_dir_scrub_rounds_total"];
         let rounds = || series.map(|series| self.nodes()[member].try_metric(series).unwrap_or(0));
         let mut first = rounds();
-        let start = Instant::now();
-        loop {
+        until("the scrubber completes a round", || {
             // The node may restart, which resets them.
             let now = rounds();
             first = [0, 1].map(|n| first[n].min(now[n]));
-            if now[0] > first[0] + 1 && now[1] > first[1] + 1 {
-                return;
-            }
-            assert!(start.elapsed() < 2 * TIMEOUT, "the scrubber stands still");
-            std::thread::sleep(Duration::from_millis(250));
-        }
+            now[0] > first[0] + 1 && now[1] > first[1] + 1
+        });
     }
 }
 

@@ -1,11 +1,12 @@
 //! Clients that write until their member dies, and the check of what was acknowledged to them. They never repeat a
 //! write, so that no retry can hide a loss.
 
-use crate::support::requests::{fetch_from, produce_request, text, topic_name};
+use crate::support::requests::fetch_from;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use harness::connection::Connection;
 use harness::process::Process;
+use harness::requests::{produce_request, text, topic_name};
 use harness::wait::{TIMEOUT, eventually, until_some};
 use harness::wire::Wire;
 use kafka_protocol::ResponseError;

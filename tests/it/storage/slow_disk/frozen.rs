@@ -2,7 +2,8 @@
 
 use super::{ALL, STREAM, SlowDisks};
 use crate::support::group_member::{Ledger, Member};
-use crate::support::requests::{batch, produce_one, text, topic_name};
+use crate::support::requests::{batch, produce_one};
+use harness::requests::{text, topic_name};
 use harness::wait::{until, until_some};
 use harness::wire::Wire;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
