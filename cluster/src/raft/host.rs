@@ -104,7 +104,7 @@ pub(super) struct Inner {
     running: Mutex<BTreeMap<RangeId, Running>>,
     liveness: Liveness,
     pub write_timers: Mutex<Vec<Arc<WriteTimer>>>,
-    /// The highest term of all ranges, before this process first forced a recovery.
+    /// The highest known term of all ranges, before this process first forced a recovery.
     pub(super) term_before_recovery: OnceLock<u64>,
     _watcher: JoinSet<()>,
 }

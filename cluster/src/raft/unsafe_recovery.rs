@@ -154,6 +154,15 @@ impl RangeHost {
         Ok(())
     }
 
+    /// Fixes the term above which this process's forced recoveries continue, and returns it. It is the highest term of
+    /// this node's ranges, or `known_term` if a range elsewhere has that. Later calls change nothing.
+    pub fn begin_recovery(&self, known_term: u64) -> u64 {
+        *self
+            .inner
+            .term_before_recovery
+            .get_or_init(|| self.highest_term().max(known_term))
+    }
+
     /// Makes this node the only voter of a stopped range. The range keeps all data that this node has of it. The change
     /// is durable when this returns. `marker` is the encoded log id and membership of the range's last checkpoint.
     ///
@@ -166,7 +175,7 @@ impl RangeHost {
         let node = self.inner.node;
         let voted = group.state().vote.map_or(0, |vote| vote.term);
         // A restore or an earlier recovery that this replica has missed may show in the terms of other ranges.
-        let highest = *self.inner.term_before_recovery.get_or_init(|| self.highest_term());
+        let highest = self.begin_recovery(0);
         let term = highest.max(voted).max(last.map_or(0, |last| last.term)) + SKIPPED_TERMS;
         self.vote_for_self(&group, term).await?;
         // If the node crashed just after installing a snapshot, its checkpoint may be ahead of the end of its log.
@@ -210,17 +219,24 @@ impl RangeHost {
     /// Kafka clients see terms as leader epochs, and notice the loss of records only if no epoch is used twice. No
     /// range may be running. Durable when this returns.
     ///
-    /// The highest term becomes at least the number of seconds from the start of 2026 to `now_ms`, so a second restore
-    /// of the same copy gets higher terms than the first. All terms rise by the same amount, which keeps a child's
-    /// term above its parent's.
+    /// Every term rises above the highest known one, because a topic's restore lifts a range to the terms of all others.
+    /// It also reaches the number of seconds from the start of 2026 to `now_ms`, so a second restore of the same copy
+    /// gets higher terms than the first. The terms keep their order, so a child's stays above its parent's.
     ///
     /// # Errors
     /// The log can't be written. The call may be repeated.
     pub async fn skip_terms(&self, now_ms: i64) -> Result<(), HostError> {
         let seconds = ((now_ms - TERM_EPOCH_MS) / 1000).clamp(0, MAX_TERM_BY_TIME) as u64;
-        let skipped = seconds.saturating_sub(self.highest_term()).max(SKIPPED_TERMS);
-        for (term, group) in self.terms() {
-            self.vote_for_self(&group, term + skipped).await?;
+        let highest = self.begin_recovery(0).max(self.highest_term());
+        let mut raised = seconds.max(highest + SKIPPED_TERMS);
+        let mut terms = self.terms();
+        terms.sort_by_key(|(term, _)| *term);
+        let mut previous = None;
+        for (term, group) in terms {
+            // Larger gaps than that of a split would only put the terms further ahead of the clock.
+            raised += previous.map_or(0, |previous| catalog_state::SKIPPED_TERMS.min(term - previous));
+            previous = Some(term);
+            self.vote_for_self(&group, raised).await?;
         }
         Ok(())
     }

@@ -83,6 +83,7 @@ pub async fn recover_in(
         let mut catalog = CatalogMachine::open(meta.clone())?;
         let marker = catalog.recovered();
         host.apply_all(SYSTEM_RANGE, &mut catalog)?;
+        host.begin_recovery(catalog.state().highest_min_term());
         let recovery = Recovery {
             files: &*files,
             dir,

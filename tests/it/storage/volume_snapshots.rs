@@ -4,7 +4,7 @@ use crate::support::requests::{batch, create, idempotent_batch, list_offset, new
 use bytes::Bytes;
 use harness::cluster::{Cluster, metadata, stored_partitions};
 use harness::process::{Process, run};
-use harness::wait::until;
+use harness::wait::{until, until_some};
 use harness::wire::Wire;
 use kafka_protocol::ResponseError;
 use record::{BatchBuilder, NewRecord};
@@ -82,6 +82,33 @@ fn leader_epoch(node: &Process) -> i32 {
         epoch >= 0
     });
     epoch
+}
+
+/// A topic's restore lifts its ranges to the highest term in the backup. A young range thus rises by millions.
+#[test]
+fn leader_epochs_do_not_fall_although_a_topic_was_restored_since_the_snapshot() {
+    let bucket = tempfile::tempdir().expect("a temporary directory");
+    let mut node = Process::start(&["--bucket", &format!("file://{}", bucket.path().display())]);
+    node.script("DEFINE NAMESPACE old; USE NAMESPACE old; DEFINE DATABASE d; DEFINE TOPIC old.d.t PARTITIONS 8 BY id");
+    node.kill();
+    take_snapshot(&node);
+    recover_from_snapshot(&mut node, &[]);
+    node.restart();
+    // Another replication factor gets ranges of its own.
+    node.script("DEFINE NAMESPACE shop REPLICATION NONE; USE NAMESPACE shop; DEFINE DATABASE orders");
+    node.script("DEFINE TOPIC shop.orders.t");
+    node.script("CREATE old.d.t = { id: 1 }; ALTER STORE BACKUP EVERY 1s; BACKUP STORE");
+    let young = leader_epoch(&node);
+    std::fs::remove_dir_all(snapshot_path(&node)).expect("the first snapshot");
+    take_snapshot_while_running(&node);
+
+    node.script("RESTORE TOPIC old.d.t AS shop.orders.restored");
+    let lifted = until_some("the range is lifted", || {
+        Some(leader_epoch(&node)).filter(|epoch| *epoch > young + 1_000_000)
+    });
+    recover_from_snapshot(&mut node, &[]);
+    node.restart();
+    assert!(leader_epoch(&node) > lifted);
 }
 
 /// Three stopped members, each with a snapshot that has the record `saved`.
