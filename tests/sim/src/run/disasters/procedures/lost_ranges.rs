@@ -64,11 +64,19 @@ impl Operator<'_> {
 
     /// The ranges in use of which no member has a replica. One that has moved away from a member does not count.
     fn lost_ranges(&self) -> Vec<Arc<RangeRow>> {
+        let catalog = self.catalog();
         let is_lost = |row: &&Arc<RangeRow>| {
             let holds = |node: &Node| row.may_have_replica(node.id) && has_log(node, row.id);
-            !row.is_empty() && !self.serving_nodes().any(holds)
+            // The successor of a given-up range starts only when its member has deleted the retired ancestors, which
+            // takes ten seconds.
+            let is_successor = row.ancestors.last().is_some_and(|last| catalog.was_given_up(*last));
+            let will_create = |node: &Node| {
+                let is_leaving = |id: &RangeId| catalog.was_removed(*id) && node.host.range(*id).is_some();
+                is_successor && row.founders.contains(&node.id) && row.ancestors.iter().any(is_leaving)
+            };
+            !row.is_empty() && !self.serving_nodes().any(|node| holds(node) || will_create(node))
         };
-        self.catalog().ranges().filter(is_lost).cloned().collect()
+        catalog.ranges().filter(is_lost).cloned().collect()
     }
 
     /// The records and committed offsets of a range need not survive, unless a parent that has missed its split still
