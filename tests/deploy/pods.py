@@ -26,12 +26,25 @@ kubelet = Kubelet()
 pods = kubelet.pods
 
 
+def delete_pods(*names):
+    """Waits by UID. kubectl waits by name, and so for ever if a pod is replaced before its watch has begun."""
+
+    def uids():
+        return {pod["metadata"]["uid"] for name, pod in objects("pods").items() if name in names}
+
+    old = uids()
+    run(["kubectl", "delete", "pod", "--wait=false", *names])
+    until("the pods are deleted", lambda: not old & uids())
+
+
 def execute(script):
     for line in script.replace("\\\n", "").splitlines():
         print(line, flush=True)
         match shlex.split(line):
             case ["kubectl", "exec", pod, "--", *command]:
                 pods[pod].execute(command)
+            case ["kubectl", "delete", "pod", *names]:
+                delete_pods(*names)
             case _:
                 run(line.replace("s3://name/prefix", Path("bucket").absolute().as_uri()))
 
@@ -87,7 +100,7 @@ def lose_a_volume():
         until_ready(first, second)
         assert pods[third].probe("startupProbe") and pods[third].probe("livenessProbe")
         is_copying_or_done()
-        run(f"kubectl delete pod {third}")
+        delete_pods(third)
 
     pods[first].script("ALTER STORE MOVE RATE NONE")
     until_ready(third)
@@ -99,7 +112,7 @@ def lose_a_volume():
     # A majority that returns is ready without the last pod.
     pods[third].stop()
     until("the first has no majority", lambda: not pods[first].probe("readinessProbe"))
-    run(f"kubectl delete pod {second}")
+    delete_pods(second)
     until_ready(first, second)
     run("helm uninstall tessaridb")
     until("the pods are gone", lambda: not objects("pods"))
@@ -142,7 +155,7 @@ def grow_and_shrink():
     assert run("cat tessaridb-check-members-*.log").count("Run DROP REPLICA tessaridb_3") == 2
     # With TLS, the hook can't reach this store. A pending pod has no DNS name either.
     kubelet.unschedulable = ("tessaridb-3",)
-    run("kubectl delete pod tessaridb-3")
+    delete_pods("tessaridb-3")
     refused(f"{UPGRADE} --set members=3,tls.enabled=true")
     assert "may still be a member" in run("cat tessaridb-check-members-*.log")
     kubelet.unschedulable = ()
@@ -227,7 +240,7 @@ def recover_from_a_lost_majority():
     follow("Hold members stopped")
     until_ready(*MEMBERS)
     run("kubectl delete pvc data-tessaridb-0 data-tessaridb-1 --wait=false")
-    run("kubectl delete pod tessaridb-0 tessaridb-1")
+    delete_pods("tessaridb-0", "tessaridb-1")
     until("no majority is left", lambda: not pods["tessaridb-2"].probe("readinessProbe"))
     follow("Recover from a lost majority")
     until_voting(3)

@@ -91,22 +91,26 @@ fn a_member_that_returns_requests_many_partitions_at_once() {
     cluster.define_topic("events", PARTITIONS as usize);
     let mut wire = Wire::connect(cluster.nodes[0].kafka);
     until_in_sync(&mut wire, 3);
-    cluster.nodes[2].kill();
-    until_in_sync(&mut wire, 2);
-    write(
-        &mut wire,
-        &Vec::from_iter((0..PARTITIONS).map(|index| (index, batch(1)))),
-    );
-    // This is more than one range keeps of its log. That range has a sixth of the partitions.
-    write_megabytes(&mut wire, 80);
     let installed = |node: &Process| {
         node.log()
             .matches("a snapshot from another member was installed")
             .count()
     };
     let before = installed(&cluster.nodes[2]);
-    cluster.nodes[2].restart();
-    until_in_sync(&mut wire, 3);
+    // The member catches up from the log instead, if it returns before the leader has finished a checkpoint.
+    until("the member needs a snapshot", || {
+        cluster.nodes[2].kill();
+        until_in_sync(&mut wire, 2);
+        write(
+            &mut wire,
+            &Vec::from_iter((0..PARTITIONS).map(|index| (index, batch(1)))),
+        );
+        // This is more than one range keeps of its log. That range has a sixth of the partitions.
+        write_megabytes(&mut wire, 80);
+        cluster.nodes[2].restart();
+        until_in_sync(&mut wire, 3);
+        installed(&cluster.nodes[2]) > before
+    });
     let returned = &cluster.nodes[2];
     assert_eq!(installed(returned), before + 1);
     let requests = ["m0", "m1"].map(|source| fetched(returned, source, "requests="));

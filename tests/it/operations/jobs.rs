@@ -33,8 +33,7 @@ fn recipe(section: &str) -> (&'static str, &'static str, &'static [&'static str]
             "quickstart_store",
             "kcat -b localhost -L",
             &[
-                "168h",
-                "10000000000",
+                "7d, 10 GB per partition",
                 " invoices |",
                 "\"refunds\" with 12 partitions",
                 DONE,

@@ -13,8 +13,8 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-/// Maximal peak memory of the node, in KiB: 300 MB.
-const MOST: u64 = 300_000_000 / 1024;
+/// Maximal peak memory of the node, in KiB: the default of `--max-inflight-bytes`, and 64 MiB for the program.
+const MOST: u64 = (256 + 64) << 10;
 /// Number of requests of the well-behaved client during an attack.
 const REQUESTS: usize = 300;
 

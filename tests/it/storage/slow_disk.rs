@@ -60,6 +60,13 @@ impl SlowDisks {
         });
         self.cluster.until_in_sync();
         until("all partitions accept writes", || self.write().is_empty());
+        // A new leader's first report may come before its followers have responded.
+        until("all replicas are reported in sync", || {
+            let partitions = metadata(&mut self.connect(), STREAM.topic).partitions;
+            partitions
+                .iter()
+                .all(|partition| partition.isr_nodes.len() == ALL.len())
+        });
     }
 
     fn connect(&self) -> Wire {
