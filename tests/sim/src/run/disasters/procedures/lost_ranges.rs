@@ -71,7 +71,7 @@ impl Operator<'_> {
             // takes ten seconds.
             let is_successor = row.ancestors.last().is_some_and(|last| catalog.was_given_up(*last));
             let will_create = |node: &Node| {
-                let is_leaving = |id: &RangeId| catalog.was_removed(*id) && node.host.range(*id).is_some();
+                let is_leaving = |id: &RangeId| catalog.was_removed(*id) && node.host.ranges_in_log().contains(id);
                 is_successor && row.founders.contains(&node.id) && row.ancestors.iter().any(is_leaving)
             };
             !row.is_empty() && !self.serving_nodes().any(|node| holds(node) || will_create(node))
