@@ -7,7 +7,6 @@ use crate::info::NodeInfo;
 use crate::launch::{NO_DISK_WARNINGS, add_node_arguments};
 use crate::paths;
 use crate::wait::{until, until_some};
-use serde::de::DeserializeOwned;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
@@ -342,12 +341,6 @@ impl Process {
     /// The response to `INFO FOR NODE`; `None` if the node gives none.
     pub fn node_info(&self) -> Option<NodeInfo> {
         self.api().value("INFO FOR NODE").ok()
-    }
-
-    /// Runs TessariQL, and returns the result of its last statement, as [`Api::value`] does. An error fails the test.
-    #[track_caller]
-    pub fn value<T: DeserializeOwned>(&self, script: &str) -> T {
-        self.api().value(script).expect("a result")
     }
 
     /// Runs TessariQL over HTTP and returns the printed result. An error fails the test.
