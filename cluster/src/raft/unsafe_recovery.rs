@@ -219,7 +219,7 @@ impl RangeHost {
     /// Kafka clients see terms as leader epochs, and notice the loss of records only if no epoch is used twice. No
     /// range may be running. Durable when this returns.
     ///
-    /// Every term rises above the highest known one, because a topic's restore lifts a range to the terms of all others.
+    /// Every term rises above the highest known one, because a topic's restore lifts a range to that term.
     /// It also reaches the number of seconds from the start of 2026 to `now_ms`, so a second restore of the same copy
     /// gets higher terms than the first. The terms keep their order, so a child's stays above its parent's.
     ///
