@@ -2,6 +2,7 @@
 //!
 //! A faulty link may drop only large packets. Fully padded probes detect that, but they would make up nine tenths of an
 //! idle store's traffic. So probes are fully padded mainly while large packets are being sent, or may have been lost.
+//! On a slow link, most probes fill only an ordinary Ethernet frame, or the probes themselves would fill the link.
 
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
@@ -17,13 +18,13 @@ use tonic::body::Body;
 
 /// The padding of a full-size probe. It fills a jumbo Ethernet frame, so the probe detects a link that drops large
 /// packets.
-pub(super) static FULL: [u8; 9000] = [0; 9000];
+static FULL: [u8; 9000] = [0; 9000];
 /// This many bytes fill an ordinary Ethernet frame.
 const ETHERNET_BYTES: usize = 1500;
 /// On a link without recent large messages, one in this many probes is padded to fill an ordinary
 /// Ethernet frame.
 const ETHERNET_EVERY: u64 = 3;
-/// On a link without recent large messages, one in this many probes is padded to fill a jumbo frame.
+/// One in this many probes is padded to fill a jumbo frame, even on a quiet link and on a slow one.
 const FULL_EVERY: u64 = 120;
 /// The size from which a message counts as large. Some faulty links drop only large packets. To detect that, a link's
 /// probes are padded for a while after a large message was sent on it.
@@ -31,12 +32,15 @@ const LARGE_BYTES: usize = 1000;
 /// A link's probes are padded to the size of a jumbo frame for this long after a large message, or after a slow or
 /// failed probe.
 const FULL_FOR: Duration = Duration::from_secs(3);
+/// A link counts as slow for this long after a late response.
+const SLOW_FOR: Duration = Duration::from_secs(10);
 
 /// Decides how much padding the probes of one link carry. Large probes detect a link that drops only large packets.
 /// Cheap to clone; all clones share their state.
 #[derive(Clone, Default)]
 pub(super) struct Padding {
     full_until: Arc<Mutex<Option<Instant>>>,
+    slow_until: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Padding {
@@ -50,10 +54,23 @@ impl Padding {
         self.full_until.lock().is_some_and(|end| Instant::now() < end)
     }
 
+    /// Records that a probe got a late response. The link then counts as slow for a while.
+    pub fn mark_slow(&self) {
+        *self.slow_until.lock() = Some(Instant::now() + SLOW_FOR);
+    }
+
+    /// The padding that tests for dropped packets. It fills a jumbo frame, or an ordinary frame on a slow link.
+    pub fn large(&self) -> &'static [u8] {
+        let is_slow = self.slow_until.lock().is_some_and(|end| Instant::now() < end);
+        if is_slow { &FULL[..ETHERNET_BYTES] } else { &FULL }
+    }
+
     /// The padding for the probe with the sequence number `number` that this node sends.
     pub fn of_probe(&self, number: u64) -> &'static [u8] {
-        if self.is_enlarged() || number.is_multiple_of(FULL_EVERY) {
+        if number.is_multiple_of(FULL_EVERY) {
             &FULL
+        } else if self.is_enlarged() {
+            self.large()
         } else if number.is_multiple_of(ETHERNET_EVERY) {
             &FULL[..ETHERNET_BYTES]
         } else {
@@ -63,15 +80,16 @@ impl Padding {
         }
     }
 
-    /// The padding for the response to another member's probe. The response is padded to the size of a jumbo frame in
-    /// two cases:
+    /// The padding for the response to another member's probe. The response is padded in two cases:
     ///
-    /// - The probe had that size.
-    /// - The probe has some padding, and this node's own probes currently have the size of a jumbo frame. The other
-    ///   member then notices if large packets from this node get lost.
+    /// - The probe had the size of a jumbo frame. So has the response.
+    /// - The probe has some padding, and this node's own probes are currently enlarged. The response has their size,
+    ///   so the other member notices if large packets from this node get lost.
     pub fn of_reply(&self, probe: &[u8]) -> &'static [u8] {
-        if probe.len() >= FULL.len() || (!probe.is_empty() && self.is_enlarged()) {
+        if probe.len() >= FULL.len() {
             &FULL
+        } else if !probe.is_empty() && self.is_enlarged() {
+            self.large()
         } else {
             &[]
         }
@@ -150,5 +168,19 @@ mod tests {
         assert_eq!(sizes(), [9000, 9000, 0]);
         tokio::time::advance(FULL_FOR).await;
         assert_eq!(sizes(), [1, 0, 0]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn probes_do_not_fill_a_slow_link() {
+        let padding = Padding::default();
+        let sizes = || [padding.of_probe(1), padding.of_reply(&[0])].map(<[u8]>::len);
+        padding.enlarge();
+        padding.mark_slow();
+        assert_eq!(sizes(), [1500, 1500]);
+        let rare = padding.of_probe(FULL_EVERY);
+        assert_eq!([rare.len(), padding.of_reply(rare).len()], [9000, 9000]);
+        tokio::time::advance(SLOW_FOR).await;
+        padding.enlarge();
+        assert_eq!(sizes(), [9000, 9000]);
     }
 }

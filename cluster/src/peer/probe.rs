@@ -5,7 +5,6 @@
 //! the member is [down](crate::liveness).
 
 use super::links::{CallRoute, LinkState, Path};
-use super::padding::FULL;
 use super::relay::Relay;
 use super::{CallingNode, Class, PeerChannel, PeerError, PeerServer, Peers, RoundTrip};
 use crate::liveness::LivenessState;
@@ -17,6 +16,7 @@ use futures::{FutureExt, StreamExt};
 use proto::links_client::LinksClient;
 use proto::links_server::{Links, LinksServer};
 use proto::{ProbeRequest, ProbeResponse, node_bytes, node_id};
+use std::cmp::max_by_key;
 use std::convert::Infallible;
 use std::pin::pin;
 use std::time::Duration;
@@ -88,20 +88,21 @@ impl Peers {
             let mut probes = vec![self.probe(node, Class::Urgent, padding).boxed()];
             // The open connection may be dead while new ones work, or the other way round.
             if began.elapsed() >= Timing::BYPASS_AFTER {
-                probes.push(self.reconnect(node).boxed());
+                probes.push(self.reconnect(node, padding).boxed());
             }
             if let Ok(Ok((state, _))) = timeout(Timing::BYPASS_AFTER, select_ok(probes)).await {
                 return state;
             }
-            // Small probes would not detect a link that drops only large packets.
-            padding = &FULL;
+            // Small probes would not detect a link that drops only large packets. The padding never shrinks, because
+            // a smaller probe could pass where this one was dropped.
+            padding = max_by_key(padding, self.links().padding(node).large(), |bytes| bytes.len());
             sleep_until(next).await;
         }
     }
 
     /// Probes a new connection. If that works, gives up the open connections and their calls.
-    async fn reconnect(&self, node: NodeId) -> Result<LinkState, PeerError> {
-        let state = send_probe(self.new_direct_channel(node)?, &FULL).await?;
+    async fn reconnect(&self, node: NodeId, padding: &'static [u8]) -> Result<LinkState, PeerError> {
+        let state = send_probe(self.new_direct_channel(node)?, padding).await?;
         if !self.links().is_down(node) {
             sleep(REQUIRED_ADVANTAGE).await;
         }
@@ -226,6 +227,9 @@ impl Peers {
             let response = timeout(SLOW_AFTER, &mut probe).await;
             if matches!(response, Ok(Ok(_))) {
                 self.links().record_probe(node, class, began.elapsed());
+                if began.elapsed() > SLOW_AFTER {
+                    self.links().padding(node).mark_slow();
+                }
             } else {
                 self.links().padding(node).enlarge();
             }
