@@ -117,7 +117,7 @@ impl ReplicaState {
     /// Records that a batch of commands with `bytes` bytes was applied. `next` is the index after its last entry, and
     /// `is_due` is true if the state machine requests a checkpoint.
     pub fn applied(&self, next: u64, bytes: u64, is_due: bool) {
-        self.next.store(next, Ordering::Relaxed);
+        self.next.store(next, Ordering::Release);
         self.applied_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.unsaved.send_if_modified(|unsaved| {
             let before = *unsaved;

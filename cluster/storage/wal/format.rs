@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 /// Each WAL write batch (the records that are synced together) begins at a multiple of this many bytes. No two batches
 /// share a disk block, so a torn write can't damage durable data, and a write never has to read a block first.
+/// With larger pages, a buffered write also rewrites the sectors before it in its page, with the bytes that they have.
 pub(super) const PAGE: u64 = fs::PAGE as u64;
 const SEGMENT_MAGIC: &[u8; 8] = b"TSDB-WAL";
 pub(super) const RECORD_HEADER_LEN: usize = 40;
