@@ -10,6 +10,7 @@ use super::state_machine::{decode_marker, encode_marker, quorum};
 use super::store::{decode, durable, encode};
 use super::{Entry, SnapshotMeta, StoredMembership, from_raft, to_raft};
 use crate::peer::{Class, PeerError, Peers};
+use catalog_state::CatalogState;
 use openraft::{EntryPayload, Membership};
 use proto::raft_client::RaftClient;
 use std::collections::{BTreeMap, BTreeSet};
@@ -154,13 +155,16 @@ impl RangeHost {
         Ok(())
     }
 
-    /// Fixes the term above which this process's forced recoveries continue, and returns it. It is the highest term of
-    /// this node's ranges, or `known_term` if a range elsewhere has that. Later calls change nothing.
-    pub fn begin_recovery(&self, known_term: u64) -> u64 {
-        *self
-            .inner
-            .term_before_recovery
-            .get_or_init(|| self.highest_term().max(known_term))
+    /// Fixes the term above which this process's forced recoveries continue. It is the highest term of this node's
+    /// ranges, or `known_term` if a range elsewhere has that. Only the first call has an effect.
+    pub fn begin_recovery(&self, known_term: u64) {
+        let term = || self.highest_term().max(known_term);
+        self.inner.term_before_recovery.get_or_init(term);
+    }
+
+    /// The term that [`Self::begin_recovery`] has fixed. Without that call, it is fixed now.
+    fn term_before_recovery(&self) -> u64 {
+        *self.inner.term_before_recovery.get_or_init(|| self.highest_term())
     }
 
     /// Makes this node the only voter of a stopped range. The range keeps all data that this node has of it. The change
@@ -175,7 +179,7 @@ impl RangeHost {
         let node = self.inner.node;
         let voted = group.state().vote.map_or(0, |vote| vote.term);
         // A restore or an earlier recovery that this replica has missed may show in the terms of other ranges.
-        let highest = self.begin_recovery(0);
+        let highest = self.term_before_recovery();
         let term = highest.max(voted).max(last.map_or(0, |last| last.term)) + SKIPPED_TERMS;
         self.vote_for_self(&group, term).await?;
         // If the node crashed just after installing a snapshot, its checkpoint may be ahead of the end of its log.
@@ -221,36 +225,36 @@ impl RangeHost {
     ///
     /// Every term rises above the highest known one, because a topic's restore lifts a range to that term.
     /// It also reaches the number of seconds from the start of 2026 to `now_ms`, so a second restore of the same copy
-    /// gets higher terms than the first. The terms keep their order, so a child's stays above its parent's.
+    /// gets higher terms than the first.
+    ///
+    /// A child's term must stay above its parent's, so a range rises further for each of its ancestors in `catalog`.
+    /// That lead does not depend on the old terms, so it is the same if an older copy is restored next.
     ///
     /// # Errors
     /// The log can't be written. The call may be repeated.
-    pub async fn skip_terms(&self, now_ms: i64) -> Result<(), HostError> {
+    pub async fn skip_terms(&self, now_ms: i64, catalog: &CatalogState) -> Result<(), HostError> {
         let seconds = ((now_ms - TERM_EPOCH_MS) / 1000).clamp(0, MAX_TERM_BY_TIME) as u64;
-        let highest = self.begin_recovery(0).max(self.highest_term());
-        let mut raised = seconds.max(highest + SKIPPED_TERMS);
-        let mut terms = self.terms();
-        terms.sort_by_key(|(term, _)| *term);
-        let mut previous = None;
-        for (term, group) in terms {
-            // Larger gaps than that of a split would only put the terms further ahead of the clock.
-            raised += previous.map_or(0, |previous| catalog_state::SKIPPED_TERMS.min(term - previous));
-            previous = Some(term);
-            self.vote_for_self(&group, raised).await?;
+        let highest = self.term_before_recovery().max(self.highest_term());
+        let lowest = seconds.max(highest + SKIPPED_TERMS);
+        // This node's catalog may lag behind a split.
+        let of_unknown = catalog.ranges().map(|row| row.ancestors.len() + 1).max().unwrap_or(0);
+        for range in self.ranges_in_log() {
+            let group = self.group(range);
+            if group.state().vote.is_some() {
+                let ancestors = catalog.range(range).map_or(of_unknown, |row| row.ancestors.len());
+                let term = lowest + ancestors as u64 * catalog_state::SKIPPED_TERMS;
+                self.vote_for_self(&group, term).await?;
+            }
         }
         Ok(())
     }
 
-    /// The log of each range, with the term of its vote.
-    fn terms(&self) -> Vec<(u64, GroupLog)> {
-        let groups = self.ranges_in_log().into_iter().map(|range| self.group(range));
-        groups
-            .filter_map(|group| Some((group.state().vote?.term, group)))
-            .collect()
-    }
-
     fn highest_term(&self) -> u64 {
-        self.terms().iter().map(|(term, _)| *term).max().unwrap_or(0)
+        let votes = self
+            .ranges_in_log()
+            .into_iter()
+            .map(|range| self.group(range).state().vote);
+        votes.flatten().map(|vote| vote.term).max().unwrap_or(0)
     }
 
     async fn vote_for_self(&self, group: &GroupLog, term: u64) -> io::Result<()> {

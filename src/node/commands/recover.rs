@@ -102,7 +102,7 @@ pub async fn recover_in(
             }
         }
         if what.from_snapshot {
-            host.skip_terms(own_ms()).await?;
+            host.skip_terms(own_ms(), recovery.catalog.state()).await?;
             pending::set_restored(&meta)?;
             report += "leader epochs continue above all that were used since the snapshot\n";
         }
@@ -471,6 +471,7 @@ async fn force_data_ranges(
     ranges: &BTreeSet<RangeId>,
     others: &[(NodeId, LastEntries)],
 ) -> anyhow::Result<()> {
+    host.begin_recovery(state.highest_min_term());
     let mut parents = BTreeMap::from_iter(survey.ranges());
     for row in state.ranges().filter(|row| state.awaits_split(row)) {
         parents.entry(row.id).or_insert_with(|| row.ancestors.last().copied());

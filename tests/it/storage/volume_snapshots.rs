@@ -111,6 +111,34 @@ fn leader_epochs_do_not_fall_although_a_topic_was_restored_since_the_snapshot() 
     assert!(leader_epoch(&node) > lifted);
 }
 
+#[test]
+fn leader_epochs_do_not_fall_if_an_older_snapshot_is_restored_after_a_newer_one() {
+    let bucket = tempfile::tempdir().expect("a temporary directory");
+    let mut node = Process::start(&["--bucket", &format!("file://{}", bucket.path().display())]);
+    node.script("DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders; DEFINE TOPIC shop.orders.t");
+    node.script("CREATE shop.orders.t = { id: 1 }; ALTER STORE BACKUP EVERY 1s; BACKUP STORE");
+    node.kill();
+    let older = node.data().with_extension("older");
+    copy(&node.data(), &older);
+    node.restart();
+    // This lifts the terms of the topic's range far above that of the catalog.
+    node.script("RESTORE TOPIC shop.orders.t AS shop.orders.restored");
+    until("the range is lifted", || leader_epoch(&node) > 1000);
+    node.kill();
+    take_snapshot(&node);
+    recover_from_snapshot(&mut node, &[]);
+    node.restart();
+    let newer = leader_epoch(&node);
+
+    // Terms follow the clock, and the start has used one.
+    std::thread::sleep(std::time::Duration::from_secs(3));
+    std::fs::remove_dir_all(snapshot_path(&node)).expect("the newer snapshot");
+    copy(&older, &snapshot_path(&node));
+    recover_from_snapshot(&mut node, &[]);
+    node.restart();
+    assert!(leader_epoch(&node) > newer);
+}
+
 /// Three stopped members, each with a snapshot that has the record `saved`.
 fn cluster_with_snapshots() -> Cluster {
     let mut cluster = Cluster::form(3);
