@@ -204,7 +204,8 @@ fn serve(requested: &Options) -> anyhow::Result<ExitCode> {
         // second, leaderships return after a hold-down.
         let links = [(3, 3), (64 + 3, 3), (128 + 20, 3), (1, 5), (30_196, 5)]
             .map(|(pattern, nodes)| job(plan::links::FIRST_SEED + pattern, nodes));
-        let slowest = [job(plan::ageing::FIRST_SEED, 3), job(10, 5)];
+        // In seed 620017, all links are slow, and the probes must not fill them.
+        let slowest = [job(plan::ageing::FIRST_SEED, 3), job(10, 5), job(620_017, 5)];
         // Snapshots of one volume and of all; a dead disk with only replicas; and two lost majorities in a row.
         let disasters = [12, 16, 158, 176, 210].into_iter().chain(RARE_DISASTERS);
         let disasters = disasters.map(|number| job(plan::disasters::FIRST_SEED + number, 3));
