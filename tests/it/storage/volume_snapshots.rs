@@ -115,13 +115,14 @@ fn leader_epochs_do_not_fall_although_a_topic_was_restored_since_the_snapshot() 
 fn leader_epochs_do_not_fall_if_an_older_snapshot_is_restored_after_a_newer_one() {
     let bucket = tempfile::tempdir().expect("a temporary directory");
     let mut node = Process::start(&["--bucket", &format!("file://{}", bucket.path().display())]);
-    node.script("DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders; DEFINE TOPIC shop.orders.t");
+    node.script("DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders");
+    node.script("DEFINE TOPIC shop.orders.t PARTITIONS 8 BY id");
     node.script("CREATE shop.orders.t = { id: 1 }; ALTER STORE BACKUP EVERY 1s; BACKUP STORE");
     node.kill();
     let older = node.data().with_extension("older");
     copy(&node.data(), &older);
     node.restart();
-    // This lifts the terms of the topic's range far above that of the catalog.
+    // This lifts the terms of the topic's ranges far above that of the catalog.
     node.script("RESTORE TOPIC shop.orders.t AS shop.orders.restored");
     until("the range is lifted", || leader_epoch(&node) > 1000);
     node.kill();
