@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Each release, with the checksum of its fixtures. A release adds a line, and no line ever changes.
-const RELEASES: &[(&str, u64)] = &[("0.1.0", 596166022), ("0.2.0", 1197461722)];
+const RELEASES: &[(&str, u64)] = &[("0.1.0", 596166022), ("0.2.0", 1197461722), ("0.3.0", 481623889)];
 
 /// Committed offsets must not expire, however old the fixtures are.
 pub const KEEP_OFFSETS: &str = "--offsets-retention-minutes=0";
