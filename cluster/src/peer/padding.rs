@@ -29,8 +29,7 @@ const FULL_EVERY: u64 = 120;
 /// The size from which a message counts as large. Some faulty links drop only large packets. To detect that, a link's
 /// probes are padded for a while after a large message was sent on it.
 const LARGE_BYTES: usize = 1000;
-/// A link's probes are padded to the size of a jumbo frame for this long after a large message, or after a slow or
-/// failed probe.
+/// A link's probes are enlarged for this long after a large message, or after a slow or failed probe.
 const FULL_FOR: Duration = Duration::from_secs(3);
 /// A link counts as slow for this long after a late response.
 const SLOW_FOR: Duration = Duration::from_secs(10);
@@ -44,8 +43,7 @@ pub(super) struct Padding {
 }
 
 impl Padding {
-    /// Pads the link's probes to the size of a jumbo frame, to detect whether the link drops large packets. The padding
-    /// lasts for the duration `FULL_FOR`.
+    /// Makes the link's probes [large](Self::large) for `FULL_FOR`, to detect whether it drops large packets.
     pub fn enlarge(&self) {
         *self.full_until.lock() = Some(Instant::now() + FULL_FOR);
     }
@@ -82,7 +80,7 @@ impl Padding {
 
     /// The padding for the response to another member's probe. The response is padded in two cases:
     ///
-    /// - The probe had the size of a jumbo frame. So has the response.
+    /// - The probe had the size of a jumbo frame. The response then has that size too.
     /// - The probe has some padding, and this node's own probes are currently enlarged. The response has their size,
     ///   so the other member notices if large packets from this node get lost.
     pub fn of_reply(&self, probe: &[u8]) -> &'static [u8] {

@@ -131,7 +131,7 @@ fn leader_epochs_do_not_fall_if_an_older_snapshot_is_restored_after_a_newer_one(
     node.restart();
     let newer = leader_epoch(&node);
 
-    // Terms follow the clock, and the start has used one.
+    // The new terms count the clock's seconds, so the clock must pass the term of the last election.
     std::thread::sleep(std::time::Duration::from_secs(3));
     std::fs::remove_dir_all(snapshot_path(&node)).expect("the newer snapshot");
     copy(&older, &snapshot_path(&node));
