@@ -51,7 +51,7 @@ impl ScriptRun<'_> {
                     .iter()
                     .map(|&(index, at)| (topic.clone(), index, Offset(at)))
                     .collect();
-                if self.wait_for(watch.wait(ends, left)).await {
+                if self.wait_for(topic, watch.wait(ends, left)).await {
                     continue;
                 }
             }

@@ -2,7 +2,7 @@
 //!
 //! Each attempt first subscribes to changes, and then reads. If the result has a message or a note, the READ responds.
 //! Otherwise it waits for an append on this member, for a notice of an append on another member, for a leader change,
-//! or for its timeout. The next attempt continues where the last one ended.
+//! for a change of the topic, or for its timeout. The next attempt continues where the last one ended.
 //!
 //! The wait ends when the client disconnects. Otherwise the reader's committed offset would advance past messages that
 //! no client received, and clients that reconnect again and again would leave many waits behind.
@@ -14,6 +14,8 @@ use super::outcome::Outcome;
 use super::queues::{self, QueueRead};
 use super::start::partitions;
 use auth::Action;
+use cluster::catalog::Topic;
+use std::sync::Arc;
 use std::time::Duration;
 use storage::ids::PartitionId;
 use tokio::time::{Instant, sleep};
@@ -26,13 +28,17 @@ pub(super) fn too_many() -> ErrorKind {
 }
 
 impl ScriptRun<'_> {
-    /// Waits for `event`. Returns `false` if the node stops or the client disconnects first.
-    pub(super) async fn wait_for(&self, event: impl Future<Output = ()>) -> bool {
+    /// Waits for `event`, or until `topic` is dropped or altered: it may have new partitions, which `event` does not
+    /// cover. Returns `false` if the node stops or the client disconnects first.
+    pub(super) async fn wait_for(&self, topic: &Arc<Topic>, event: impl Future<Output = ()>) -> bool {
+        let catalog = self.engine.broker.catalog();
+        let topic_changed = catalog.wait_for(|view| (view.topic_by_id(topic.id) != Some(topic)).then_some(()));
         tokio::select! {
-        biased;
-        () = self.engine.stopping.cancelled() => false,
-        () = self.caller.disconnected.cancelled() => false,
-        () = event => true,
+            biased;
+            () = self.engine.stopping.cancelled() => false,
+            () = self.caller.disconnected.cancelled() => false,
+            () = event => true,
+            () = topic_changed => true,
         }
     }
 
@@ -90,7 +96,7 @@ impl ScriptRun<'_> {
                     begin_wait()?;
                 }
                 let woken = async { wake_permit = Some(group.wait(until - Instant::now()).await) };
-                if is_final || !self.wait_for(woken).await {
+                if is_final || !self.wait_for(topic, woken).await {
                     return Ok(Outcome::Records {
                         records,
                         next: Vec::new(),
@@ -116,7 +122,7 @@ impl ScriptRun<'_> {
             }
             begin_wait()?;
             let ends = indexes.map(|index| (topic.clone(), index, next[index as usize].next_offset()));
-            self.wait_for(watch.wait(ends.collect(), left)).await;
+            self.wait_for(topic, watch.wait(ends.collect(), left)).await;
             if read.filter.is_some() {
                 sleep(SEARCH_PAUSE).await;
             }

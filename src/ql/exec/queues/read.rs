@@ -107,26 +107,13 @@ impl<'r> QueueRead<'r> {
             .unwrap_or(usize::MAX)
     }
 
-    /// Resolves when there may be messages to acquire, or when the topic's definition changes, for example because a
-    /// partition is added.
+    /// Resolves when there may be messages to acquire, or after `wait`.
     pub async fn wait(&self, wait: Duration) -> WakePermit {
         let worker = Worker::unnamed();
-        tokio::select! {
-            permit = self.broker.queues.wait(&worker, &self.targets, self.limit(), wait) => permit,
-            () = self.until_topic_changes() => WakePermit::default(),
-        }
-    }
-
-    async fn until_topic_changes(&self) {
-        let catalog = self.broker.catalog();
-        let mut changes = catalog.changed();
-        while catalog.view().topic_by_id(self.topic.id) == Some(self.topic) {
-            if changes.changed().await.is_err() {
-                // The catalog's watch channel closes only when the node stops. Never resolve here: the caller notices
-                // the shutdown itself and ends the wait.
-                std::future::pending::<()>().await;
-            }
-        }
+        self.broker
+            .queues
+            .wait(&worker, &self.targets, self.limit(), wait)
+            .await
     }
 
     /// Acquires messages. If some partitions fail but others yield messages, returns those messages and no error: they

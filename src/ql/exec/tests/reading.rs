@@ -301,6 +301,40 @@ async fn a_read_waits_for_the_first_message() {
     assert_eq!(keys(read.await.unwrap()), (vec![], vec![1, 0, 1]));
 }
 
+/// Regression test: these reads waited until their time was up.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiting_read_notices_that_its_topic_has_grown_or_is_dropped() {
+    let store = Store::with_topic().await;
+    let waits = async |statement: &str| {
+        let engine = store.engine.clone();
+        let script = format!("USE shop.orders; {statement} WAIT 30s");
+        let mut read = tokio::spawn(async move {
+            engine
+                .execute(by(Subject::Anonymous), script.into(), Parameters::new())
+                .await
+        });
+        let early = tokio::time::timeout(Duration::from_millis(100), &mut read).await;
+        assert!(early.is_err(), "there is no message");
+        tokio::time::timeout(Duration::from_secs(20), read).map(|ended| ended.expect("before its time is up").unwrap())
+    };
+
+    let read = waits("READ FROM orders").await;
+    store.done("ALTER TOPIC shop.orders.orders PARTITIONS 4").await;
+    store.done("PRODUCE INTO shop.orders.orders { partition: 3 }").await;
+    assert_eq!(keys(read.await), (vec!["3:1".to_owned()], vec![0, 0, 0, 1]));
+
+    let reads = [
+        waits("READ FROM plain").await,
+        waits("READ FROM plain FOR CONSUMER 'c'").await,
+        waits("READ BATCHES FROM plain OFFSETS [[0, 0]]").await,
+    ];
+    store.done("DROP TOPIC shop.orders.plain").await;
+    for read in reads {
+        let error = read.await.unwrap_err().to_string();
+        assert!(error.contains("does not exist"), "{error}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_memory_of_waiting_reads_is_limited() {
     let store = Store::with_topic().await;
