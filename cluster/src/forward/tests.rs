@@ -356,7 +356,7 @@ async fn a_command_finds_the_leader_once_there_is_one() {
     let other = leader % 3 + 1;
     let forward = forward(&cluster, other);
     forward.propose(RANGE, command(0, 0), soon()).await.unwrap();
-    cluster.kill(leader).await;
+    cluster.kill_and_report(leader).await;
     let long = Instant::now() + Duration::from_secs(60);
     // The connection to the killed leader may break while the command is in flight. Then only the client may resend the
     // command.

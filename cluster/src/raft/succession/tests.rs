@@ -36,8 +36,7 @@ async fn takes(cluster: &RaftCluster, id: u128) {
 async fn a_leader_whose_process_ended_is_not_waited_for() {
     let mut cluster = slow_cluster().await;
     takes(&cluster, 1).await;
-    cluster.kill(1).await;
-    report_ended(&cluster, 1, &[2, 3]);
+    cluster.kill_and_report(1).await;
     let (leader, term) = cluster.led().await;
     assert!(leader != 1 && term > 1, "{leader} in {term}");
     takes(&cluster, leader).await;
@@ -62,8 +61,7 @@ async fn a_follower_that_has_not_heard_of_its_promotion_votes_at_once() {
     until("member 3 is a learner", || cluster.history(3).seen.lock().len() == 2).await;
     cluster.relays[&(NodeId(1), NodeId(3))].way.send_replace(Way::Cut);
     cluster.host(1).change_voters(RANGE, voters(3)).await.unwrap();
-    cluster.kill(1).await;
-    report_ended(&cluster, 1, &[2, 3]);
+    cluster.kill_and_report(1).await;
     takes(&cluster, cluster.led().await.0).await;
 }
 

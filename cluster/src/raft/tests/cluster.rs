@@ -2,6 +2,7 @@
 
 use super::{MachineHistory, small};
 use crate::forward::{Forward, ForwardParts};
+use crate::liveness::Evidence;
 use crate::peer::tests::CertificateAuthority;
 use crate::peer::{NodeStatus, PeerServer, Peers, Serving, Transport};
 use crate::raft::{ChangeError, HostConfig, ProposeError, Range, RangeHost, Start};
@@ -252,6 +253,7 @@ impl RaftCluster {
                 relay.target.send_replace(address);
             }
         }
+        self.report(id, Evidence::Connected);
     }
 
     /// Kills a member. Unsynced data is lost.
@@ -260,6 +262,19 @@ impl RaftCluster {
         let alive = member.running.take().unwrap();
         member.files.crash();
         alive.host.shutdown().await;
+    }
+
+    /// Kills a member, and tells the others that its process has ended. These members run no leases, so they would
+    /// otherwise wait for Raft's election timeout.
+    pub async fn kill_and_report(&mut self, id: u128) {
+        self.kill(id).await;
+        self.report(NodeId(id), Evidence::ProcessEnded);
+    }
+
+    fn report(&self, subject: NodeId, evidence: Evidence) {
+        for (_, observer) in self.alive().filter(|(id, _)| *id != subject.0) {
+            observer.host.liveness().observe(subject, evidence);
+        }
     }
 
     pub fn host(&self, id: u128) -> &RangeHost {

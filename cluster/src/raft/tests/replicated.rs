@@ -77,7 +77,7 @@ async fn a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
         cluster.write(20, 2000).await;
         let (leader, term) = cluster.led().await;
         assert_eq!(*terms.entry(term).or_insert(leader), leader, "one leader a term");
-        cluster.kill(leader).await;
+        cluster.kill_and_report(leader).await;
         cluster.write(20, 2000).await;
         let (next, term) = cluster.led().await;
         assert_eq!(*terms.entry(term).or_insert(next), next, "one leader a term");
@@ -182,12 +182,12 @@ async fn a_snapshot_is_installed_although_only_a_former_leader_has_its_records()
     let applied = |id| cluster.history(id).seen.lock().len();
     until("both know the commit", || applied(sender) == applied(former)).await;
     // The former leader forgets that the last entry is committed, and never hears from the next leader.
-    cluster.kill(former).await;
+    cluster.kill_and_report(former).await;
     cluster.history(former).saved.lock().serves = true;
     cluster.history(3).saved.lock().fetches = true;
     cluster.start(3, Start::Restart).await;
     until("member 3 fetches", || cluster.history(3).saved.lock().installed > 0).await;
-    cluster.kill(sender).await;
+    cluster.kill_and_report(sender).await;
     cluster.start(former, Start::Restart).await;
     cluster.write(1, 10).await;
     cluster.agree().await;
