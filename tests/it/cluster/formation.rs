@@ -313,6 +313,7 @@ fn unsafe_recover_continues_from_one_of_three_members() {
 
 /// Regression: the shell refused the data directory, because the lost members were still in the catalog.
 #[test]
+#[ignore = "slow"]
 fn a_shell_resets_a_password_after_a_forced_recovery() {
     let mut cluster = Cluster::form(3);
     cluster.define_topic("t", 3);

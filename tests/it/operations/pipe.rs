@@ -16,7 +16,11 @@ use std::process::Command;
 
 /// A node with the topics `one` and `three`, which have that many partitions.
 fn node() -> Process {
-    let node = Process::start(&["--kafka-plain-names"]);
+    node_with(&[])
+}
+
+fn node_with(flags: &[&str]) -> Process {
+    let node = Process::start(&[&["--kafka-plain-names"], flags].concat());
     node.script("DEFINE TOPIC one; DEFINE TOPIC three PARTITIONS 3");
     node
 }

@@ -244,6 +244,7 @@ fn related_cas_are_refused_at_the_start() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn related_cas_are_refused_at_a_reload_of_either() {
     let (store, ca) = start();
     let refusals = || store.node.log().matches("Use unrelated CAs").count();

@@ -1,6 +1,6 @@
 //! The flags that users of kcat and rpk expect.
 
-use super::{fail, node, run, stored, succeed};
+use super::{fail, node, node_with, run, stored, succeed};
 use harness::wait::until;
 
 #[test]
@@ -70,7 +70,7 @@ fn consume_begins_at_the_offset_that_it_is_given() {
 
 #[test]
 fn the_last_records_are_counted_over_all_partitions_and_gaps() {
-    let node = node();
+    let node = node_with(&["--checkpoint-seconds=1", "--retention-check-seconds=1"]);
     assert_eq!(succeed(node.http, "consume three --last 10", ""), "");
     succeed(node.http, "produce three -p 0", "a\nb\nc\n");
     succeed(node.http, "produce three -p 1 -k k", "d\ne\n");

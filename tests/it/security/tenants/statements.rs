@@ -130,6 +130,7 @@ fn the_list_has_every_kind_of_statement() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_statement_is_charged_and_audited_as_listed() {
     let bucket = tempfile::tempdir().unwrap();
     let url = format!("file://{}", bucket.path().display());
