@@ -3,7 +3,7 @@
 use super::super::ast::Declaration;
 use super::super::error::ErrorKind;
 use super::super::value::{Object, Value};
-use super::leader_retry::{retry_without_leader, wait_for_leaders};
+use super::leader_retry::{retry_in_topic, wait_for_leaders};
 use super::message::key_bytes;
 use super::permissions::StatementPermissions;
 use super::quotas::Cost;
@@ -122,7 +122,7 @@ pub(super) async fn check_stored_keys(
             throttle.sleep(debt).await;
         }
         throttle.check_connected()?;
-        let check = retry_without_leader(broker, || ends_have_keys(broker, topic, index));
+        let check = retry_in_topic(broker, topic, || ends_have_keys(broker, topic, index));
         let (have_keys, _) = throttle.charge(Cost::Read, check).await;
         if !have_keys? {
             return Err(ErrorKind::InvalidValue(format!(

@@ -1,7 +1,7 @@
 //! READ OFFSETS and COMMIT GROUP. With READ BATCHES, they let a client commit only what it has processed.
 
 use super::groups::group_name;
-use super::leader_retry::{retry_without_leader, with_commit_timeout};
+use super::leader_retry::{retry_in_topic, retry_without_leader, with_commit_timeout};
 use super::permissions::StatementPermissions;
 use super::readers::{committed_offset_at, find_reader};
 use super::start::{epoch_ms, partitions};
@@ -45,8 +45,9 @@ impl ScriptRun<'_> {
         let broker = &self.engine.broker;
         let view = broker.catalog().view();
         let permissions = self.engine.permissions(self.caller, &self.session, &view)?;
+        let topic = consume.find_topic(&permissions)?;
         // Offsets mean nothing in another topic that takes this name during a wait.
-        consume.id = Some(consume.find_topic(&permissions)?.uuid);
+        consume.id = Some(topic.uuid);
         let (value, bytes) = match &consume.step {
             ConsumeStep::Offsets {
                 partition,
@@ -54,7 +55,7 @@ impl ScriptRun<'_> {
                 since,
             } => {
                 let read = || self.read_offsets(&consume, *partition, group.as_deref(), *since, &permissions);
-                let value = retry_without_leader(broker, read).await?;
+                let value = retry_in_topic(broker, topic, read).await?;
                 let bytes = value.to_string().len();
                 (value, bytes)
             }

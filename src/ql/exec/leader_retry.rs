@@ -4,7 +4,7 @@
 
 use super::super::error::ErrorKind;
 use broker::Broker;
-use cluster::catalog::Topic;
+use cluster::catalog::{ObjectKind, Topic};
 use cluster::lease::Origin;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -36,6 +36,36 @@ where
             Err(kind) if retry.wait_for_retry(&kind).await => {}
             result => return result,
         }
+    }
+}
+
+/// Like [`retry_without_leader`], for an operation on the partitions of `topic`. Fails at once if the topic is dropped.
+pub(super) async fn retry_in_topic<T, F>(
+    broker: &Broker,
+    topic: &Topic,
+    operation: impl Fn() -> F,
+) -> Result<T, ErrorKind>
+where
+    F: Future<Output = Result<T, ErrorKind>>,
+{
+    let mut retry = LeaderRetry::new(broker);
+    loop {
+        match operation().await.map_err(|why| explain_by_drop(broker, topic, why)) {
+            Err(kind) if retry.wait_for_retry(&kind).await => {}
+            result => return result,
+        }
+    }
+}
+
+/// Reports a missing leader as a missing topic, if `topic` was dropped. Its partitions never get a leader again, so a
+/// retry would be in vain.
+pub(super) fn explain_by_drop(broker: &Broker, topic: &Topic, why: ErrorKind) -> ErrorKind {
+    match why {
+        ErrorKind::NoLeader(_) if broker.catalog().view().was_dropped(topic.id) => ErrorKind::Unknown {
+            kind: ObjectKind::Topic,
+            name: topic.full_name(),
+        },
+        why => why,
     }
 }
 

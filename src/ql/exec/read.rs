@@ -8,7 +8,7 @@ use super::super::error::ErrorKind;
 use super::ResultBudget;
 use super::check_writable;
 use super::groups::{GroupDirectory, group_name};
-use super::leader_retry::{retry_without_leader, wait_for_leaders, with_commit_timeout};
+use super::leader_retry::{retry_in_topic, wait_for_leaders, with_commit_timeout};
 use super::message::MessageFilter;
 use super::outcome::{Cut, Note, Outcome, ResultRecord};
 use super::permissions::StatementPermissions;
@@ -126,7 +126,7 @@ impl MessageReader {
             partitions: partitions(topic, read.partition)?,
             budget: *budget,
         };
-        let (outcome, left) = retry_without_leader(&self.broker, || self.read_once(&work)).await?;
+        let (outcome, left) = retry_in_topic(&self.broker, topic, || self.read_once(&work)).await?;
         *budget = left;
         Ok(outcome)
     }

@@ -6,7 +6,7 @@ use super::super::value::Value;
 use super::OBJECT_BYTES;
 use super::check_writable;
 use super::groups::{GroupDirectory, group_name, resolve};
-use super::leader_retry::{retry_without_leader, wait_for_leaders, with_commit_timeout};
+use super::leader_retry::{retry_in_topic, wait_for_leaders, with_commit_timeout};
 use super::permissions::StatementPermissions;
 use super::readers::committed_offset_at;
 use super::start::{epoch_ms, find_offsets, partitions};
@@ -31,7 +31,7 @@ pub(super) async fn reset(
     if !reset.preview {
         check_writable(broker)?;
     }
-    retry_without_leader(broker, || reset_once(broker, groups, reset, topic, permissions)).await
+    retry_in_topic(broker, topic, || reset_once(broker, groups, reset, topic, permissions)).await
 }
 
 async fn reset_once(

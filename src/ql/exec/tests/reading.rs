@@ -252,6 +252,20 @@ async fn many_searches_take_turns() {
     assert_eq!(search.await.0.len(), 5);
 }
 
+/// Regression test: the read waited for a leader of the dropped partitions, and then advised trying again.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_that_is_overtaken_by_a_drop_says_that_the_topic_is_gone() {
+    let store = with_sixty_messages().await;
+    let searches = &store.engine.reader.scanner.searches;
+    let turns = searches.acquire_many(MAX_SEARCHES as u32).await.unwrap();
+    let mut search = std::pin::pin!(store.refusal("READ FROM orders WHERE value CONTAINS '11-'"));
+    let early = tokio::time::timeout(Duration::from_millis(100), &mut search).await;
+    assert!(early.is_err(), "no turn is free");
+    store.done("DROP TOPIC shop.orders.orders").await;
+    drop(turns);
+    assert_eq!(search.await, "the topic shop.orders.orders does not exist");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_waits_for_the_first_message() {
     const SHORT: Duration = Duration::from_millis(100);
