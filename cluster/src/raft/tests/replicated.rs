@@ -73,11 +73,15 @@ async fn three_form_from_one_over_tls_and_hold_the_same() {
 async fn a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
     let mut cluster = RaftCluster::formed(3, config(), None).await;
     let mut terms = BTreeMap::new();
-    for _ in 0..2 {
+    for is_reported in [false, true] {
         cluster.write(20, 2000).await;
         let (leader, term) = cluster.led().await;
         assert_eq!(*terms.entry(term).or_insert(leader), leader, "one leader a term");
-        cluster.kill_and_report(leader).await;
+        if is_reported {
+            cluster.kill_and_report(leader).await;
+        } else {
+            cluster.kill(leader).await;
+        }
         cluster.write(20, 2000).await;
         let (next, term) = cluster.led().await;
         assert_eq!(*terms.entry(term).or_insert(next), next, "one leader a term");
