@@ -25,15 +25,19 @@ impl Watch {
     /// Starts `python`, `java` or `rust` clients, and waits until all have partitions. The first two write keys of
     /// `key_bytes`.
     pub fn start(bootstrap: &str, names: &[&'static str], key_bytes: usize) -> Self {
-        let task = Task {
+        Self::start_task(Self::task(bootstrap, key_bytes), names)
+    }
+
+    /// What the clients of [`Self::start`] do.
+    pub fn task(bootstrap: &str, key_bytes: usize) -> Task {
+        Task {
             bootstrap: bootstrap.to_owned(),
             topic: TOPIC.to_owned(),
             group: "balanced".to_owned(),
             partitions: PARTITIONS,
             key_bytes,
             ..Task::default()
-        };
-        Self::start_task(task, names)
+        }
     }
 
     /// Like [`Self::start`], for any topic and group.

@@ -101,5 +101,12 @@ impl Network {
 
 /// librdkafka and Java, with records that need several packets.
 pub fn clients(bootstrap: &str) -> Watch {
-    Watch::start(bootstrap, &["python", "java"], 4000)
+    clients_with(bootstrap, &[])
+}
+
+/// Like [`clients`], with further properties of librdkafka.
+pub fn clients_with(bootstrap: &str, librdkafka_settings: &[&str]) -> Watch {
+    let mut task = Watch::task(bootstrap, 4000);
+    task.librdkafka_settings = librdkafka_settings.iter().map(ToString::to_string).collect();
+    Watch::start_task(task, &["python", "java"])
 }

@@ -4,7 +4,7 @@
 //! cargo test --release --test it -- links::patterns --ignored --nocapture
 //! ```
 
-use super::network::{BALANCER, LINKS_OF_FIRST, Network, clients};
+use super::network::{BALANCER, LINKS_OF_FIRST, Network, clients_with};
 use harness::firewall::Loss::{self, Everything, LargePackets, NewConnections, OpenConnections};
 use std::time::Duration;
 
@@ -41,7 +41,9 @@ const WITHOUT_MAJORITY: [Links; 2] = [
 const FAULT_TIME: Duration = Duration::from_secs(8);
 
 fn measure(name: &str, mut network: Network, bootstrap: &str) {
-    let mut clients = clients(bootstrap);
+    // Without a majority, all members close their connections. librdkafka would then rebootstrap, which can deadlock
+    // its consumer: https://github.com/confluentinc/librdkafka/issues/5476
+    let mut clients = clients_with(bootstrap, &["metadata.recovery.strategy=none"]);
     let outages = WITHOUT_MAJORITY.map(|links| (links, [Everything].as_slice()));
     for (links, losses) in WITH_MAJORITY.into_iter().chain(outages) {
         let what = format!("{name}, {losses:?} of {links:?}");
