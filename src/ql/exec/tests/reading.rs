@@ -4,6 +4,7 @@ use super::*;
 use crate::ErrorKind;
 use crate::exec::scan::MAX_SEARCHES;
 use crate::exec::{MAX_WAITING_PARTITIONS, Note};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// A batch of records with these keys and values.
@@ -261,7 +262,12 @@ async fn a_read_that_is_overtaken_by_a_drop_says_that_the_topic_is_gone() {
     let mut search = std::pin::pin!(store.refusal("READ FROM orders WHERE value CONTAINS '11-'"));
     let early = tokio::time::timeout(Duration::from_millis(100), &mut search).await;
     assert!(early.is_err(), "no turn is free");
+    let ranges: BTreeSet<_> = store.topic("orders").partitions.iter().copied().collect();
     store.done("DROP TOPIC shop.orders.orders").await;
+    // A node stops the ranges of a dropped topic by itself. This store does not.
+    for range in ranges {
+        store.host.stop(range).await.unwrap();
+    }
     drop(turns);
     assert_eq!(search.await, "the topic shop.orders.orders does not exist");
 }
