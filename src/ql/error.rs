@@ -105,6 +105,9 @@ pub enum ErrorKind {
     /// A position that the topic doesn't have.
     #[error("{0}")]
     InvalidPosition(String),
+    /// The topic was dropped after the statement had found it. Another topic may have its name by now.
+    #[error("the topic was dropped during the statement")]
+    TopicDropped,
     #[error("the group {0} does not exist")]
     NoSuchGroup(String),
     /// A group id that means no group in the caller's scope, but that a group of another scope has. Both fields are

@@ -8,7 +8,7 @@ use super::super::json::{Document, TYPES_HEADER};
 use super::super::value::{Object, Value, prune};
 use super::check_writable;
 use super::compaction::message_key;
-use super::leader_retry::{LeaderRetry, with_commit_timeout};
+use super::leader_retry::{LeaderRetry, explain_by_drop, with_commit_timeout};
 use super::outcome::{Outcome, ResultRecord};
 use super::placement::Placement;
 use broker::{AppendBatch, AppendError, Appended, Broker};
@@ -103,14 +103,15 @@ impl MessageWriter {
         Ok(Outcome::messages(records.collect()))
     }
 
-    /// Stores the batches of a statement. Returns where each batch was appended, or fails if any batch was not stored.
+    /// Stores the batches of a statement, which are all for one topic. Returns where each batch was appended, or fails
+    /// if any batch was not stored.
     pub(super) async fn store(&self, batches: &[AppendBatch]) -> Result<Vec<Appended>, ErrorKind> {
         let mut batches = batches.to_vec();
         self.broker.recompressor.compress_built(&mut batches).await;
         let results = with_commit_timeout(&self.broker, self.append_with_retry(&batches)).await?;
         let partitions: Vec<u32> = batches.iter().map(|batch| batch.partition.index).collect();
         match failure(&partitions, &results) {
-            Some(failure) => Err(failure),
+            Some(failure) => Err(explain_by_drop(&self.broker, batches[0].partition.topic, failure)),
             None => Ok(results.into_iter().flatten().collect()),
         }
     }
@@ -168,7 +169,8 @@ impl MessageWriter {
             let Some(Err(error)) = left.first().map(|at| &results[*at]) else {
                 return results;
             };
-            if !retry.wait_for_retry(&error.clone().into()).await {
+            let why = explain_by_drop(&self.broker, batches[0].partition.topic, error.clone().into());
+            if !retry.wait_for_retry(&why).await {
                 return results;
             }
             let again = left.iter().filter_map(|at| batches.get(*at).cloned()).collect();

@@ -122,7 +122,7 @@ pub(super) async fn check_stored_keys(
             throttle.sleep(debt).await;
         }
         throttle.check_connected()?;
-        let check = retry_in_topic(broker, topic, || ends_have_keys(broker, topic, index));
+        let check = retry_in_topic(broker, topic.id, || ends_have_keys(broker, topic, index));
         let (have_keys, _) = throttle.charge(Cost::Read, check).await;
         if !have_keys? {
             return Err(ErrorKind::InvalidValue(format!(

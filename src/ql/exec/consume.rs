@@ -55,7 +55,7 @@ impl ScriptRun<'_> {
                 since,
             } => {
                 let read = || self.read_offsets(&consume, *partition, group.as_deref(), *since, &permissions);
-                let value = retry_in_topic(broker, topic, read).await?;
+                let value = retry_in_topic(broker, topic.id, read).await?;
                 let bytes = value.to_string().len();
                 (value, bytes)
             }

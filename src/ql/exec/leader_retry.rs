@@ -4,11 +4,12 @@
 
 use super::super::error::ErrorKind;
 use broker::Broker;
-use cluster::catalog::{ObjectKind, Topic};
+use cluster::catalog::Topic;
 use cluster::lease::Origin;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
+use storage::ids::TopicId;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -42,7 +43,7 @@ where
 /// Like [`retry_without_leader`], for an operation on the partitions of `topic`. Fails at once if the topic is dropped.
 pub(super) async fn retry_in_topic<T, F>(
     broker: &Broker,
-    topic: &Topic,
+    topic: TopicId,
     operation: impl Fn() -> F,
 ) -> Result<T, ErrorKind>
 where
@@ -57,14 +58,13 @@ where
     }
 }
 
-/// Reports a missing leader as a missing topic, if `topic` was dropped. Its partitions never get a leader again, so a
-/// retry would be in vain.
-pub(super) fn explain_by_drop(broker: &Broker, topic: &Topic, why: ErrorKind) -> ErrorKind {
+/// Replaces a transient error if `topic` was dropped. Its partitions never get a leader again, and a client that
+/// retried could apply its positions to a new topic of the same name.
+pub(super) fn explain_by_drop(broker: &Broker, topic: TopicId, why: ErrorKind) -> ErrorKind {
     match why {
-        ErrorKind::NoLeader(_) if broker.catalog().view().was_dropped(topic.id) => ErrorKind::Unknown {
-            kind: ObjectKind::Topic,
-            name: topic.full_name(),
-        },
+        ErrorKind::NoLeader(_) | ErrorKind::Retry(_) if broker.catalog().view().was_dropped(topic) => {
+            ErrorKind::TopicDropped
+        }
         why => why,
     }
 }

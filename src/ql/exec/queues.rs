@@ -8,7 +8,7 @@ pub(super) use info::{MAX_PARTITIONS, info_queues, may_see};
 pub(super) use read::{QueueRead, is_of_group};
 
 use super::check_writable;
-use super::leader_retry::retry_without_leader;
+use super::leader_retry::{retry_in_topic, retry_without_leader};
 use super::permissions::StatementPermissions;
 use super::start::partitions;
 use crate::MessagePosition;
@@ -215,7 +215,7 @@ pub(super) async fn acknowledge(
     all: Acknowledgements,
 ) -> Result<i64, ErrorKind> {
     let apply = || async { Ok(broker.queues.acknowledge(target, all.clone()).await?) };
-    retry_without_leader(broker, apply).await
+    retry_in_topic(broker, target.partition().topic, apply).await
 }
 
 /// Resets the offset from which a message group delivers, one partition after another. If a partition fails after
@@ -223,7 +223,7 @@ pub(super) async fn acknowledge(
 pub(super) async fn reset(broker: &Broker, targets: Vec<QueuePartition>, reset: Reset) -> Result<(), ErrorKind> {
     for (done, target) in targets.into_iter().enumerate() {
         let apply = || async { Ok(broker.queues.reset(vec![(target, reset)]).await.remove(0)?) };
-        match retry_without_leader(broker, apply).await {
+        match retry_in_topic(broker, target.partition().topic, apply).await {
             Err(error) if done > 0 => {
                 return Err(ErrorKind::OutcomeUnknown(format!(
                     "{done} partitions were changed, the next failed: {error}"

@@ -126,7 +126,7 @@ impl MessageReader {
             partitions: partitions(topic, read.partition)?,
             budget: *budget,
         };
-        let (outcome, left) = retry_in_topic(&self.broker, topic, || self.read_once(&work)).await?;
+        let (outcome, left) = retry_in_topic(&self.broker, topic.id, || self.read_once(&work)).await?;
         *budget = left;
         Ok(outcome)
     }

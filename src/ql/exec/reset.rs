@@ -31,7 +31,10 @@ pub(super) async fn reset(
     if !reset.preview {
         check_writable(broker)?;
     }
-    retry_in_topic(broker, topic, || reset_once(broker, groups, reset, topic, permissions)).await
+    retry_in_topic(broker, topic.id, || {
+        reset_once(broker, groups, reset, topic, permissions)
+    })
+    .await
 }
 
 async fn reset_once(

@@ -1,7 +1,7 @@
 //! TRIM TOPIC: deletes the oldest messages of a topic, by the rules of Kafka's DeleteRecords.
 
 use super::check_writable;
-use super::leader_retry::{retry_in_topic, retry_without_leader, with_commit_timeout};
+use super::leader_retry::{retry_in_topic, with_commit_timeout};
 use super::permissions::StatementPermissions;
 use super::reset::{PartitionTarget, resolve_target};
 use crate::MessagePosition;
@@ -35,7 +35,7 @@ pub(super) async fn trim(
     }
     // The offsets are fixed here, so that a retry never deletes messages that were written meanwhile.
     let resolve = || resolve_target(broker, topic, trim.partition, trim.to, permissions);
-    let targets = retry_in_topic(broker, topic, resolve).await?;
+    let targets = retry_in_topic(broker, topic.id, resolve).await?;
     if !trim.preview {
         check_writable(broker)?;
         trim_partitions(broker, topic.id, &targets).await?;
@@ -75,7 +75,7 @@ async fn trim_partitions(broker: &Broker, topic: TopicId, targets: &[PartitionTa
 }
 
 async fn trim_partition(broker: &Broker, partition: PartitionId, to: Offset) -> Result<(), ErrorKind> {
-    retry_without_leader(broker, || async {
+    retry_in_topic(broker, partition.topic, || async {
         with_commit_timeout(broker, broker.deleter.delete_below(partition, to)).await??;
         Ok(())
     })

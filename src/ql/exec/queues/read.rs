@@ -159,7 +159,7 @@ impl<'r> QueueRead<'r> {
                 .then_some(Cut::Size)
                 .or_else(|| failure.as_ref().map(|_| Cut::Failure));
             let note = self.note(records.len(), cut);
-            match failure.map(|why| explain_by_drop(self.broker, self.topic, why)) {
+            match failure.map(|why| explain_by_drop(self.broker, self.topic.id, why)) {
                 Some(_) if !records.is_empty() => return Ok((records, note)),
                 // The acquired messages did not fit into the reserved memory, and were given back to the queue. Retry
                 // with twice the memory. The doubling can't go on forever, because reserving fails above the limit for

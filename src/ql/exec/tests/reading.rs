@@ -4,6 +4,7 @@ use super::*;
 use crate::ErrorKind;
 use crate::exec::scan::MAX_SEARCHES;
 use crate::exec::{MAX_WAITING_PARTITIONS, Note};
+use futures::future::join_all;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -253,23 +254,43 @@ async fn many_searches_take_turns() {
     assert_eq!(search.await.0.len(), 5);
 }
 
-/// Regression test: the read waited for a leader of the dropped partitions, and then advised trying again.
+/// Regression test: they waited for a leader of the dropped partitions, and then advised trying again.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_read_that_is_overtaken_by_a_drop_says_that_the_topic_is_gone() {
+async fn statements_that_are_overtaken_by_a_drop_say_so() {
     let store = with_sixty_messages().await;
-    let searches = &store.engine.reader.scanner.searches;
-    let turns = searches.acquire_many(MAX_SEARCHES as u32).await.unwrap();
-    let mut search = std::pin::pin!(store.refusal("READ FROM orders WHERE value CONTAINS '11-'"));
-    let early = tokio::time::timeout(Duration::from_millis(100), &mut search).await;
-    assert!(early.is_err(), "no turn is free");
+    store
+        .done("DEFINE GROUP 'q' ON TOPIC shop.orders.orders ACK DEADLINE 1h")
+        .await;
+    store
+        .text("READ FROM orders PARTITION 0 FOR CONSUMER 'q' LIMIT 1")
+        .await;
+    // Without their ranges, the statements wait until the drop.
     let ranges: BTreeSet<_> = store.topic("orders").partitions.iter().copied().collect();
-    store.done("DROP TOPIC shop.orders.orders").await;
-    // A node stops the ranges of a dropped topic by itself. This store does not.
     for range in ranges {
         store.host.stop(range).await.unwrap();
     }
-    drop(turns);
-    assert_eq!(search.await, "the topic shop.orders.orders does not exist");
+    let statements = [
+        "READ FROM orders",
+        "READ FROM orders FOR CONSUMER 'q'",
+        "READ OFFSETS FROM orders",
+        "ACK orders PARTITION 0 FOR CONSUMER 'q' AT 1",
+        "PRODUCE INTO orders { partition: 0 }",
+        "TRIM TOPIC orders TO LATEST",
+    ];
+    let mut refusals = join_all(statements.map(|statement| store.refusal(statement)));
+    let early = tokio::time::timeout(Duration::from_millis(100), &mut refusals).await;
+    assert!(early.is_err(), "there is no leader");
+    store.done("DROP TOPIC shop.orders.orders").await;
+    for (statement, refusal) in statements.iter().zip(refusals.await) {
+        let overtaken = if statement.starts_with("PRODUCE") {
+            "the topic has changed; nothing was done, try again"
+        } else {
+            "the topic was dropped during the statement"
+        };
+        // On a slow machine, a statement can begin only after the drop.
+        let expected = [overtaken, "the topic orders does not exist"];
+        assert!(expected.contains(&refusal.as_str()), "{statement}: {refusal}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -325,6 +346,10 @@ async fn a_read_waits_for_the_first_message() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_waiting_read_notices_that_its_topic_has_grown_or_is_dropped() {
     let store = Store::with_topic().await;
+    #[expect(
+        clippy::async_yields_async,
+        reason = "the caller awaits the result after it has changed the topic"
+    )]
     let waits = async |statement: &str| {
         let engine = store.engine.clone();
         let script = format!("USE shop.orders; {statement} WAIT 30s");
@@ -351,7 +376,10 @@ async fn a_waiting_read_notices_that_its_topic_has_grown_or_is_dropped() {
     store.done("DROP TOPIC shop.orders.plain").await;
     for read in reads {
         let error = read.await.unwrap_err().to_string();
-        assert!(error.contains("does not exist"), "{error}");
+        assert!(
+            error.contains("does not exist") || error.contains("was dropped"),
+            "{error}"
+        );
     }
 }
 
