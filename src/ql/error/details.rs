@@ -55,6 +55,7 @@ impl ErrorKind {
                 ObjectKind::Group => Reason::UnknownGroup,
                 ObjectKind::User | ObjectKind::Replica | ObjectKind::Listener => Reason::Other,
             },
+            Self::TopicDropped => Reason::UnknownTopic,
             Self::NoSuchPartition { .. } => Reason::UnknownPartition,
             Self::NoSuchGroup(_) => Reason::UnknownGroup,
             Self::AlreadyExists { .. } | Self::GroupExists(_) => Reason::AlreadyExists,
