@@ -51,6 +51,8 @@ struct Store {
     auth: Arc<Auth>,
     broker: Arc<Broker>,
     engine: Arc<Engine>,
+    /// Starts the ranges that do not run, after each change of the catalog.
+    range_starter: tokio::task::JoinHandle<()>,
 }
 
 impl Store {
@@ -130,20 +132,11 @@ impl Store {
         engine.response_bytes = RESPONSE_BYTES;
         engine.groups.max_list_bytes = RESPONSE_BYTES;
         engine.reader.scanner.search_bytes = SEARCH_BYTES;
-        let store = Self {
-            files,
-            meta,
-            host,
-            logs,
-            engine: Arc::new(engine),
-            auth,
-            broker,
-        };
-        store.start_ranges().await;
-        tokio::spawn({
-            let host = store.host.clone();
-            let broker = Arc::downgrade(&store.broker);
-            let mut changed = store.broker.catalog().changed();
+        let mut changed = broker.catalog().changed();
+        start_ranges(&host, &broker).await;
+        let range_starter = tokio::spawn({
+            let host = host.clone();
+            let broker = Arc::downgrade(&broker);
             async move {
                 while changed.changed().await.is_ok() {
                     let Some(broker) = broker.upgrade() else { return };
@@ -151,7 +144,16 @@ impl Store {
                 }
             }
         });
-        store
+        Self {
+            files,
+            meta,
+            host,
+            logs,
+            engine: Arc::new(engine),
+            auth,
+            broker,
+            range_starter,
+        }
     }
 
     async fn start_ranges(&self) {

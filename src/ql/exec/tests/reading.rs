@@ -265,6 +265,7 @@ async fn statements_that_are_overtaken_by_a_drop_say_so() {
         .text("READ FROM orders PARTITION 0 FOR CONSUMER 'q' LIMIT 1")
         .await;
     // Without their ranges, the statements wait until the drop.
+    store.range_starter.abort();
     let ranges: BTreeSet<_> = store.topic("orders").partitions.iter().copied().collect();
     for range in ranges {
         store.host.stop(range).await.unwrap();
