@@ -2,7 +2,7 @@
 #
 # The images are of one version each. To pin their bytes, too, append @sha256:.. as `docker buildx imagetools inspect`
 # shows it.
-ARG RUST=rust:1.95.0-bookworm
+ARG RUST=rust:1.100.1-bookworm
 ARG DEBIAN=debian:12.11-slim
 
 FROM ${RUST} AS source

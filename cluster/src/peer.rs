@@ -35,7 +35,7 @@ mod simulated_network;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use credentials::{CredentialsError, PeerCredentials};
+pub use credentials::{CredentialsError, PeerCredentials, crypto_provider};
 pub use dial::{Class, PeerError, Peers, Transport};
 pub use leadership::{LeaderReport, LeadershipFeed};
 pub use links::BrokenLinks;

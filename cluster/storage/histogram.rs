@@ -36,11 +36,11 @@ impl DurationHistogram {
         self.micros.load(Relaxed) as f64 / 1e6
     }
 
-    /// The upper bound of each bucket in seconds, and the number of its measurements. The last bound is `f64::MAX`.
+    /// The upper bound of each bucket in seconds, and the number of its measurements. The last bound is infinite.
     pub fn buckets(&self) -> Vec<(f64, u64)> {
         let bounds = BOUNDS.iter().map(|micros| *micros as f64 / 1e6);
         let counts = self.counts.iter().map(|count| count.load(Relaxed));
-        bounds.chain([f64::MAX]).zip(counts).collect()
+        bounds.chain([f64::INFINITY]).zip(counts).collect()
     }
 }
 
@@ -60,7 +60,7 @@ mod tests {
             .into_iter()
             .filter(|(_, count)| *count > 0)
             .collect();
-        assert_eq!(filled, [(0.000_25, 2), (0.000_5, 2), (5.0, 1), (f64::MAX, 1)]);
+        assert_eq!(filled, [(0.000_25, 2), (0.000_5, 2), (5.0, 1), (f64::INFINITY, 1)]);
         assert_eq!((histogram.count(), histogram.seconds()), (6, 10.000_753));
     }
 }

@@ -21,7 +21,7 @@ use crate::fs::{self, FileSystem};
 use crate::threads;
 use crate::version::DirectoryVersion;
 use parking_lot::{Mutex, MutexGuard};
-use redb::{Database, ReadableDatabase, TableError};
+use redb::{Database, ReadableDatabase, ReadableTable, TableError};
 use rows::definition;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};

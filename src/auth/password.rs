@@ -1,7 +1,6 @@
 //! Argon2id password hashing.
 
-use argon2::password_hash::{PasswordHash as Phc, PasswordHasher, SaltString};
-use argon2::{Algorithm, Argon2, Params, Version};
+use argon2::{Algorithm, Argon2, Params, PasswordHash as Phc, PasswordHasher, Version};
 use cluster::catalog::{Guess, PasswordHash};
 
 /// Maximum length of a password in bytes.
@@ -53,7 +52,7 @@ pub fn parse_hash(phc: &str) -> Result<PasswordHash, InvalidHash> {
     Ok(PasswordHash::new(phc))
 }
 
-fn parsed(phc: &str) -> Result<(Phc<'_>, Params), InvalidHash> {
+fn parsed(phc: &str) -> Result<(Phc, Params), InvalidHash> {
     if phc.len() > MAX_PHC_BYTES {
         return Err(InvalidHash);
     }
@@ -67,10 +66,7 @@ fn parsed(phc: &str) -> Result<(Phc<'_>, Params), InvalidHash> {
         && params.m_cost().saturating_mul(params.t_cost()) <= MAX_WORK_KIB
         && params.keyid().is_empty()
         && params.data().is_empty()
-        && hash.salt.is_some_and(|salt| {
-            let mut bytes = [0; 64];
-            salt.decode_b64(&mut bytes).is_ok_and(|salt| salt.len() >= 8)
-        })
+        && hash.salt.is_some_and(|salt| salt.len() >= 8)
         && hash.hash.is_some_and(|output| (16..=64).contains(&output.len()));
     if !is_valid {
         return Err(InvalidHash);
@@ -79,8 +75,8 @@ fn parsed(phc: &str) -> Result<(Phc<'_>, Params), InvalidHash> {
 }
 
 pub(super) fn hash(password: &[u8]) -> Option<PasswordHash> {
-    let salt = SaltString::encode_b64(&rand::random::<[u8; 16]>()).ok()?;
-    let hash = argon2(DEFAULT_COST)?.hash_password(password, &salt).ok()?;
+    let salt = rand::random::<[u8; 16]>();
+    let hash = argon2(DEFAULT_COST)?.hash_password_with_salt(password, &salt).ok()?;
     Some(PasswordHash::new(hash.to_string()))
 }
 
@@ -113,7 +109,7 @@ pub(super) fn dummy_hash(cost: Cost, name: &str, password: &[u8]) -> Guess {
 /// Checks a password. If it is wrong, returns a fingerprint that distinguishes it from other wrong passwords.
 pub(super) fn verify(hash: &PasswordHash, password: &[u8]) -> Result<(), Guess> {
     let outputs = parsed(hash.expose()).ok().and_then(|(stored, params)| {
-        let given = Argon2::default().hash_password_customized(password, None, stored.version, params, stored.salt?);
+        let given = Argon2::from(params).hash_password_with_salt(password, &stored.salt?);
         stored.hash.zip(given.ok()?.hash)
     });
     match outputs {

@@ -6,7 +6,7 @@ use super::principal::{Principal, Subject};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use cluster::catalog::Account;
-use rand::RngCore;
+use rand::Rng;
 use ring::digest::{SHA256, digest};
 use std::collections::HashMap;
 use std::time::Duration;

@@ -80,7 +80,7 @@ pub fn open_bucket(url: &str) -> Result<Arc<dyn ObjectStorage>> {
 
 fn connect(url: &Url, timeout: &str) -> object_store::Result<Box<dyn ObjectStore>> {
     // An error means that a crypto provider is already installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = Arc::unwrap_or_clone(cluster::peer::crypto_provider()).install_default();
     let retry = RetryConfig {
         max_retries: 4,
         retry_timeout: Duration::from_secs(10),

@@ -122,7 +122,7 @@ impl Appender {
         let bytes = batches.iter().map(|b| b.bytes.len()).sum();
         let in_flight = InProgress::new(&self.metrics.append_in_flight_bytes, bytes);
         let mut results: Vec<Option<AppendResult>> = vec![None; count];
-        let mut pending = SmallVec::<[_; 2]>::new();
+        let mut pending = SmallVec::<_, 2>::new();
         for group in self.group(batches, &mut results) {
             if self.ranges.awaits_term(group.range) {
                 refuse(&mut results, &group.slots, &not_leader(group.range, None));
@@ -165,11 +165,11 @@ impl Appender {
 
     /// Groups the batches by range. A batch that exceeds a storage quota joins no group, and gets its error in
     /// `results`.
-    fn group(&self, batches: Vec<AppendBatch>, results: &mut [Option<AppendResult>]) -> SmallVec<[RangeAppend; 2]> {
+    fn group(&self, batches: Vec<AppendBatch>, results: &mut [Option<AppendResult>]) -> SmallVec<RangeAppend, 2> {
         let append_ms = self.clock.now_ms();
         let producer_expiry_ms = self.producer_expiry_ms(append_ms);
         let count = batches.len();
-        let mut groups = SmallVec::<[RangeAppend; 2]>::new();
+        let mut groups = SmallVec::<RangeAppend, 2>::new();
         let catalog = self.ranges.catalog.view();
         let storage = self.storage.load();
         for (index, batch) in batches.into_iter().enumerate() {

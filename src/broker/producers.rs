@@ -95,7 +95,7 @@ struct Producer {
     last_ms: i64,
     /// The producer's most recent batches, oldest first. The inline capacity is 1, because most producers write only a
     /// single batch.
-    window: SmallVec<[ProducerBatch; 1]>,
+    window: SmallVec<ProducerBatch, 1>,
 }
 
 #[derive(Clone, Debug, Default)]

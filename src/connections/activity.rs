@@ -265,7 +265,7 @@ impl ConnectionActivity {
     /// already evicted, and so can't send another response.
     pub fn prevent_eviction(self: &Arc<Self>) -> Option<EvictionGuard> {
         let add = |guards| (guards != EVICTED).then(|| guards + 1);
-        self.eviction_guards.fetch_update(Relaxed, Relaxed, add).ok()?;
+        self.eviction_guards.try_update(Relaxed, Relaxed, add).ok()?;
         Some(EvictionGuard(self.clone()))
     }
 

@@ -426,7 +426,7 @@ impl<S: AsyncWrite + Unpin + Send> ResponsePipeline<S> {
                 .set_write_memory(memory.map_or(0, |memory| memory.shared_bytes()));
             match response {
                 KafkaResponse::Whole(mut bytes) => {
-                    let mut done = SmallVec::from_buf([self.pending.pop_front()]);
+                    let mut done = SmallVec::<_, 1>::from([self.pending.pop_front()]);
                     while bytes.len() < WRITE_BATCH && next.is_none() && !self.pending.is_empty() {
                         match front(&mut self.pending).now_or_never() {
                             Some(KafkaResponse::Whole(more)) => {

@@ -104,7 +104,7 @@ async fn write_buffered<S: AsyncWrite + Unpin>(
     advance(pieces, 0);
     while pieces.front().is_some_and(|piece| piece.buffered().is_some()) {
         let buffered = pieces.iter().take(MAX_SLICES).map_while(Piece::buffered);
-        let slices: SmallVec<[IoSlice<'_>; MAX_SLICES]> = buffered.map(IoSlice::new).collect();
+        let slices: SmallVec<IoSlice<'_>, MAX_SLICES> = buffered.map(IoSlice::new).collect();
         activity.write_progress();
         let sent = sink.write_vectored(&slices).await?;
         drop(slices);

@@ -84,9 +84,12 @@ pub(super) struct CompactionMarks {
 impl CompactionMarks {
     pub fn decode(head: &[u8; FILE_HEADER as usize]) -> Self {
         let mut marks = &head[32..];
+        let compacted_end = Offset(marks.get_i64());
+        let tombstone = (marks.get_i64(), Offset(marks.get_i64()));
+        let has_tombstone = marks.get_u8() != 0;
         Self {
-            compacted_end: Offset(marks.get_i64()),
-            tombstone: Some((marks.get_i64(), Offset(marks.get_i64()))).filter(|_| marks.get_u8() != 0),
+            compacted_end,
+            tombstone: has_tombstone.then_some(tombstone),
         }
     }
 }

@@ -320,18 +320,10 @@ fn failover_errors() -> ByName<Counter> {
     counters
 }
 
-/// Escapes text for use as a label value. `prometheus_client` does not escape values itself. The format has no escape
-/// for control characters, so the value has the text `\uXXXX` in their place.
+/// Makes text safe for use as a label value. The format has no escape for control characters, so the value has the text
+/// `\uXXXX` in their place. `prometheus_client` escapes backslashes, quotes and line feeds.
 pub fn escape(text: &str) -> Arc<str> {
-    let text = terminal::escape_lines(text);
-    if text.contains(['\\', '"', '\n']) {
-        text.replace('\\', r"\\")
-            .replace('"', "\\\"")
-            .replace('\n', r"\n")
-            .into()
-    } else {
-        text.into()
-    }
+    terminal::escape_lines(text).into()
 }
 
 /// A histogram of durations. Clones share the measurements.

@@ -82,12 +82,15 @@ fn connect(node: &Config) -> anyhow::Result<()> {
 }
 
 fn probe(scheme: &str, address: &str) -> anyhow::Result<()> {
+    // A certificate is rarely valid for the local address. The request has no secret, and stays in the container.
+    let tls = TlsConfig::builder()
+        .unversioned_rustls_crypto_provider(tls::crypto_provider())
+        .disable_verification(true);
     let agent: ureq::Agent = ureq::Agent::config_builder()
         .http_status_as_error(false)
         .timeout_global(Some(TIMEOUT))
         .proxy(None)
-        // A certificate is rarely valid for the local address. The request has no secret, and stays in the container.
-        .tls_config(TlsConfig::builder().disable_verification(true).build())
+        .tls_config(tls.build())
         .build()
         .into();
     let url = format!("{scheme}://{address}/ready?in-sync");

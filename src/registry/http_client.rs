@@ -23,6 +23,7 @@ pub fn origin(url: &str) -> String {
 pub fn build(url: &Url, ca: Option<&Path>, setting: &str, connections: usize) -> Result<Client, ConfigError> {
     // Install `ring` as the process's crypto provider for TLS. Ignore an error, which only means that a provider is
     // already installed.
+    #[expect(deprecated, reason = "ring has no post-quantum algorithms: see .cargo/deny.toml")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let invalid = |e: &dyn std::fmt::Display| ConfigError(format!("{setting}: {e}"));
     let mut builder = Client::builder()

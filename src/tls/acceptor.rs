@@ -97,7 +97,8 @@ impl Acceptor {
     pub(super) fn tls(own: &NodeCertificate, port: PortTls<'_>) -> Result<Self, rustls::Error> {
         let mut versions = vec![&version::TLS13];
         versions.extend(port.allows_tls12.then_some(&version::TLS12));
-        let builder = ServerConfig::builder_with_provider(crate::provider()).with_protocol_versions(&versions)?;
+        let builder =
+            ServerConfig::builder_with_provider(crate::crypto_provider()).with_protocol_versions(&versions)?;
         let own = own.certificates.clone();
         if let Some(client_ca) = port.client_ca {
             let client_ca = client_ca.certificates.clone();

@@ -82,7 +82,7 @@ impl FromFiles for CertifiedKey {
         let key = paths[1].clone();
         let chain = chain(&certificate, &contents[0])?;
         let der = PrivateKeyDer::from_pem_slice(&contents[1]).map_err(|_| CertificateError::NoKey(key.clone()))?;
-        Self::from_der(chain, der, &super::provider()).map_err(|error| match error {
+        Self::from_der(chain, der, &super::crypto_provider()).map_err(|error| match error {
             rustls::Error::InconsistentKeys(_) => CertificateError::Mismatch(CertificatePaths { certificate, key }),
             error => error.into(),
         })

@@ -29,7 +29,7 @@ impl FromFiles for ClientRoots {
         for certificate in &certificates {
             roots.add(certificate.clone())?;
         }
-        let builder = WebPkiClientVerifier::builder_with_provider(roots.into(), super::provider());
+        let builder = WebPkiClientVerifier::builder_with_provider(roots.into(), super::crypto_provider());
         let verifier = builder.allow_unauthenticated().build();
         let verifier = verifier.map_err(|_| CertificateError::NoCertificate(paths[0].clone()))?;
         Ok(Self { verifier, certificates })

@@ -147,7 +147,8 @@ impl CertificateAuthority {
         let proven = || -> Result<(), Box<dyn std::error::Error>> {
             let mut roots = RootCertStore::empty();
             roots.add(self.der.clone())?;
-            let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), super::provider()).build()?;
+            let verifier =
+                WebPkiServerVerifier::builder_with_provider(Arc::new(roots), super::crypto_provider()).build()?;
             verifier.verify_server_cert(certificate, &[], &ServerName::try_from(node)?, &[], UnixTime::now())?;
             Ok(())
         };
@@ -196,7 +197,7 @@ fn node_params(node: &str, also: &[String]) -> Result<CertificateParams, IssueEr
 
 /// Makes the certificate valid for `years`. It starts yesterday, so that machines whose clocks are behind accept it.
 fn set_validity(params: &mut CertificateParams, years: i16) {
-    let today = jiff::Timestamp::now().to_zoned(jiff::tz::TimeZone::UTC).date();
+    let today = jiff::Timestamp::now().to_zoned_datetime(jiff::tz::TimeZone::UTC).date();
     let from = today.yesterday().unwrap_or(today);
     // Limit the day to 28, so that the date exists in every year.
     let day = |of: jiff::civil::Date| of.day().min(28).unsigned_abs();

@@ -23,13 +23,13 @@ mod tests;
 pub use acceptor::{AcceptError, Acceptor, PortTls, send_close_notify, speaks_tls};
 pub use certificates::{CertificateError, CertificatePaths, MAX_FILE_BYTES};
 pub use client_ca::{CaSeparation, ClientRoots};
+pub use cluster::peer::crypto_provider;
 pub use expiry::Expiry;
 pub use fields::certified_hosts;
 pub use stream::{ClientStream, SimulatedStream};
 
 use certificates::{Certificates, FromFiles, Reload};
 use cluster::peer::{PeerCredentials, Transport};
-use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
 use std::path::Path;
@@ -116,10 +116,6 @@ impl MemberCertificate {
 /// The file can't be read or has no certificate.
 pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
     certificates::chain(path, &certificates::read_file(path)?)
-}
-
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
 }
 
 fn watched<T: FromFiles>(certificates: Certificates<T>) -> Watched<T> {

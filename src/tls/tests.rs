@@ -3,6 +3,7 @@
 use super::*;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion, version};
+use std::assert_matches;
 use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -28,7 +29,7 @@ fn client(dir: &Path, versions: &[&'static SupportedProtocolVersion]) -> TlsConn
     for der in certificates::chain(&ca, &fs::read(&ca).unwrap()).unwrap() {
         roots.add(der).unwrap();
     }
-    let config = ClientConfig::builder_with_provider(provider())
+    let config = ClientConfig::builder_with_provider(crypto_provider())
         .with_protocol_versions(versions)
         .unwrap()
         .with_root_certificates(roots)
@@ -61,7 +62,7 @@ async fn shown(server_tls: &Acceptor, dir: &Path, name: &'static str) -> io::Res
     })
     .await;
     if shown.is_ok() {
-        assert!(matches!(served, Ok(ClientStream::Tls(_))));
+        assert_matches!(served, Ok(ClientStream::Tls(_)));
     }
     shown
 }
@@ -99,15 +100,15 @@ async fn plain_text_clients_are_recognised() {
         }
     }
     let (served, ()) = meet(&server_tls, |stream| async move { drop(stream) }).await;
-    assert!(matches!(served, Err(AcceptError::Closed)));
+    assert_matches!(served, Err(AcceptError::Closed));
     let (served, _client) = meet(&server_tls, |mut stream| async move {
         stream.write_all(&[22, 3, 1, 0, 5, 9, 9, 9, 9, 9]).await.unwrap();
         stream
     })
     .await;
-    assert!(matches!(served, Err(AcceptError::Handshake(_))));
+    assert_matches!(served, Err(AcceptError::Handshake(_)));
     let (served, _) = meet(&Acceptor::plain(), |stream| async move { stream }).await;
-    assert!(matches!(served, Ok(ClientStream::Plain(_))));
+    assert_matches!(served, Ok(ClientStream::Plain(_)));
 }
 
 #[tokio::test]
@@ -181,12 +182,12 @@ async fn a_pair_that_does_not_match_is_refused_at_the_start() {
     let dir = issued(&["a", "b"]);
     let at = |name: &str| dir.path().join(name);
     let refused = |pem: &str, key: &str| NodeCertificate::open(&at(pem), &at(key)).err().unwrap();
-    assert!(matches!(refused("a.pem", "b.key"), CertificateError::Mismatch { .. }));
-    assert!(matches!(refused("a.key", "a.key"), CertificateError::NoCertificate(_)));
-    assert!(matches!(refused("a.pem", "a.pem"), CertificateError::NoKey(_)));
-    assert!(matches!(refused("c.pem", "a.key"), CertificateError::Read { .. }));
+    assert_matches!(refused("a.pem", "b.key"), CertificateError::Mismatch { .. });
+    assert_matches!(refused("a.key", "a.key"), CertificateError::NoCertificate(_));
+    assert_matches!(refused("a.pem", "a.pem"), CertificateError::NoKey(_));
+    assert_matches!(refused("c.pem", "a.key"), CertificateError::Read { .. });
     fs::write(at("large"), vec![b'x'; MAX_FILE_BYTES as usize + 1]).unwrap();
-    assert!(matches!(refused("large", "a.key"), CertificateError::TooLarge(_)));
+    assert_matches!(refused("large", "a.key"), CertificateError::TooLarge(_));
 }
 
 #[test]

@@ -79,7 +79,9 @@ fn client_builder(dir: &Path, version: &'static SupportedProtocolVersion, also: 
     let ca = CertificateDer::from_pem_file(dir.join("ca.pem")).expect("an authority");
     roots.add(ca).expect("a root");
     roots.add_parsable_certificates(also.map(|pem| CertificateDer::from_pem_slice(pem.as_bytes()).expect("PEM")));
-    ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    #[expect(deprecated, reason = "ring has no post-quantum algorithms: see .cargo/deny.toml")]
+    let provider = Arc::new(ring::default_provider());
+    ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[version])
         .expect("a version")
         .with_root_certificates(roots)

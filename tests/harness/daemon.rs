@@ -2,7 +2,7 @@
 
 use crate::wait::{TIMEOUT, poll};
 use anyhow::{Context, Result, anyhow, bail};
-use rand::Rng;
+use rand::RngExt;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::net::TcpStream;

@@ -1,6 +1,7 @@
 //! The certificates of connections between members.
 
 use parking_lot::Mutex;
+use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
@@ -9,6 +10,12 @@ use rustls::{RootCertStore, ServerConfig, version};
 use std::fmt;
 use std::sync::Arc;
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
+
+/// The cryptography of all TLS connections of a node.
+#[expect(deprecated, reason = "ring has no post-quantum algorithms: see .cargo/deny.toml")]
+pub fn crypto_provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
+}
 
 /// Invalid: the certificate, the key or the CA can't be used.
 #[derive(Debug, thiserror::Error)]
@@ -48,7 +55,7 @@ impl PeerCredentials {
         let ca_certificates = parse(ca)?;
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(ca_certificates.clone());
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = crypto_provider();
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
         let verifier = verifier.build().map_err(invalid)?;
         let mut server = ServerConfig::builder_with_provider(provider)

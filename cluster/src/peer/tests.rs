@@ -3,6 +3,7 @@
 use super::*;
 use futures::StreamExt;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage::ids::{NodeId, RangeId};
@@ -128,8 +129,7 @@ async fn another_ca_and_plain_text_are_refused() {
     roots
         .add(CertificateDer::from_pem_slice(ours.pem.as_bytes()).unwrap())
         .unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let config = rustls::ClientConfig::builder_with_provider(provider)
+    let config = rustls::ClientConfig::builder_with_provider(crypto_provider())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_root_certificates(roots)
@@ -175,10 +175,7 @@ async fn only_members_may_watch_leaders() {
         matches!(&refused, Err(PeerError::Dropped(why)) if why.contains("dropped")),
         "{refused:?}"
     );
-    assert!(matches!(
-        two.peers.hello(&one.address, None).await,
-        Err(PeerError::Dropped(_))
-    ));
+    assert_matches!(two.peers.hello(&one.address, None).await, Err(PeerError::Dropped(_)));
 }
 
 #[tokio::test]
@@ -195,5 +192,5 @@ async fn closed_ports_and_unknown_addresses_are_different_errors() {
         );
     }
     let unknown = one.peers.watch_leadership(NodeId(9)).await.map(drop);
-    assert!(matches!(unknown, Err(PeerError::NoAddress(NodeId(9)))));
+    assert_matches!(unknown, Err(PeerError::NoAddress(NodeId(9))));
 }

@@ -15,7 +15,7 @@ use openraft::OptionalSend;
 use openraft::errors::ClientWriteError;
 use openraft::raft::ClientWriteResult;
 use openraft::raft::responder::Responder;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::sync::Arc;
 use storage::ids::{NodeId, RangeId};
 use storage::machine::{CommandMerger, LogIndex, Payload};
@@ -99,8 +99,8 @@ impl Proposer {
     /// Refuses each command whose client may have given up and continued at another member. It could otherwise enter
     /// the log behind a newer request of that client. This check must come after all waits.
     pub async fn propose(&self, proposals: impl IntoIterator<Item = Proposal>) {
-        let mut commands = SmallVec::<[Payload; 1]>::new();
-        let mut replies = SmallVec::<[Reply; 1]>::new();
+        let mut commands = SmallVec::<Payload, 1>::new();
+        let mut replies = SmallVec::<Reply, 1>::new();
         for Proposal { command, origin, reply } in proposals {
             if origin.is_late() {
                 reply.send(Err(ProposeError::Late));
@@ -120,9 +120,9 @@ impl Proposer {
         let callback = move |result: ClientWriteResult<Types>| match result {
             Ok(written) => {
                 let index = LogIndex(written.log_id.index);
-                let responses: SmallVec<[Bytes; 1]> = match merger {
+                let responses: SmallVec<Bytes, 1> = match merger {
                     Some(merger) => merger.split(written.data).into(),
-                    None => smallvec![written.data],
+                    None => SmallVec::from([written.data]),
                 };
                 for (reply, response) in replies.into_iter().zip(responses) {
                     reply.send(Ok(Applied { index, response }));

@@ -6,7 +6,7 @@ use super::{DirEntry, File, FileSystem, Lock, VolumeSpace, VolumeSync};
 use file::{Content, MemoryFile};
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::RangeInclusive;

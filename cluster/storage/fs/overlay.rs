@@ -236,7 +236,7 @@ mod tests {
     use super::*;
     use crate::fs::{self, MemoryFs};
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     #[test]
     fn changes_are_visible_above_and_never_reach_the_files_below() {

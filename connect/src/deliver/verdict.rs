@@ -134,7 +134,7 @@ pub(super) fn retry_after(value: &str) -> Option<Duration> {
         return Some(Duration::from_secs(seconds));
     }
     let date = jiff::fmt::rfc2822::parse(value.trim()).ok()?;
-    let until = SystemTime::from(date.timestamp());
+    let until = SystemTime::try_from(date.timestamp()).ok()?;
     Some(until.duration_since(SystemTime::now()).unwrap_or_default())
 }
 

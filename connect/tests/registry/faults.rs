@@ -248,6 +248,7 @@ async fn only_a_registry_of_the_given_ca_is_trusted() {
 
 /// Puts TLS in front of `target`, and returns the port.
 async fn encrypted(certified: &rcgen::CertifiedKey<rcgen::KeyPair>, target: SocketAddr) -> u16 {
+    #[expect(deprecated, reason = "ring has no post-quantum algorithms: see .cargo/deny.toml")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let key = PrivateKeyDer::Pkcs8(certified.signing_key.serialize_der().into());
     let config = rustls::ServerConfig::builder_with_provider(provider)

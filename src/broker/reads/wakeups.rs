@@ -101,7 +101,7 @@ impl Wakeups {
         };
         // Build the masks before taking the lock: there may be thousands of partitions, and all appends wait for the
         // lock.
-        let mut masks: SmallVec<_> = partitions.iter().map(|id| (key_of(*id), bit_of(*id))).collect();
+        let mut masks: SmallVec<_, 1> = partitions.iter().map(|id| (key_of(*id), bit_of(*id))).collect();
         masks.sort_unstable();
         masks.dedup_by(|(key, bit), (kept_key, mask)| {
             if key == kept_key {
@@ -146,7 +146,7 @@ pub struct Subscription {
     wakeups: Arc<Wakeups>,
     notify: Arc<Notify>,
     number: u64,
-    masks: SmallVec<[(Key, u64); 1]>,
+    masks: SmallVec<(Key, u64), 1>,
 }
 
 impl Subscription {

@@ -114,7 +114,7 @@ async fn create(
     }
     let replication = namespace.and_then(|namespace| namespace.replication);
     if state.topic(parts.namespace, parts.database, parts.topic).is_some() {
-        let why = format!("topic {} already exists", &*requested.name);
+        let why = format!("topic {} already exists", *requested.name);
         return Err(AdminError::new(ResponseError::TopicAlreadyExists, why));
     }
     let replicas = NamespaceReplicas {

@@ -3,8 +3,9 @@
 use super::store::{Store, eventually};
 use super::*;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use record::{BatchBuilder, NewRecord, RecordReader, split_batches};
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 /// A record's offset, key and value size. A record without a value is a tombstone.
@@ -92,7 +93,7 @@ fn rows(log: &PartitionLog) -> Vec<Row> {
             while let Some(record) = reader.next().unwrap() {
                 assert_eq!((record.timestamp, record.headers.len()), (record.offset.0, 1));
                 let row = (record.offset, record.key.unwrap()[0], record.value.map(<[u8]>::len));
-                rows.extend(Some(row).filter(|_| record.offset >= at));
+                rows.extend((record.offset >= at).then_some(row));
             }
         }
         assert!(slice.next > at);
@@ -332,7 +333,7 @@ fn a_pass_that_fails_leaves_the_log_as_it_was() {
     let files = store.files("logs", "");
     let pass = || store.log(0).compact(&rules(), &|_| Ok(()));
     memory.set_capacity(memory.used() + 200);
-    assert!(matches!(pass(), Err(crate::RewriteError::Failed(error)) if storage::fs::is_full(&error)));
+    assert_matches!(pass(), Err(crate::RewriteError::Failed(error)) if storage::fs::is_full(&error));
     assert_eq!((rows(&store.log(0)), &store.files("logs", "")), (written, &files));
     memory.set_capacity(u64::MAX);
     memory.flip_bit(&store.files("logs", ".log")[0], 500 * 8).unwrap();

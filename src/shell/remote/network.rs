@@ -15,19 +15,21 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Creates a client. If `ca` names a PEM file, the client trusts only the CAs in it.
 pub(super) fn agent(ca: Option<&Path>) -> Result<Agent, CertificateError> {
-    let mut config = Agent::config_builder()
-        .http_status_as_error(false)
-        .timeout_connect(Some(CONNECT_TIMEOUT))
-        .user_agent(concat!("tessaridb/", env!("CARGO_PKG_VERSION")))
-        // Ignore proxy settings in the environment, because a proxy may not be able to reach the node's address.
-        .proxy(None);
+    let mut tls = TlsConfig::builder().unversioned_rustls_crypto_provider(tls::crypto_provider());
     if let Some(ca) = ca {
         let ca_certificates = tls::read_certificates(ca)?;
         let roots = ca_certificates
             .iter()
             .map(|der| ureq::tls::Certificate::from_der(der).to_owned());
-        config = config.tls_config(TlsConfig::builder().root_certs(RootCerts::from(roots)).build());
+        tls = tls.root_certs(RootCerts::from(roots));
     }
+    let config = Agent::config_builder()
+        .tls_config(tls.build())
+        .http_status_as_error(false)
+        .timeout_connect(Some(CONNECT_TIMEOUT))
+        .user_agent(concat!("tessaridb/", env!("CARGO_PKG_VERSION")))
+        // Ignore proxy settings in the environment, because a proxy may not be able to reach the node's address.
+        .proxy(None);
     let connector = NoConnectionWrapper(DefaultConnector::default());
     Ok(Agent::with_parts(
         config.build(),

@@ -1,7 +1,7 @@
 //! Random faults. The same seed and tools give the same faults in the same order.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::fmt;
 use std::time::Duration;
 

@@ -22,7 +22,7 @@ use harness::paths;
 use harness::process::Process;
 use harness::wait::eventually;
 use harness::wire::Wire;
-use rand::Rng;
+use rand::RngExt;
 use record::BatchHeader;
 use std::fmt::Write;
 use std::path::Path;

@@ -4,7 +4,7 @@ use crate::support::acknowledged::Acknowledged;
 use chaos::Table;
 use harness::process::Process;
 use harness::wait::until;
-use rand::Rng;
+use rand::RngExt;
 use rdkafka::error::KafkaError;
 use rdkafka::producer::{BaseRecord, Producer};
 use rdkafka::types::RDKafkaErrorCode;

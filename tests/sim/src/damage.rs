@@ -1,6 +1,6 @@
 //! Damage to a single file.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use std::io;

@@ -4,7 +4,7 @@ use crate::history::History;
 use crate::node::{Node, ProcessPhase};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::future::Future;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

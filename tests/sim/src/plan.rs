@@ -19,7 +19,7 @@ use crate::damage::Damage;
 use backups::BackupPlan;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// How the network is.
 #[derive(Clone, Copy, Debug, PartialEq)]

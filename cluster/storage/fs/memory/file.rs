@@ -4,7 +4,7 @@ use super::{MemoryFs, State, count_down};
 use crate::fs::File;
 use crate::threads;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::collections::BTreeSet;
 use std::io::{self, IoSlice};

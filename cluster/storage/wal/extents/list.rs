@@ -102,7 +102,8 @@ pub(super) fn read(fs: &dyn FileSystem, path: &Path, seq: u64, expected: ListSum
     let mut claims = Vec::new();
     let mut sum = ListSum::default();
     let mut matches = sum == expected;
-    for mut row in bytes.chunks_exact(ROW_LEN).skip(1) {
+    for row in bytes.as_chunks::<ROW_LEN>().0.iter().skip(1) {
+        let mut row = row.as_slice();
         if sum.add(seq, &row[..ROW_LEN - 4]).to_le_bytes() != row[ROW_LEN - 4..] {
             break;
         }

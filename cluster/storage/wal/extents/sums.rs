@@ -53,13 +53,14 @@ pub(super) fn read(fs: &dyn FileSystem, dir: &Path) -> Result<Sums, ExtentError>
         .filter(|(content, checksum)| crc([*content]).to_le_bytes() == **checksum)
         .and_then(|(content, _)| content.strip_prefix(MAGIC))
         .ok_or(ExtentError::Damaged(path))?;
-    let decode = |mut row: &[u8]| {
+    let decode = |row: &[u8; ROW_LEN]| {
+        let mut row = row.as_slice();
         let seq = row.get_u64_le();
         let rows = row.get_u32_le();
         let checksums = row.get_u32_le();
         (seq, known(ListSum { rows, checksums }))
     };
-    Ok(rows.chunks_exact(ROW_LEN).map(decode).collect())
+    Ok(rows.as_chunks().0.iter().map(decode).collect())
 }
 
 /// The name of a segment's file in the extents directory. It encodes the sequence number, and the row count and

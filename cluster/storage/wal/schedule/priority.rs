@@ -15,7 +15,7 @@ pub(super) fn take_small_appends(jobs: &mut Vec<Job>, large: usize) -> Vec<Job> 
         return Vec::new();
     }
     let movable = jobs.iter().map_while(record_bytes).count();
-    let mut overtaken = SmallVec::<[_; 8]>::new();
+    let mut overtaken = SmallVec::<_, 8>::new();
     let small = jobs.extract_if(..movable, |job| {
         if is_large(job) {
             overtaken.push(job.group);

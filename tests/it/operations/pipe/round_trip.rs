@@ -6,7 +6,7 @@ use harness::cluster::{Cluster, ClusterFlags};
 use harness::daemon::free_port;
 use harness::wait::TIMEOUT;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::{Header, Headers, Message, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};

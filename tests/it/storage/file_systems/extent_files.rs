@@ -59,7 +59,7 @@ fn listed_partitions(dir: &Path) -> Vec<Partition> {
     let mut partitions = Vec::new();
     for path in files(dir, ".list") {
         let list = fs::read(path).expect("a list");
-        for row in list.chunks_exact(ROW_BYTES).skip(1) {
+        for row in list.as_chunks::<ROW_BYTES>().0.iter().skip(1) {
             partitions.push(*row.first_chunk().expect("a row"));
         }
     }

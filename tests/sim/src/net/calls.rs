@@ -7,7 +7,7 @@ use super::{Inner, Net, broken, respond};
 use bytes::Bytes;
 use cluster::peer::Class;
 use http_body::Frame;
-use rand::Rng;
+use rand::RngExt;
 use storage::ids::NodeId;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;

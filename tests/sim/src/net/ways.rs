@@ -2,7 +2,7 @@
 
 use super::Inner;
 use super::calls::Event;
-use rand::Rng;
+use rand::RngExt;
 use std::collections::BTreeSet;
 use storage::ids::NodeId;
 

@@ -1,7 +1,7 @@
 //! Plans whose only fault is that one member is away for longer than clients wait.
 
 use super::{BackupPlan, Episode, Fault, Plan, UNPLUGGED, pick};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 /// Milliseconds for which the clients go on after the return, while stuck connections resume.

@@ -2,7 +2,7 @@
 
 use super::{Access, Plan, pick};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use strum::VariantArray;
 
 /// The link between a node and the bucket.

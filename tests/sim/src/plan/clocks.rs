@@ -1,6 +1,6 @@
 //! Plans that move clocks back and forth by days, on one member and on all.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 /// No clock is off by more days than this.

@@ -3,7 +3,7 @@
 use super::backups::BackupPlan;
 use super::timing::SHORT_LEASE;
 use super::{Access, Episode, Plan, fault, pick};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use storage::ids::{RangeId, SYSTEM_RANGE};
 

@@ -3,7 +3,7 @@
 
 use super::pick;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// One of this many members may have a tight disk. The others always have room for three replicas, even while one of
 /// them is replaced.

@@ -3,7 +3,7 @@
 
 use super::timing::{self, DEFAULT_LEASE, MAX_LEASE, MIN_LEASE, SLOWEST_SYNC};
 use super::{Access, BackupPlan, Fault, Plan, pick};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::ops::RangeInclusive;
 

@@ -1,6 +1,6 @@
 //! Plans whose only fault is a pattern of broken links.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::collections::BTreeSet;
 

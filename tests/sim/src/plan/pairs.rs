@@ -2,7 +2,7 @@
 
 use super::{Episode, Fault, OperatorError, Plan, pick};
 use crate::damage::Damage;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 /// Milliseconds until both faults have ended.

@@ -2,7 +2,7 @@
 //! falls between a promise and a sync that comes too late.
 
 use super::{Plan, pick};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 

@@ -5,7 +5,7 @@
 
 use super::{Access, Plan};
 use cluster::timing::Timing;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::time::Duration;
 

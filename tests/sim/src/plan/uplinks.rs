@@ -2,7 +2,7 @@
 
 use super::timing::{DEFAULT_LEASE, SHORT_LEASE};
 use super::{Plan, hiccups, pick};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 /// Which members send slowly, and where the load is.

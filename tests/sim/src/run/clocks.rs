@@ -117,8 +117,8 @@ impl Observer {
                 break start as usize;
             }
         };
-        for offset in self.start..start {
-            let age_ms = own_ms() + days * DAY_MS - self.append_ms[offset];
+        for (offset, append_ms) in self.append_ms[..start].iter().enumerate().skip(self.start) {
+            let age_ms = own_ms() + days * DAY_MS - append_ms;
             if age_ms < RETAIN_DAYS * DAY_MS {
                 endpoints.history.violate(Violation {
                     invariant: NAME,
