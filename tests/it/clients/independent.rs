@@ -34,7 +34,7 @@ fn javascript(client: &str, package: &str) -> Command {
 #[test]
 #[ignore = "needs Node.js"]
 fn platformatic_reads_in_a_group_what_it_wrote() {
-    reads_what_it_wrote(&mut javascript("platformatic", "@platformatic/kafka@1.35.0"));
+    reads_what_it_wrote(&mut javascript("platformatic", "@platformatic/kafka@2.20.0"));
 }
 
 #[test]

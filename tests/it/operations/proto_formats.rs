@@ -11,7 +11,7 @@ use storage::version::SUPPORTED_STORE_VERSION;
 const RULES: &str = r#"{"version":"v1","breaking":{"use":["PACKAGE"]}}"#;
 
 fn buf() -> Command {
-    let root = install::npm_package("@bufbuild/buf@1.75.0");
+    let root = install::npm_package("@bufbuild/buf@1.76.0");
     let mut command = Command::new(root.join("node_modules/.bin/buf"));
     command.env("BUF_CACHE_DIR", root.join("cache"));
     command
