@@ -16,7 +16,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: ${{ github.event_name == 'schedule' && 360 || 90 }}
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Some tests create namespaces, mount file systems and set firewall rules.
       options: --privileged
     steps:
@@ -24,6 +24,10 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+          # Debian's versions of these are too old.
+          environment-name: tools
+          create-args: python=3.14 openjdk=25 maven=3.10 go=1.27 nodejs=26 gcc=16 gxx=16
+      - run: echo "$MAMBA_ROOT_PREFIX/envs/tools/bin" >>"$GITHUB_PATH"
       - if: github.event_name != 'schedule'
         run: .ci/run
       - if: github.event_name == 'schedule'

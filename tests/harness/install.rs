@@ -143,7 +143,7 @@ pub fn run(command: &mut Command) {
 pub fn preload_library(source: &str, dir: &Path) -> PathBuf {
     let library = dir.join("preload.so");
     run(Command::new("cc")
-        .args(["-shared", "-fPIC", "-o"])
+        .args(["-std=c23", "-shared", "-fPIC", "-o"])
         .arg(&library)
         .arg(paths::root().join(source)));
     library

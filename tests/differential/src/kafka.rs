@@ -1,4 +1,4 @@
-//! Runs Apache Kafka: one KRaft node with a new directory. Needs Java 17 and, the first time, Maven.
+//! Runs Apache Kafka: one KRaft node with a new directory. Needs Java 25 and, the first time, Maven.
 
 use crate::scenarios::Setup;
 use crate::session::quiet;

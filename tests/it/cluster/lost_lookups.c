@@ -8,6 +8,6 @@ int getaddrinfo(const char *name, const char *service, const struct addrinfo *hi
     static _Atomic int lookups;
     int number = lookups++;
     while (number < 24 && number % 2 == 0) pause();
-    __typeof__(getaddrinfo) *next = dlsym(RTLD_NEXT, "getaddrinfo");
+    typeof(getaddrinfo) *next = dlsym(RTLD_NEXT, "getaddrinfo");
     return next(name, service, hints, found);
 }

@@ -6,7 +6,7 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-static long delay(void) {
+static long delay() {
     long milliseconds = 0;
     FILE *file = fopen(getenv("TESSARIDB_TEST_SYNC"), "r");
     if (file) {

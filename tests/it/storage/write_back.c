@@ -12,9 +12,9 @@
 
 int sync_file_range(int fd, off64_t offset, off64_t len, unsigned flags) {
     static _Atomic int waits;
-    char link[32], path[4096] = {0};
+    char link[32], path[4096] = {};
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
-    int is_partition = readlink(link, path, sizeof path - 1) > 0 && strstr(path, "/topics/");
+    bool is_partition = readlink(link, path, sizeof path - 1) > 0 && strstr(path, "/topics/");
     if (is_partition && flags & SYNC_FILE_RANGE_WAIT_AFTER && waits++ == 0) {
         errno = atoi(getenv("WRITE_BACK_ERROR"));
         if (errno) return -1;
@@ -23,6 +23,6 @@ int sync_file_range(int fd, off64_t offset, off64_t len, unsigned flags) {
         limit.rlim_cur = 0;
         setrlimit(RLIMIT_NOFILE, &limit);
     }
-    __typeof__(sync_file_range) *next = dlsym(RTLD_NEXT, "sync_file_range");
+    typeof(sync_file_range) *next = dlsym(RTLD_NEXT, "sync_file_range");
     return next(fd, offset, len, flags);
 }

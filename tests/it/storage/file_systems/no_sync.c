@@ -10,7 +10,7 @@
 // The error number is 0, so the call returns success.
 #define SKIP(call) BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, call, 0, 1), BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ERRNO)
 
-__attribute__((constructor)) static void skip_syncs(void) {
+[[gnu::constructor]] static void skip_syncs() {
     struct sock_filter filter[] = {
         BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, nr)),
         SKIP(SYS_fsync),
