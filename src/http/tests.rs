@@ -8,6 +8,7 @@ use connections::{MemoryBudget, PortLimits};
 use prometheus_client::metrics::gauge::ConstGauge;
 use ql::exec::{Execution, Outcome, ResultRecord};
 use ql::{ErrorKind, Object, Parameters, Value, parse_bytes};
+use std::assert_matches;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tls::{Acceptor, NodeCertificate, issue};
@@ -390,7 +391,7 @@ async fn clients_that_never_end_their_handshake_are_closed() {
         stream.write_all(begun.as_bytes()).await.unwrap();
         let mut alert = [0; 9];
         let closed = tokio::time::timeout(Duration::from_secs(30), stream.read(&mut alert));
-        assert!(matches!(closed.await.expect("in time"), Ok(0) | Err(_)));
+        assert_matches!(closed.await.expect("in time"), Ok(0) | Err(_));
     }
 }
 

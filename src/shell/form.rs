@@ -150,6 +150,7 @@ fn check_joined(members: &[(String, String)], rows: &[Value]) -> Result<(), NotF
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     #[test]
     fn a_store_is_formed_when_all_members_have_joined_at_their_addresses() {
@@ -161,7 +162,7 @@ mod tests {
         );
         assert!(check("[{ name: 'a', at: 'a:1', state: 'voting', why: 'the node is starting' }]").is_err());
         let elsewhere = check("[{ name: 'a', at: 'b:1', state: 'voting' }]");
-        assert!(matches!(elsewhere, Err(NotFormed::Refused(_))));
+        assert_matches!(elsewhere, Err(NotFormed::Refused(_)));
         assert!(check("[{ state: 'voting' }, { name: 'a', at: 'a:1', state: 'voting' }]").is_err());
     }
 }

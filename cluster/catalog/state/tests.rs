@@ -3,6 +3,7 @@ use super::super::model::{Acknowledge, PreviousTopic};
 use super::*;
 use crate::GroupSetting;
 use proptest::prelude::*;
+use std::assert_matches;
 
 fn started() -> CatalogState {
     let mut s = CatalogState::default();
@@ -234,7 +235,7 @@ fn together_is_all_or_nothing() {
     let mut s = with_database();
     let before = s.clone();
     let both = CatalogCommand::Batch(vec![topic("a", 1), database("shop", "orders")]);
-    assert!(matches!(s.apply(both), Err(CatalogError::NameTaken { .. })));
+    assert_matches!(s.apply(both), Err(CatalogError::NameTaken { .. }));
     assert_eq!(s, before);
 }
 
@@ -332,7 +333,7 @@ fn a_dropped_group_cannot_be_altered() {
         group: "g".into(),
         changes: Box::default(),
     };
-    assert!(matches!(started().apply(alter), Err(CatalogError::Unknown { .. })));
+    assert_matches!(started().apply(alter), Err(CatalogError::Unknown { .. }));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 use super::*;
 use crate::{Acknowledge, CatalogCommand, Guess, Operation, Requester, TopicSpec};
+use std::assert_matches;
 use storage::ids::NodeId;
 use uuid::Uuid;
 
@@ -107,13 +108,13 @@ fn identities_of_users_are_never_given_twice() {
     assert!(!s.is_open());
     s.apply(define("ada", orders(), Role::Viewer)).unwrap();
     let first = s.user("ada").unwrap().clone();
-    assert!(matches!(
+    assert_matches!(
         s.apply(define("ada", ScopeName::Store, Role::Owner)),
         Err(CatalogError::NameTaken {
             kind: ObjectKind::User,
             ..
         })
-    ));
+    );
     s.apply(CatalogCommand::DropUser { user: user("ada") }).unwrap();
     s.apply(define("ada", orders(), Role::Viewer)).unwrap();
     assert!(s.user("ada").unwrap().id > first.id);

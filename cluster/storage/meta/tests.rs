@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::fs::{Disk, MemoryFs};
+use std::assert_matches;
 
 fn open(files: &MemoryFs) -> Result<MetaStore, MetaError> {
     MetaStore::open(files.for_process(), Path::new("/meta"))
@@ -69,7 +70,7 @@ fn a_full_disk_refuses_until_space_returns() {
     let store = open(&files).unwrap();
     files.set_capacity(files.used());
     let big = vec![Change::put("t", *b"key", vec![0; 8 << 20])];
-    assert!(matches!(store.write(big), Err(MetaError::Io(e)) if fs::is_full(&e)));
+    assert_matches!(store.write(big), Err(MetaError::Io(e)) if fs::is_full(&e));
     files.set_capacity(u64::MAX);
     assert_eq!(store.get("t", b"key").unwrap(), None);
     store.write(vec![Change::put("t", *b"key", *b"value")]).unwrap();
@@ -114,7 +115,7 @@ fn readers_survive_a_full_disk() {
         let writer = threads.spawn(|| {
             for _ in 0..20 {
                 let big = vec![Change::put("u", *b"key", vec![0; 32 << 20])];
-                assert!(matches!(store.write(big), Err(MetaError::Io(e)) if fs::is_full(&e)));
+                assert_matches!(store.write(big), Err(MetaError::Io(e)) if fs::is_full(&e));
             }
         });
         while !writer.is_finished() {
@@ -223,7 +224,7 @@ fn an_open_store_notices_that_its_file_is_outdated() {
     store.write(vec![Change::put("a", [1], [2])]).unwrap();
     store.verify().unwrap();
     fs::replace(&files, path, &earlier).unwrap();
-    assert!(matches!(store.verify(), Err(MetaError::Corrupt(_))));
+    assert_matches!(store.verify(), Err(MetaError::Corrupt(_)));
 }
 
 #[test]

@@ -6,6 +6,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use prost::Message;
 use proto::ProducerRow;
+use std::assert_matches;
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
@@ -216,10 +217,10 @@ fn a_producer_is_forgotten_by_time_alone() {
     let mut partition = Partition::default();
     assert_eq!(partition.append_at(claim(0, 0, 5), 1000), SequenceVerdict::Accept);
     let idle = 1000 + DAY_MS;
-    assert!(matches!(
+    assert_matches!(
         partition.append_at(claim(0, 0, 5), idle),
         SequenceVerdict::Repeat { .. }
-    ));
+    );
     assert_eq!(partition.append_at(claim(0, 90, 5), idle), out_of_order(5));
     assert_eq!(partition.append_at(claim(0, 90, 5), idle + 1), SequenceVerdict::Accept);
     assert_eq!(

@@ -5,6 +5,7 @@ use crate::Survey;
 use crate::command::RangeCommand;
 use cluster::catalog::{BackupCommand, CatalogCommand, MemberCommand, RestoreSpec, RestoreState, Topic};
 use partition_log::Offset;
+use std::assert_matches;
 use std::sync::Arc;
 use storage::ids::{PartitionId, RangeId};
 use storage::machine::LogIndex;
@@ -165,6 +166,6 @@ async fn a_restore_fails_if_one_of_its_ranges_is_given_up() {
     let range = catalog.view().topic_by_id(restored).unwrap().partitions[0];
     change(&store, MemberCommand::GiveUpRange { range, min_term: 0 }).await;
     let view = catalog.view();
-    assert!(matches!(view.restores().next().unwrap().state, RestoreState::Failed(_)));
+    assert_matches!(view.restores().next().unwrap().state, RestoreState::Failed(_));
     assert_eq!(view.topic_by_id(restored), None);
 }

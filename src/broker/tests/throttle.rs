@@ -3,6 +3,7 @@
 use super::store::{Store, batch_at, log_config, partitions, to};
 use crate::maintenance::throttle::Throttle;
 use partition_log::{Offset, RewriteError};
+use std::assert_matches;
 use storage::fs::FileSystem;
 use storage::ids::{NodeId, PartitionId};
 
@@ -34,9 +35,6 @@ async fn a_rewrite_waits_for_known_damage_that_another_replica_can_repair() {
     while replica.range.members().len() == 1 {
         tokio::task::yield_now().await;
     }
-    assert!(matches!(
-        throttle.yielding(&replica, id)(0),
-        Err(RewriteError::Interrupted)
-    ));
+    assert_matches!(throttle.yielding(&replica, id)(0), Err(RewriteError::Interrupted));
     assert!(throttle.yielding(&replica, PartitionId { index: 1, ..id })(0).is_ok());
 }

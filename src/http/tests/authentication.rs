@@ -1,6 +1,7 @@
 //! Requests to a store with users: credentials and sessions.
 
 use super::*;
+use std::assert_matches;
 
 #[tokio::test]
 async fn a_store_with_users_serves_authenticated_clients() {
@@ -45,7 +46,7 @@ async fn a_store_with_users_serves_authenticated_clients() {
     let ada = basic("ada:pass:word");
     assert_eq!(signed(node.address, "POST /script", &ada).await.0, 200);
     let caller = node.fake.caller.lock().take().unwrap();
-    assert!(matches!(caller.subject, Subject::User(principal) if &*principal.name == "ada"));
+    assert_matches!(caller.subject, Subject::User(principal) if &*principal.name == "ada");
     assert!(caller.origin.remote.is_some_and(|remote| remote.ip().is_loopback()));
     assert_eq!(signed(node.address, "GET /metrics", &ada).await.0, 200);
 }

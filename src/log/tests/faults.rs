@@ -2,6 +2,7 @@
 
 use super::*;
 use futures::executor::block_on;
+use std::assert_matches;
 use std::thread;
 use storage::fs::MemoryFs;
 
@@ -156,7 +157,7 @@ fn a_failed_sync_is_never_tried_again() {
         log.append(batch(Offset(0), 1, 100, 1, 1, 1));
         memory.fail_sync(sync);
         assert!(checkpoint(&logs, &[id(0)]).is_err());
-        assert!(matches!(&*logs.health().borrow(), LogHealth::Failed(_)));
+        assert_matches!(&*logs.health().borrow(), LogHealth::Failed(_));
         let syncs = memory.syncs();
         assert!(checkpoint(&logs, &[id(0)]).is_err());
         assert_eq!(memory.syncs(), syncs);

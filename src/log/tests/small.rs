@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::{DiskAccess, ReadLimit};
+use std::assert_matches;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -123,7 +124,7 @@ fn checkpoints_of_many_partitions_are_durable() {
         memory.fail_sync(0);
         ids.iter().for_each(|id| fill(&logs.partition(*id), 1, 1));
         assert!(checkpoint(&logs, &ids).is_err());
-        assert!(matches!(&*logs.health().borrow(), LogHealth::Failed(_)));
+        assert_matches!(&*logs.health().borrow(), LogHealth::Failed(_));
     }
 }
 

@@ -270,6 +270,7 @@ fn batch(topic: &Topic, index: u32, builder: BatchBuilder) -> Result<AppendBatch
 mod tests {
     use super::*;
     use partition_log::Offset;
+    use std::assert_matches;
 
     fn stored() -> Result<Appended, AppendError> {
         Ok(Appended {
@@ -286,14 +287,14 @@ mod tests {
         let unknown = || Err(AppendError::Propose(ProposeError::Unknown("cut off")));
         let refused = || Err(AppendError::Propose(ProposeError::NoSpace));
         assert_eq!(failure(&[0, 1, 0], &[stored(), stored(), stored()]), None);
-        assert!(matches!(
+        assert_matches!(
             failure(&[0, 1], &[refused(), refused()]),
             Some(ErrorKind::Unavailable(_))
-        ));
-        assert!(matches!(
+        );
+        assert_matches!(
             failure(&[0, 1], &[refused(), unknown()]),
             Some(ErrorKind::OutcomeUnknown(_))
-        ));
+        );
         // Two of the batches are for partition 1.
         assert_eq!(
             failure(&[0, 1, 1], &[stored(), refused(), refused()]),

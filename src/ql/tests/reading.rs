@@ -2,6 +2,7 @@
 
 use super::super::ast::*;
 use super::super::*;
+use std::assert_matches;
 
 fn one(script: &str) -> Statement {
     let mut statements = parse(script, &Parameters::new()).unwrap_or_else(|error| panic!("{script}: {error}"));
@@ -488,22 +489,22 @@ fn nesting_and_size_are_bounded_with_parameters_counted() {
     );
     let deep = Parameters::from([("p".to_owned(), parse_literal(&nested(MAX_DEPTH)).unwrap())]);
     assert!(parse("CREATE t = { a: $p }", &deep).is_ok());
-    assert!(matches!(
+    assert_matches!(
         parse("CREATE t = { a: [$p] }", &deep).unwrap_err().kind,
         ErrorKind::TooDeep(_)
-    ));
+    );
 
     let wide = format!("[{}]", "0,".repeat(MAX_VALUES - 1));
     let wide = Parameters::from([("p".to_owned(), parse_literal(&wide).unwrap())]);
-    assert!(matches!(
+    assert_matches!(
         parse("CREATE t = { a: $p, b: $p }", &wide).unwrap_err().kind,
         ErrorKind::TooManyValues(_)
-    ));
+    );
     let long = " ".repeat(MAX_SCRIPT + 1);
-    assert!(matches!(
+    assert_matches!(
         parse(&long, &Parameters::new()).unwrap_err().kind,
         ErrorKind::ScriptTooLarge(_)
-    ));
+    );
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Payloads that a codec or some client can't read, and decompression bombs.
 
 use super::*;
+use std::assert_matches;
 use std::io::Write;
 use twox_hash::XxHash32;
 
@@ -161,13 +162,13 @@ fn xerial_versions_and_chunks() {
 fn impossible_snappy_lengths_are_refused() {
     // Length 2^32 - 1 in a payload of a few bytes.
     let refusal = payload_refused(Compression::Snappy, &[0xff, 0xff, 0xff, 0xff, 0x0f, 0, b'x']);
-    assert!(matches!(
+    assert_matches!(
         refusal,
         RecordBatchError::Record {
             fault: RecordFault::Expansion(_),
             ..
         }
-    ));
+    );
     // 100 MiB: below the limit, but impossible for so few bytes.
     payload_refused(Compression::Snappy, &[0x80, 0x80, 0x80, 0x32, 0, b'x']);
 }
@@ -211,13 +212,13 @@ fn the_cap_is_exact_in_every_codec() {
             assert_eq!(refusal, RecordBatchError::Record { index: 0, fault }, "{codec:?}");
             assert_eq!(refusal.error_code(), 87);
             let mut reader = RecordReader::new(&batch, exact - 1).unwrap();
-            assert!(matches!(
+            assert_matches!(
                 reader.next(),
                 Err(BatchDecodeError::Record {
                     fault: RecordFault::Expansion(_),
                     ..
                 })
-            ));
+            );
         }
     }
 }

@@ -1,6 +1,7 @@
 //! One invalid batch for each rule, and its error code.
 
 use super::*;
+use std::assert_matches;
 
 const INVALID: i16 = 87;
 const CORRUPT: i16 = 2;
@@ -43,10 +44,7 @@ fn length_field() {
         assert_eq!(refused(&with_length(length), CORRUPT), RecordBatchError::Length(length));
     }
     for length in [49, right - 17, right - 1] {
-        assert!(matches!(
-            refused(&with_length(length), CORRUPT),
-            RecordBatchError::Crc { .. }
-        ));
+        assert_matches!(refused(&with_length(length), CORRUPT), RecordBatchError::Crc { .. });
     }
     for length in [right + 1, right + 1000, i32::MAX] {
         refused(&with_length(length), INVALID);
@@ -75,7 +73,7 @@ fn any_flipped_bit_the_crc_covers() {
     for bit in 21 * 8..batch.len() * 8 {
         let mut flipped = batch.to_vec();
         flipped[bit / 8] ^= 1 << (bit % 8);
-        assert!(matches!(refused(&flipped, CORRUPT), RecordBatchError::Crc { .. }));
+        assert_matches!(refused(&flipped, CORRUPT), RecordBatchError::Crc { .. });
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use proptest::prelude::*;
+use std::assert_matches;
 
 type Owned = (
     i64,
@@ -172,7 +173,7 @@ fn documents_have_no_key_and_the_append_time() {
     assert_eq!(read_all(&batch), expected);
     // Only the store may set the documents bit, so validation refuses it from clients.
     assert_eq!(refusal(&batch), RecordBatchError::Reserved(14));
-    assert!(matches!(BatchBuilder::new().build(), Err(BuildError::Empty)));
+    assert_matches!(BatchBuilder::new().build(), Err(BuildError::Empty));
 }
 
 #[test]

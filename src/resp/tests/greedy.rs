@@ -9,6 +9,7 @@ use super::super::{RespConfig, RespServer};
 use super::{Client, SpreadCluster, TIME, entry, open, until};
 use bytes::BytesMut;
 use connections::{MemoryBudget, PortLimits};
+use std::assert_matches;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
@@ -110,7 +111,7 @@ async fn an_empty_read_in_a_transaction_keeps_the_memory_of_earlier_replies() {
     call.reserve(EARLIER_BYTES).await;
     call.exec_bytes = Some(EARLIER_BYTES);
     let reply = xread(&call, &request.command, RespVersion::Two).await;
-    assert!(matches!(reply, Ok(Reply::NullArray)));
+    assert_matches!(reply, Ok(Reply::NullArray));
     assert!(peer.reservation().shared_bytes() >= EARLIER_BYTES);
     server.port.stop().await;
 }

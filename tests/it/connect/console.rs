@@ -7,6 +7,7 @@ use harness::process::Process;
 use harness::registry::RegistryServer;
 use harness::wait::until_some;
 use serde_json::{Value, json};
+use std::assert_matches;
 use tokio::runtime::Runtime;
 
 const PAYMENT: &str = r#"{"type": "record", "name": "Payment", "fields": [{"name": "cents", "type": "long"}]}"#;
@@ -117,8 +118,8 @@ fn a_node_decodes_all_three_formats_for_the_readers_of_a_topic() {
     );
     assert_eq!(parts[3]["error"], "schema 9: the registry does not know it");
     assert!(registry.requests()[0].contains("subject=payments-value"));
-    assert!(matches!(decode("other"), Err(ureq::Error::StatusCode(403))));
-    assert!(matches!(decode("stranger"), Err(ureq::Error::StatusCode(401))));
+    assert_matches!(decode("other"), Err(ureq::Error::StatusCode(403)));
+    assert_matches!(decode("stranger"), Err(ureq::Error::StatusCode(401)));
 }
 
 #[test]

@@ -2,6 +2,7 @@ use super::super::super::command::CatalogCommand;
 use super::super::super::model::Acknowledge;
 use super::*;
 use crate::{ReportedAddresses, TopicSpec};
+use std::assert_matches;
 use uuid::Uuid;
 
 const FIRST: NodeId = NodeId(7);
@@ -218,7 +219,7 @@ fn the_last_voter_and_the_last_data_holder_stay() {
     let before = s.clone();
     // The second member has not joined yet, so the first must keep its roles.
     for refused in [give(roles(true, false)), give(roles(false, true)), drop_member("one")] {
-        assert!(matches!(s.apply(refused), Err(CatalogError::InvalidValue(_))));
+        assert_matches!(s.apply(refused), Err(CatalogError::InvalidValue(_)));
         assert_eq!(s, before);
     }
     s.apply(joined(8)).unwrap();

@@ -1,6 +1,7 @@
 use super::super::gossip::{RangeReport, ReplicaReport, StatusReport};
 use super::*;
 use crate::catalog::{Acknowledge, MemberSpec};
+use std::assert_matches;
 
 const STORE: Uuid = Uuid::from_u128(1);
 
@@ -100,7 +101,7 @@ fn a_silent_member_is_replaced_by_an_empty_node_with_another_id_only() {
         let blank = greeting(3, store, false);
         assert_eq!(in_its_place(Ok(()), &blank), Ok(Finding::Unbind(NodeId(2))));
         let refused = in_its_place(Err("range 1 has no leader".into()), &blank);
-        assert!(matches!(refused, Err(why) if why.contains("range 1")));
+        assert_matches!(refused, Err(why) if why.contains("range 1"));
     }
     // Node 2 seems silent to this member, but it is alive and responds to Hello.
     assert_eq!(

@@ -123,6 +123,7 @@ mod tests {
     use super::*;
     use proto::Ballot;
     use proto::append_response::Outcome;
+    use std::assert_matches;
 
     /// A heartbeat of an earlier term, which changes nothing.
     fn outdated(range: u32) -> AppendRequest {
@@ -148,7 +149,7 @@ mod tests {
             until("the stream is open", || streams.queue(&peers, to).is_some()).await;
             let send = |range| streams.send(&peers, to, outdated(range));
             let (running, missing) = tokio::join!(send(RANGE.0), send(77));
-            assert!(matches!(running.unwrap().outcome, Some(Outcome::Higher(_))));
+            assert_matches!(running.unwrap().outcome, Some(Outcome::Higher(_)));
             assert!(missing.unwrap_err().to_string().contains("range 77"));
 
             cluster.kill(2).await;

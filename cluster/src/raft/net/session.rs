@@ -189,6 +189,7 @@ mod tests {
     use crate::peer::Class;
     use crate::raft::HostConfig;
     use crate::raft::tests::cluster::RaftCluster;
+    use std::assert_matches;
     use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
     use storage::ids::NodeId;
@@ -222,7 +223,7 @@ mod tests {
             floor,
             input.take(2).chain(stream::pending()),
         );
-        assert!(matches!(responses.next().await, Some(Ok(_))));
+        assert_matches!(responses.next().await, Some(Ok(_)));
         assert_eq!(taken.load(Ordering::Relaxed), 1);
         raise_floor.send_replace(u64::MAX);
         let end = responses.try_collect::<Vec<_>>().await;

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::fs::{Disk, MemoryFs};
+use std::assert_matches;
 use std::path::PathBuf;
 
 fn suite(files: Arc<dyn FileSystem>, dir: PathBuf) {
@@ -31,7 +32,7 @@ fn suite(files: Arc<dyn FileSystem>, dir: PathBuf) {
     assert_eq!(one.read(5, 8, usize::MAX).unwrap(), expected[5..8]);
     assert_eq!(one.read(20, 30, usize::MAX).unwrap(), []);
 
-    assert!(matches!(append(&one, vec![entry(2, 21, 1)]), Err(WalError::Invalid(_))));
+    assert_matches!(append(&one, vec![entry(2, 21, 1)]), Err(WalError::Invalid(_)));
     truncate(&one, 15);
     append(&one, vec![entry(4, 15, 9)]).unwrap();
     one.purge(id(1, 3));
@@ -40,7 +41,7 @@ fn suite(files: Arc<dyn FileSystem>, dir: PathBuf) {
     let expected: Vec<_> = expected[4..15].iter().cloned().chain([entry(4, 15, 9)]).collect();
     assert_eq!(all(&one), expected);
     wal.close();
-    assert!(matches!(append(&one, vec![entry(4, 16, 1)]), Err(WalError::Closed)));
+    assert_matches!(append(&one, vec![entry(4, 16, 1)]), Err(WalError::Closed));
     drop(wal);
 
     let wal = open();

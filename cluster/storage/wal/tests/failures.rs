@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::fs::MemoryFs;
+use std::assert_matches;
 
 #[test]
 fn a_failed_sync_is_final() {
@@ -10,18 +11,9 @@ fn a_failed_sync_is_final() {
     let group = wal.group(RangeId(1));
     append(&group, vec![entry(1, 0, 10)]).unwrap();
     files.fail_sync(0);
-    assert!(matches!(
-        append(&group, vec![entry(1, 1, 10)]),
-        Err(WalError::Failed(_))
-    ));
-    assert!(matches!(
-        append(&group, vec![entry(1, 2, 10)]),
-        Err(WalError::Failed(_))
-    ));
-    assert!(matches!(
-        save_vote(&wal.group(RangeId(2)), vote(1)),
-        Err(WalError::Failed(_))
-    ));
+    assert_matches!(append(&group, vec![entry(1, 1, 10)]), Err(WalError::Failed(_)));
+    assert_matches!(append(&group, vec![entry(1, 2, 10)]), Err(WalError::Failed(_)));
+    assert_matches!(save_vote(&wal.group(RangeId(2)), vote(1)), Err(WalError::Failed(_)));
     assert!(wal.fatal().borrow().is_some());
     let syncs = files.syncs();
     drop(wal);
@@ -59,14 +51,8 @@ fn a_failed_write_is_final() {
     let group = wal.group(RangeId(1));
     append(&group, vec![entry(1, 0, 10)]).unwrap();
     files.fail_write(0);
-    assert!(matches!(
-        append(&group, vec![entry(1, 1, 10)]),
-        Err(WalError::Failed(_))
-    ));
-    assert!(matches!(
-        append(&group, vec![entry(1, 2, 10)]),
-        Err(WalError::Failed(_))
-    ));
+    assert_matches!(append(&group, vec![entry(1, 1, 10)]), Err(WalError::Failed(_)));
+    assert_matches!(append(&group, vec![entry(1, 2, 10)]), Err(WalError::Failed(_)));
 }
 
 #[test]
@@ -79,10 +65,7 @@ fn a_panic_of_the_writer_ends_the_log() {
     while wal.fatal().borrow().is_none() {
         std::thread::yield_now();
     }
-    assert!(matches!(
-        append(&group, vec![entry(1, 1, 10)]),
-        Err(WalError::Failed(_))
-    ));
+    assert_matches!(append(&group, vec![entry(1, 1, 10)]), Err(WalError::Failed(_)));
 }
 
 #[test]

@@ -2,6 +2,7 @@ use super::*;
 use crate::deliver::Failure;
 use crate::event::Event;
 use futures::future::join_all;
+use std::assert_matches;
 
 fn event(id: &str) -> Payload {
     Payload::from(Event {
@@ -55,13 +56,13 @@ async fn a_command_that_ended_is_started_again() {
 #[tokio::test]
 async fn a_command_that_cannot_be_started_is_a_wrong_configuration() {
     let run = ExecRun::new(vec!["/no/such/command".into()], Duration::from_secs(5), None);
-    assert!(matches!(deliver(&run, &event("1")).await, Verdict::Misconfigured(_)));
+    assert_matches!(deliver(&run, &event("1")).await, Verdict::Misconfigured(_));
 }
 
 #[tokio::test]
 async fn a_line_that_repeats_the_event_accepts_nothing() {
     let run = shell(r#"read a; echo "$a"; exit 1"#);
-    assert!(matches!(deliver(&run, &event("1")).await, Verdict::Failed(f) if f.reason.contains("exit status: 1")));
+    assert_matches!(deliver(&run, &event("1")).await, Verdict::Failed(f) if f.reason.contains("exit status: 1"));
 }
 
 #[tokio::test]
@@ -121,7 +122,7 @@ fn the_wait_behind_earlier_events_does_not_count_towards_the_timeout() {
         !waiting.expire(timeout, start + timeout * 3 / 2),
         "the process responds to other events"
     );
-    assert!(matches!(second.try_recv(), Ok(Ok(Verdict::Failed(_)))));
+    assert_matches!(second.try_recv(), Ok(Ok(Verdict::Failed(_))));
 }
 
 #[tokio::test]
@@ -148,7 +149,7 @@ fn a_hang_is_blamed_on_none_of_several_events() {
     assert!(waiting.expire(EXIT_TIMEOUT, start + EXIT_TIMEOUT));
     waiting.end("hangs");
     for mut outcome in outcomes {
-        assert!(matches!(outcome.try_recv(), Ok(Err(Interrupted))));
+        assert_matches!(outcome.try_recv(), Ok(Err(Interrupted)));
     }
 }
 

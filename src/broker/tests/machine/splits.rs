@@ -2,6 +2,7 @@
 
 use super::*;
 use partition_log::Offset;
+use std::assert_matches;
 
 const CHILD: RangeId = RangeId(7);
 const STAYS: PartitionId = PartitionId {
@@ -61,10 +62,10 @@ fn the_parent_refuses_the_partitions_that_it_gave_away() {
     let mut node = split();
     for _ in 0..2 {
         let verdicts = node.append(1, [LEAVES, EMPTY, STAYS].map(|id| (id, batch(None, 1))).into());
-        assert!(matches!(
+        assert_matches!(
             verdicts[..],
             [BatchVerdict::Moved, BatchVerdict::Moved, BatchVerdict::Stored { .. }]
-        ));
+        );
         let response = node.run(&RangeCommand::TrimLogStart(vec![(LEAVES, Offset(3))]));
         assert_eq!(RangeResponse::decode(&response).log_starts, [None]);
         assert_eq!(node.logs.partition(LEAVES).bounds(), (Offset(0), Offset(3)));

@@ -6,6 +6,7 @@
 use super::*;
 use kafka::{Filling, TABLE, largest_frames};
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use std::assert_matches;
 
 /// The name of the tenant's user, and of its largest topic, group and reader.
 const BIG: &str = "big";
@@ -290,7 +291,7 @@ fn large_responses_to_many_connections_stay_within_the_limits() {
         tenants.endure(script, |store| {
             std::thread::scope(|threads| {
                 for _ in 0..40 {
-                    threads.spawn(|| assert!(matches!(store.try_as(BIG, script).0, 200 | 503)));
+                    threads.spawn(|| assert_matches!(store.try_as(BIG, script).0, 200 | 503));
                 }
             });
         });
