@@ -28,12 +28,18 @@ pub fn broker() -> &'static Path {
 
 /// The program `tessaridb` that cargo has built with these tests. Unlike other builds, it has the feature `testing`.
 pub fn testing_broker() -> PathBuf {
-    let tests = std::env::current_exe().expect("this binary");
-    tests.parent().expect("deps/").with_file_name("tessaridb")
+    profile_directory().join("tessaridb")
 }
 
 /// Where tests keep what they install: `tmp` in cargo's target directory.
 pub fn cache() -> PathBuf {
+    profile_directory().with_file_name("tmp")
+}
+
+/// The directory of this binary's profile, such as `target/debug`. Cargo does not promise how deep below it a test's
+/// binary lies, so this looks for cargo's lock file.
+fn profile_directory() -> PathBuf {
     let tests = std::env::current_exe().expect("this binary");
-    tests.ancestors().nth(3).expect("target/debug/deps").join("tmp")
+    let profile = tests.ancestors().find(|path| path.join(".cargo-lock").exists());
+    profile.expect("a directory of cargo above this binary").to_owned()
 }
