@@ -2,7 +2,7 @@
 
 use crate::poison::{compile, payload};
 use crate::tree;
-use serde_json::value::to_raw_value;
+use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
 use tessaridb_registry::{Schema, SchemaId, SchemaSource};
 
@@ -191,9 +191,10 @@ fn a_huge_number_or_an_unpaired_surrogate_does_not_turn_validation_off() {
 #[test]
 fn json_within_a_string_does_not_satisfy_a_schema() {
     let schema = compile("JSON", r#"{"required": ["id"]}"#);
-    let record = to_raw_value(&json!({"$serde_json::private::RawValue": r#"{"id": 1}"#})).unwrap();
-    schema.decode(&payload(record.get().as_bytes())).unwrap_err();
-    schema.encode(&record, None).unwrap_err();
+    let record = json!({"$serde_json::private::RawValue": r#"{"id": 1}"#}).to_string();
+    schema.decode(&payload(record.as_bytes())).unwrap_err();
+    // Such a record can't be published either, because it does not become the `RawValue` that `encode` takes.
+    RawValue::from_string(record).unwrap_err();
 }
 
 #[test]
