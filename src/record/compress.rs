@@ -56,6 +56,8 @@ impl Encoding {
             Compression::Lz4 => {
                 let mut encoder = FrameEncoder::with_frame_info(FrameInfo::new().block_size(BlockSize::Max64KB), out);
                 io::copy(&mut records, &mut encoder)?;
+                // Without a flush, a small frame would state its content size. The frames of Kafka do not.
+                encoder.flush()?;
                 encoder.finish()?;
             }
             Compression::Zstd => {

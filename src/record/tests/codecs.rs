@@ -68,6 +68,7 @@ fn lz4_frame(
     let info = lz4_flex::frame::FrameInfo::new().block_mode(lz4_flex::frame::BlockMode::Independent);
     let mut out = lz4_flex::frame::FrameEncoder::with_frame_info(configure(info), Vec::new());
     out.write_all(bytes).unwrap();
+    out.flush().unwrap();
     out.finish().unwrap()
 }
 

@@ -72,6 +72,8 @@ impl Codec {
                 let info = lz4_flex::frame::FrameInfo::new().block_mode(lz4_flex::frame::BlockMode::Independent);
                 let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(info, Vec::new());
                 encoder.write_all(plain)?;
+                // Without a flush, a small frame would state its content size. The frames of Kafka do not.
+                encoder.flush()?;
                 encoder.finish()?
             }
             Codec::Zstd => zstd::bulk::compress(plain, 3)?,

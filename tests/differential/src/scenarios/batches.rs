@@ -385,6 +385,7 @@ fn broken_codecs(s: &mut Session) -> Result<()> {
     ] {
         let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(info, Vec::new());
         std::io::Write::write_all(&mut encoder, &good.plain())?;
+        std::io::Write::flush(&mut encoder)?;
         let payload = encoder.finish()?;
         let records = good
             .clone()
