@@ -97,6 +97,8 @@ fn connect(url: &Url, timeout: &str) -> object_store::Result<Box<dyn ObjectStore
         "gs" => Box::new(
             GoogleCloudStorageBuilder::from_env()
                 .with_config(GoogleConfigKey::Client(ClientConfigKey::Timeout), timeout)
+                // Objects are deleted one at a time, and not every compatible server has the batch endpoint.
+                .with_disable_bulk_delete(true)
                 .with_url(url.as_str())
                 .with_retry(retry)
                 .build()?,
