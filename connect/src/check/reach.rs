@@ -26,7 +26,7 @@ pub(super) async fn run(config: &Deliver) -> Result<String, String> {
     let client = http_client::build(&url, config.ca.as_deref(), "deliver.ca", 1).map_err(|e| e.to_string())?;
     let mut request = client.request(Method::OPTIONS, url);
     for (name, value) in &config.headers {
-        request = request.header(name, value.read().map_err(|e| e.to_string())?);
+        request = request.header(name, value.read().map_err(|e| e.to_string())?.into_bytes());
     }
     respond(request).await
 }

@@ -90,7 +90,7 @@ impl HttpRun {
 fn read(secrets: &BTreeMap<String, Secret>) -> Result<HeaderMap, ConfigError> {
     let header = |(name, secret): (&String, &Secret)| {
         let invalid = |e: &dyn std::fmt::Display| ConfigError(format!("deliver.headers.{name}: {e}"));
-        let mut value = HeaderValue::from_str(&secret.read()?).map_err(|e| invalid(&e))?;
+        let mut value = HeaderValue::from_bytes(secret.read()?.as_bytes()).map_err(|e| invalid(&e))?;
         value.set_sensitive(!matches!(secret, Secret::Literal(_)));
         Ok((HeaderName::from_bytes(name.as_bytes()).map_err(|e| invalid(&e))?, value))
     };
@@ -134,6 +134,12 @@ fn redact(text: String, sent: &HeaderMap) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_header_value_need_not_be_ascii() {
+        let headers = read(&[("x-team".into(), Secret::Literal("Zürich".into()))].into()).unwrap();
+        assert_eq!(headers["x-team"].as_bytes(), "Zürich".as_bytes());
+    }
 
     #[tokio::test]
     async fn a_response_that_repeats_a_secret_is_shown_without_it() {
