@@ -8,7 +8,7 @@ use crate::support::requests::{batch, elect_preferred_leaders, leader_epochs, pr
 use crate::support::scripts::until_advises;
 use harness::cluster::{Cluster, metadata};
 use harness::install;
-use harness::wait::until;
+use harness::wait::{until, until_some};
 use harness::wire::Wire;
 use std::fs;
 use std::time::{Duration, Instant};
@@ -60,12 +60,27 @@ impl SlowDisks {
         });
         self.cluster.until_in_sync();
         until("all partitions accept writes", || self.write().is_empty());
-        // A new leader's first report may come before its followers have responded.
+        // A new leader's first report may come before its followers have responded, and until then the old leader's
+        // report counts. The next report may have been sent already, so wait for two.
+        self.until_all_report();
+        self.until_all_report();
         until("all replicas are reported in sync", || {
             let partitions = metadata(&mut self.connect(), STREAM.topic).partitions;
             partitions
                 .iter()
                 .all(|partition| partition.isr_nodes.len() == ALL.len())
+        });
+    }
+
+    /// Waits until the first member has received another status report from each member.
+    fn until_all_report(&self) {
+        let uptimes = || {
+            let members = self.cluster.nodes[0].node_info()?.members;
+            Option::<Vec<_>>::from_iter(members.into_iter().map(|member| Some(member.load?["uptime"].take())))
+        };
+        let before = until_some("each member has reported", uptimes);
+        until("each member reports again", || {
+            uptimes().is_some_and(|now| now.iter().zip(&before).all(|(now, before)| now != before))
         });
     }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use harness::connection::request_frame;
 use harness::process::Process;
 use harness::requests::{fetch_partition, fetch_request, fetch_topic};
-use harness::wait::{TIMEOUT, until};
+use harness::wait::{TIMEOUT, until, until_some};
 use harness::wire::Wire;
 use kafka_protocol::messages::{ApiKey, FetchResponse};
 use kafka_protocol::protocol::Decodable;
@@ -92,8 +92,12 @@ fn damage_the_end(node: &Process, batch_bytes: usize) {
 
 fn assert_damage_is_not_sent(batch_bytes: usize, has_tls: bool) {
     let node = node_with_backlog(batch_bytes, has_tls);
-    let [patient, unlucky] = [(); 2].map(|()| StalledConsumer::start(&node, has_tls));
-    assert!(patient.length > LOG_BYTES && unlucky.length > LOG_BYTES);
+    // A response ends before an extent that the kernel has evicted. The node then loads that extent for the next fetch.
+    let [patient, unlucky] = [(); 2].map(|()| {
+        until_some("a response has the whole log", || {
+            Some(StalledConsumer::start(&node, has_tls)).filter(|consumer| consumer.length > LOG_BYTES)
+        })
+    });
     until("the buffers are given back", || {
         node.try_metric(BUFFERS).unwrap_or(0) == 0
     });
