@@ -60,8 +60,8 @@ impl SlowDisks {
         });
         self.cluster.until_in_sync();
         until("all partitions accept writes", || self.write().is_empty());
-        // A new leader's first report may come before its followers have responded, and until then the old leader's
-        // report counts. The next report may have been sent already, so wait for two.
+        // The old leader's last report shows all replicas in sync, but the new leader's first report may not. So the
+        // check below needs reports that were made after the writes. One may already be on its way, so wait for two.
         self.until_all_report();
         self.until_all_report();
         until("all replicas are reported in sync", || {
