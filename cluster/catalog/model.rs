@@ -86,6 +86,9 @@ pub struct Topic {
     pub kafka_configs: BTreeMap<String, String>,
     /// When the topic was declared, in milliseconds since the epoch.
     pub created_ms: i64,
+    /// The store version at its declaration, or 0 if that was below 4.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub store_version: u32,
     /// Set if this topic reuses the name of a recently dropped topic. Kafka clients address topics by name, so clients
     /// of the dropped topic may continue with this topic without noticing the change.
     pub previous: Option<PreviousTopic>,
@@ -140,6 +143,11 @@ impl Topic {
             cleanup: self.cleanup,
             kafka_configs: self.kafka_configs,
         } = spec;
+    }
+
+    /// Whether bytes in the `BY` field are hashed as they are, like a Kafka key, and not as TessariQL prints them.
+    pub fn hashes_raw_bytes(&self) -> bool {
+        self.store_version >= 4
     }
 
     /// `<namespace>.<database>.<topic>`. It is unique, because only the last part may contain dots.

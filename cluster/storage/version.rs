@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 pub const FIRST_STORE_VERSION: u32 = 1;
 
 /// The newest store version that this build supports. It supports all lower ones, too.
-pub const SUPPORTED_STORE_VERSION: u32 = 3;
+pub const SUPPORTED_STORE_VERSION: u32 = 4;
 
 /// Checks the store version of `what`, such as a file or a snapshot.
 ///

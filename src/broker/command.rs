@@ -3,7 +3,7 @@
 use super::ReaderChange;
 use crate::committed_offsets::VERBATIM_COMMITS_VERSION;
 use crate::dropped_topics::{SPANS_VERSION, TopicSpan};
-use crate::queues::WindowCommand;
+use crate::queues::{WindowChange, WindowCommand};
 use bytes::Bytes;
 use cluster::catalog::{Account, ScopeKey};
 use partition_log::Offset;
@@ -23,6 +23,8 @@ pub(super) use proto::{Append, AppendItem, OffsetChangeResult, RestoreBatches};
 const DISCARD_VERSION: u32 = 3;
 /// The store version from which appends may share an entry.
 pub(super) const MERGE_VERSION: u32 = 3;
+/// The store version from which a queue counts the records that were deleted before a worker had finished them.
+pub(super) const LAPSED_VERSION: u32 = 4;
 
 /// A command of a data range.
 #[derive(Clone, Debug, PartialEq)]
@@ -84,6 +86,9 @@ impl RangeCommand {
         match self {
             Self::ChangeOffsets { changes, .. } if changes.iter().any(is_verbatim_commit) => VERBATIM_COMMITS_VERSION,
             Self::SplitOff { voters, .. } if voters.is_empty() => DISCARD_VERSION,
+            Self::Window(command) if matches!(&command.change.kind, Some(WindowChange::Acquire(taken)) if taken.counts_lapsed()) => {
+                LAPSED_VERSION
+            }
             Self::Append(_)
             | Self::TrimLogStart(_)
             | Self::ChangeOffsets { .. }

@@ -342,6 +342,8 @@ pub struct BrokerConfig {
     pub transfer_step_bytes: usize,
     /// The rate and the pauses of the scrubber.
     pub scrub: ScrubConfig,
+    /// Reads the `BY` field of a TessariQL message, which compaction takes as its key. By default, no record has one.
+    pub field_key: partition_log::FieldKey,
 }
 
 impl Default for BrokerConfig {
@@ -353,6 +355,7 @@ impl Default for BrokerConfig {
             max_offset_bytes: 256 << 20,
             transfer_step_bytes: 256 << 20,
             scrub: ScrubConfig::default(),
+            field_key: |_, _, _| None,
         }
     }
 }
@@ -508,6 +511,7 @@ impl Broker {
             clock: clock.clone(),
             metrics: self.metrics.clone(),
             throttle,
+            field_key: config.field_key,
         };
         let scrubber = Scrubber {
             logs: Arc::downgrade(logs),

@@ -223,8 +223,8 @@ impl Queues {
             .spans)
     }
 
-    /// Moves a queue's position in each given partition: the offset from which it delivers new records. The offset is
-    /// capped at the end of the log.
+    /// Moves a queue's position in each given partition: the offset from which it delivers new records. An offset
+    /// outside the log becomes its start or its end.
     pub async fn reset(&self, resets: Vec<(QueuePartition, Reset)>) -> Vec<QueueResult<()>> {
         let results = self.change_all(None, resets, WindowChange::Reset).await;
         results.into_iter().map(|result| result.map(drop)).collect()

@@ -1,5 +1,5 @@
-//! The content of dead letters. If a record is too large for the dead-letter topic, or has been deleted, its dead
-//! letter has only the record's position.
+//! The content of dead letters. If a record is too large to be copied, or has been deleted, its dead letter has only
+//! the record's position.
 
 use crate::DeadLetterWriter;
 use broker::queues::{FoundRecords, QueueError, QueueRecord, RecordState, Span};
@@ -20,7 +20,9 @@ const BATCH_BYTES: usize = 512 << 10;
 const MAX_COPIED_BYTES: usize = 16 << 20;
 /// Maximum bytes of memory for a record's decoded value in a TessariQL dead letter. A larger value is left out of the
 /// dead letter.
-const MAX_DECODED_BYTES: usize = 64 << 20;
+const MAX_DECODED_BYTES: usize = 128 << 20;
+/// The largest JSON of a TessariQL dead letter. Hexadecimal doubles the record.
+const MAX_JSON_BYTES: usize = 3 * MAX_COPIED_BYTES;
 
 /// The format and the destination of the dead letters from one partition of a queue.
 pub(crate) struct DeadLetterFormat {
@@ -35,6 +37,7 @@ pub(crate) struct DeadLetterFormat {
     topic: Arc<Topic>,
     /// The topic's codec. Its level does not apply, because one writer serves the queues of all tenants.
     codec: Option<Compression>,
+    /// The largest key and value that are copied, together.
     max_bytes: usize,
     now_ms: i64,
 }
@@ -98,6 +101,10 @@ impl DeadLetterFormat {
                 )
             }
         };
+        // A dead letter is larger than its record, which may also have arrived compressed. So the limit of the
+        // dead-letter topic applies only if it was set lower than that of the queue's topic.
+        let limit = |topic: &Topic| topic.max_bytes.unwrap_or(writer.max_message_bytes) as usize;
+        let lower_limit = Some(limit(topic)).filter(|own| *own < limit(source));
         Self {
             group: queue.group.clone(),
             source: name.unwrap_or_else(|| source.full_name()),
@@ -106,7 +113,7 @@ impl DeadLetterFormat {
             stays_in_database: source.database == topic.database,
             topic: topic.clone(),
             codec: topic_encoding(state, topic).map(|encoding| encoding.codec),
-            max_bytes: MAX_COPIED_BYTES.min(topic.max_bytes.unwrap_or(writer.max_message_bytes) as usize),
+            max_bytes: MAX_COPIED_BYTES.min(lower_limit.unwrap_or(usize::MAX)),
             now_ms: writer.broker.now_ms(),
         }
     }
@@ -175,16 +182,21 @@ impl DeadLetterFormat {
         Ok((Some(batch), end))
     }
 
+    /// The record, if its dead letter may have a copy of it.
+    fn copied<'f, 'r>(&self, failed: &'f FailedRecord<'r>) -> Option<&'f QueueRecord<'r>> {
+        failed.content.as_ref().filter(|found| {
+            let parts = [found.record.key, found.record.value].into_iter().flatten();
+            self.stays_in_database && parts.map(<[u8]>::len).sum::<usize>() <= self.max_bytes
+        })
+    }
+
     fn push_record(
         &self,
         builder: &mut BatchBuilder,
         failed: &FailedRecord<'_>,
         copies_record: bool,
     ) -> Result<(), BuildError> {
-        let (key, value) = failed
-            .content
-            .as_ref()
-            .map_or((None, None), |found| (found.record.key, found.record.value));
+        let copied = self.copied(failed).filter(|_| copies_record);
         let cause = match failed.span.state() {
             RecordState::Rejected => "Offset rejected by client.",
             _ => "Offset delivery count exceeded the threshold.",
@@ -197,11 +209,9 @@ impl DeadLetterFormat {
             ("__dlq.errors.delivery.count", failed.span.deliveries.to_string()),
             ("__dlq.errors.message", cause.to_owned()),
         ];
-        let bytes: usize = [key, value].into_iter().flatten().map(<[u8]>::len).sum();
-        let is_copied = copies_record && self.stays_in_database && bytes <= self.max_bytes;
         builder.push(NewRecord {
-            key: key.filter(|_| is_copied),
-            value: value.filter(|_| is_copied),
+            key: copied.and_then(|found| found.record.key),
+            value: copied.and_then(|found| found.record.value),
             headers: &headers.each_ref().map(|(name, value)| (*name, Some(value.as_bytes()))),
             ..NewRecord::default()
         })
@@ -221,14 +231,13 @@ impl DeadLetterFormat {
         ]);
         reference.extend(has_partition.then(|| ("partition".to_owned(), self.partition.into())));
         let mut whole = reference.clone();
-        if let Some(found) = &failed.content
-            && self.stays_in_database
+        if let Some(found) = self.copied(failed)
             && record_memory(&found.record, &found.header) <= MAX_DECODED_BYTES
         {
             whole.insert("value".to_owned(), record_value(&found.record, &found.header));
         }
-        let document = Document::encode(&whole, &[], self.max_bytes)
-            .or_else(|| Document::encode(&reference, &[], MAX_COPIED_BYTES));
+        let document =
+            Document::encode(&whole, &[], MAX_JSON_BYTES).or_else(|| Document::encode(&reference, &[], MAX_JSON_BYTES));
         let types = document.as_ref().and_then(|document| document.types.as_deref());
         builder.push(NewRecord {
             value: document.as_ref().map(|document| &document.json[..]),

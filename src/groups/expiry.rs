@@ -59,7 +59,7 @@ pub(super) async fn run(coordinator: Weak<Coordinator>) {
 impl Coordinator {
     /// Deletes the groups and committed offsets that have expired at `now_ms`, in all group scopes that this node
     /// coordinates.
-    pub(super) async fn expire(&self, now_ms: i64) {
+    pub async fn expire(&self, now_ms: i64) {
         self.sweep(now_ms, self.config.offsets_retention).await;
     }
 

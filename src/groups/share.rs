@@ -195,7 +195,7 @@ impl Coordinator {
 
     async fn starts(&self, topic: &Arc<Topic>, reset: OffsetReset) -> Result<Vec<i64>, GroupError> {
         let query = match reset {
-            OffsetReset::Earliest => return Ok(vec![0; topic.partitions.len()]),
+            OffsetReset::Earliest => OffsetQuery::Earliest,
             OffsetReset::Latest => OffsetQuery::Offsets,
             OffsetReset::ByDuration(ms) => OffsetQuery::ByTimestamp((self.broker.now_ms() - ms).max(0)),
         };

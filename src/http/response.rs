@@ -3,7 +3,7 @@
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ql::exec::Outcome;
-use ql::{Code, Error, ErrorDetails, parts};
+use ql::{Code, ErrorDetails, ScriptError, parts};
 use serde::Serialize;
 use std::borrow::Cow;
 use std::fmt::Write;
@@ -31,7 +31,7 @@ pub(super) enum Representation {
     Parts,
 }
 
-pub(super) fn outcomes(result: Result<Vec<Outcome>, Error>, form: Representation) -> Response {
+pub(super) fn outcomes(result: Result<Vec<Outcome>, ScriptError>, form: Representation) -> Response {
     #[derive(Serialize)]
     struct Results<'a> {
         results: &'a [Outcome],
@@ -58,7 +58,14 @@ pub(super) fn outcomes(result: Result<Vec<Outcome>, Error>, form: Representation
             out.into_response()
         }
         Ok(outcomes) => json(StatusCode::OK, &Results { results: &outcomes }),
-        Err(error) => detailed_refusal(error.code(), &(&error).into()),
+        Err(error) => {
+            let failure = Failure {
+                statement: error.statement,
+                results: &error.results,
+                ..Failure::new(error.code().into(), (&error).into())
+            };
+            detailed_refusal(error.code(), &failure)
+        }
     }
 }
 
@@ -72,11 +79,11 @@ fn escaped(body: String) -> String {
 
 /// An error response with the usual HTTP status for `code`.
 pub(super) fn refusal(code: Code, error: &str) -> Response {
-    detailed_refusal(code, &error.into())
+    detailed_refusal(code, &Failure::new(code.into(), error.into()))
 }
 
-fn detailed_refusal(code: Code, details: &ErrorDetails) -> Response {
-    let mut response = detailed_failure(status_of(code), details, code.into());
+fn detailed_refusal(code: Code, failure: &Failure<'_>) -> Response {
+    let mut response = json(status_of(code), failure);
     if code == Code::Unauthenticated {
         let basic = HeaderValue::from_static("Basic realm=\"tessaridb\", charset=\"UTF-8\"");
         response.headers_mut().insert(header::WWW_AUTHENTICATE, basic);
@@ -90,19 +97,32 @@ pub(super) fn invalid(status: StatusCode, error: &str) -> Response {
 }
 
 pub(super) fn failure(status: StatusCode, error: &str, code: &str) -> Response {
-    detailed_failure(status, &error.into(), code)
+    json(status, &Failure::new(code, error.into()))
 }
 
-fn detailed_failure(status: StatusCode, details: &ErrorDetails, code: &str) -> Response {
-    #[derive(Serialize)]
-    struct Failure<'a> {
-        error: String,
-        code: &'a str,
-        #[serde(flatten)]
-        details: &'a ErrorDetails,
+/// The body of an error response.
+#[derive(Serialize)]
+struct Failure<'a> {
+    error: String,
+    code: &'a str,
+    #[serde(flatten)]
+    details: ErrorDetails,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    statement: Option<usize>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    results: &'a [Outcome],
+}
+
+impl<'a> Failure<'a> {
+    fn new(code: &'a str, details: ErrorDetails) -> Self {
+        Self {
+            error: details.to_string(),
+            code,
+            details,
+            statement: None,
+            results: &[],
+        }
     }
-    let error = details.to_string();
-    json(status, &Failure { error, code, details })
 }
 
 /// A response with status 200 and the body `{"status": word}`.

@@ -235,7 +235,7 @@ async fn run(
     let form = representation(headers);
     let (script, parameters) = match parse_body(body) {
         Ok(parsed) => parsed,
-        Err(error) => return response::outcomes(Err(error), form),
+        Err(error) => return response::outcomes(Err(error.into()), form),
     };
     let _running = InProgress::new(&shared.metrics.scripts_running, 1);
     let scripts = shared.scripts.clone();

@@ -39,7 +39,8 @@ impl Scripts for Fake {
                             kind: cluster::catalog::ObjectKind::Topic,
                             name: "taken".to_owned(),
                         }
-                        .at(one.span));
+                        .at(one.span)
+                        .into());
                     }
                     "DROP TOPIC panics" => panic!("as requested"),
                     "DROP TOPIC waits" => {
@@ -53,6 +54,7 @@ impl Scripts for Fake {
                             fields: Object::from([("value".to_owned(), Value::Bytes(b"\x01\xff".to_vec().into()))]),
                         }],
                         next: Vec::new(),
+                        topic_id: None,
                         notes: Vec::new(),
                     },
                     _ => Outcome::Value(source.into()),

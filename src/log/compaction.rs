@@ -1,4 +1,4 @@
-//! Compaction: removes the records whose key has a newer record.
+//! Compaction: removes the records whose key has a newer record. A record without a key always stays.
 //!
 //! A log has three consecutive parts:
 //!
@@ -18,6 +18,7 @@ use super::times::AppendTimes;
 use super::{Offset, ReadError, StampedBatch};
 use bytes::Bytes;
 use record::{BatchHeader, BatchLimits, RecordReader, RecordView, filter_batch, split_batches, without_delete_horizon};
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
@@ -27,6 +28,9 @@ use storage::planted::{self, Bug};
 
 /// Bytes per read.
 const READ_BYTES: usize = 1 << 20;
+
+/// Returns the key that the named field of a record's value stands for, if the record has such a field.
+pub type FieldKey = fn(&RecordView<'_>, &BatchHeader, &str) -> Option<Vec<u8>>;
 
 /// The settings of one compaction pass over a partition. Times are in milliseconds, and ages count from the append
 /// time.
@@ -58,9 +62,19 @@ pub struct Compaction {
     pub merge_ms: Option<u64>,
     /// Maximum number of distinct record keys that one compaction pass tracks in memory, at least 1.
     pub max_keys: usize,
+    /// The field that is the key of a record without one, and the function that reads this field.
+    pub key_field: Option<(String, FieldKey)>,
 }
 
 impl Compaction {
+    fn key<'r>(&self, record: &RecordView<'r>, batch: &BatchHeader) -> Option<Cow<'r, [u8]>> {
+        let field = || {
+            let (name, read) = self.key_field.as_ref()?;
+            read(record, batch, name).map(Cow::Owned)
+        };
+        record.key.map(Cow::Borrowed).or_else(field)
+    }
+
     /// Whether the tombstone with this delete horizon and offset may be removed. The last record of a log always stays,
     /// so that consumers can reach the log end.
     fn removes(&self, (horizon_ms, offset): (i64, Offset), log_end: Offset) -> bool {
@@ -291,12 +305,13 @@ impl<'a> CompactionPass<'a> {
     fn read_keys(&mut self, to: Offset) -> RewriteResult<()> {
         let mut keys = KeyTable::default();
         let mut end = to;
-        self.each_batch(self.end..to, |_, batch| {
+        self.each_batch(self.end..to, |header, batch| {
             let reader = RecordReader::new(batch, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES);
             let mut reader = reader.map_err(io::Error::other)?;
             while let Some(record) = reader.next().map_err(io::Error::other)? {
-                if let Some(key) = record.key.filter(|_| record.offset >= self.end)
-                    && !keys.insert(key, record.offset, self.rules.max_keys)
+                if record.offset >= self.end
+                    && let Some(key) = self.rules.key(&record, header)
+                    && !keys.insert(&key, record.offset, self.rules.max_keys)
                 {
                     end = record.offset;
                     return Ok(ControlFlow::Break(()));
@@ -390,7 +405,7 @@ impl<'a> CompactionPass<'a> {
         let mut tombstone = None;
         let kept = filter_batch(&batch, self.rules.delete_horizon_ms, |record| {
             let stays = self.stays(record, header);
-            if stays && record.value.is_none() {
+            if stays && record.key.is_some() && record.value.is_none() {
                 tombstone.get_or_insert(record.offset);
             }
             stays
@@ -406,15 +421,16 @@ impl<'a> CompactionPass<'a> {
         if record.offset >= self.end.min(self.log_end - 1) {
             return true;
         }
+        let Some(key) = self.rules.key(record, batch) else {
+            return true;
+        };
         let horizon_ms = batch.delete_horizon().filter(|_| record.value.is_none());
         let has_expired =
             horizon_ms.is_some_and(|horizon_ms| self.rules.removes((horizon_ms, record.offset), self.log_end));
         if has_expired {
             self.log.note_purge(record.offset + 1);
         }
-        // As in Kafka, records without a key are removed. Such records can only date from before compaction was enabled
-        // for the topic.
-        !has_expired && record.key.is_some_and(|key| self.keys.is_newest(key, record.offset))
+        !has_expired && self.keys.is_newest(&key, record.offset)
     }
 
     /// Calls `visit` for each batch within `offsets`, until `visit` returns `Break`.

@@ -50,7 +50,7 @@ mod writer;
 mod tests;
 
 pub use append_clock::AppendClock;
-pub use compaction::Compaction;
+pub use compaction::{Compaction, FieldKey};
 pub use file_piece::{FilePiece, MAX_RELEASED_BYTES};
 pub use hold::LogHold;
 pub use logs::{COMPACTED_SEGMENT_BYTES, Logs};

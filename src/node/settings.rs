@@ -78,6 +78,7 @@ fn broker(config: &Config) -> BrokerConfig {
         retention_interval: Duration::from_secs(config.storage.retention_check_seconds),
         max_producer_pairs: config.limits.max_producer_pairs,
         scrub: scrub(config),
+        field_key: ql::exec::field_key,
         ..BrokerConfig::default()
     }
 }

@@ -98,6 +98,8 @@ pub enum Statement {
 pub struct QueueStatement {
     pub group: String,
     pub topic: TopicName,
+    /// The `TOPIC ID` clause of `ACK` and `NACK`: the statement fails if the topic has another id.
+    pub topic_id: Option<u64>,
     /// The `PARTITION` clause. Only `ALTER`, `ACK` and `NACK` accept it.
     pub partition: Option<u32>,
     pub action: QueueAction,

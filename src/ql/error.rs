@@ -1,8 +1,10 @@
 //! Errors of scripts.
 
 mod details;
+mod script;
 
 pub use details::{ErrorDetails, Reason};
+pub use script::ScriptError;
 
 use cluster::catalog::ObjectKind;
 use std::fmt;
@@ -76,7 +78,7 @@ pub enum ErrorKind {
     AlreadyExists { kind: ObjectKind, name: String },
     #[error("the {kind} {name} does not exist")]
     Unknown { kind: ObjectKind, name: String },
-    /// DROP of a namespace or database that is not empty.
+    /// DROP of a namespace or database that is not empty, or whose groups read other topics.
     #[error("{0}; drop its contents first")]
     NotEmpty(String),
     #[error("no namespace is selected; USE NAMESPACE selects one")]
@@ -108,6 +110,9 @@ pub enum ErrorKind {
     /// The topic was dropped after the statement had found it. Another topic may have its name by now.
     #[error("the topic was dropped during the statement")]
     TopicDropped,
+    /// The statement continues at positions of a dropped topic, whose name another topic has now.
+    #[error("the topic {0} was dropped and created again; read the new topic from its start")]
+    TopicRecreated(String),
     #[error("the group {0} does not exist")]
     NoSuchGroup(String),
     /// A group id that means no group in the caller's scope, but that a group of another scope has. Both fields are
@@ -180,10 +185,10 @@ pub enum ErrorKind {
     FirstUserNotOwner,
 
     /// The partition, the group or the catalog has no reachable leader. The statement was surely not applied.
-    #[error("{0}; nothing was done, try again")]
+    #[error("{0}; this was not done, try it again")]
     NoLeader(String),
     /// A transient failure. The statement was certainly not applied, and may succeed if it is repeated.
-    #[error("{0}; nothing was done, try again")]
+    #[error("{0}; this was not done, try it again")]
     Retry(String),
     /// The statement may or may not have been applied.
     #[error("it is not known whether this was done: {0}")]
@@ -225,6 +230,15 @@ impl ErrorKind {
             // All other kinds are mistakes in the script.
             _ => Code::Invalid,
         }
+    }
+
+    /// The error of a statement of which the part `done` has taken effect before this error.
+    pub(crate) fn after(self, done: fmt::Arguments<'_>) -> Self {
+        let why = match self {
+            Self::NoLeader(why) | Self::Retry(why) | Self::OutcomeUnknown(why) => why,
+            other => other.to_string(),
+        };
+        Self::OutcomeUnknown(format!("{done}, and then: {why}"))
     }
 
     /// Creates an error of this kind at the byte range `span` of the script.

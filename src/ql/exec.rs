@@ -1,7 +1,7 @@
 //! Runs scripts. The entry point is [`Engine::execute`].
 //!
-//! The whole script is parsed first. Then its statements run in order. The first error ends the script,
-//! and the effects of earlier statements remain.
+//! The whole script is parsed first. Then its statements run in order. The first error ends the script.
+//! The effects of earlier statements remain, and the error has their results.
 
 mod append;
 mod backups;
@@ -52,7 +52,7 @@ pub use append::{MessageWriter, too_large};
 pub use diagnostics::DiagnosticsReport;
 pub use leader_retry::{retry_without_leader, with_commit_timeout};
 pub use load::{CpuLoad, DiskLoad, LinkLoad, LoadReport};
-pub use message::{memory as record_memory, record_value};
+pub use message::{field_key, memory as record_memory, record_value};
 pub use outcome::{Cut, Note, Outcome, ResultRecord};
 pub use placement::partition_of;
 pub use queues::check_group_name;
@@ -60,7 +60,7 @@ pub use read::DEFAULT_LIMIT;
 pub use reports::{MemberReport, Reports};
 
 use super::ast::{Administration, LocatedStatement, Statement};
-use super::error::{Code, Error, ErrorKind};
+use super::error::{Code, Error, ErrorKind, ScriptError};
 use super::parser::{MAX_WAIT, Parameters};
 use crate::parser::{MAX_UNRESERVED_MEMORY, parse_measured, value_memory};
 use crate::value::Value;
@@ -75,6 +75,7 @@ use cluster::catalog::{
 };
 use cluster::membership::{LoadSource, Membership};
 use consumer_groups::Coordinator;
+use contract::Contract;
 use declare::DeclarationGroup;
 use detached_groups::ScopeChange;
 use futures::future::{BoxFuture, FutureExt};
@@ -118,7 +119,7 @@ pub struct Settings {
 }
 
 /// The future of a running script. It resolves to one outcome per statement.
-pub type Execution<'a> = BoxFuture<'a, Result<Vec<Outcome>, Error>>;
+pub type Execution<'a> = BoxFuture<'a, Result<Vec<Outcome>, ScriptError>>;
 
 /// Runs scripts for the ports and the shell.
 pub trait Scripts: Send + Sync + 'static {
@@ -175,21 +176,38 @@ impl Scripts for Engine {
             };
             run.admit(&statements).boxed().await?;
             let mut outcomes = Vec::with_capacity(statements.len());
+            // The number of statements that have taken effect. Those of a BEGIN block count at its end.
+            let mut settled = 0;
+            let mut is_partly_applied = false;
             for LocatedStatement { span, statement } in statements {
                 if caller.reservation.shared_bytes() > 0 {
                     // This script holds memory of the shared response pool, which other requests may need. To release
                     // that memory soon, its remaining READs do not wait for new messages.
                     run.waits_until = Instant::now();
                 }
+                let contract = Contract::of(&statement);
                 match run.run(statement).boxed().await {
-                    Ok(outcome) => outcomes.push(outcome),
+                    Ok(outcome) => {
+                        if run.group.is_none() {
+                            settled = outcomes.len() + 1;
+                            is_partly_applied |= contract.has_changed(&outcome);
+                        }
+                        outcomes.push(outcome);
+                    }
                     Err(kind) => {
                         if kind.code() == Code::Forbidden {
                             self.auth
                                 .audit()
                                 .refused(&caller.subject, &caller.origin, &kind.to_string());
                         }
-                        return Err(run.explained(kind, span).boxed().await);
+                        let statement = Some(outcomes.len());
+                        outcomes.truncate(settled);
+                        return Err(ScriptError {
+                            error: Box::new(run.explained(kind, span).boxed().await),
+                            statement,
+                            results: outcomes,
+                            is_partly_applied,
+                        });
                     }
                 }
             }
@@ -444,12 +462,12 @@ impl<'e> ScriptRun<'e> {
                 return Ok(Outcome::Value(value));
             }
             Statement::Declare(declaration) => {
-                compaction::check_stored_keys(&engine.broker, &declaration, &permissions)
-                    .boxed()
-                    .await?;
                 let line = permissions.audit_line(Statement::Declare(declaration.clone()));
                 let command = permissions.declare(declaration)?;
                 check_writable(&engine.broker)?;
+                drop_group::check_dropped_groups(engine, &command, &permissions)
+                    .boxed()
+                    .await?;
                 self.apply(by, command, implied, line).await?;
             }
             Statement::Administer(change) => {

@@ -20,7 +20,7 @@ mod scan;
 mod size;
 pub mod value;
 
-pub use error::{Code, Error, ErrorDetails, ErrorKind, Reason, Span};
+pub use error::{Code, Error, ErrorDetails, ErrorKind, Reason, ScriptError, Span};
 pub use nearest::nearest;
 pub use parser::{
     MAX_DEPTH, MAX_SCRIPT, MAX_STATEMENTS, MAX_VALUES, Parameters, is_complete, parse, parse_bytes, parse_literal,

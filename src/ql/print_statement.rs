@@ -146,6 +146,7 @@ impl Display for QueueStatement {
             QueueAction::Nack { positions, delay_ms } => ("NACK", positions, *delay_ms),
         };
         write!(f, "{verb} {topic}")?;
+        clause(f, "TOPIC ID", self.topic_id)?;
         clause(f, "PARTITION", self.partition)?;
         write!(f, " FOR CONSUMER {group} AT ")?;
         list(f, positions)?;

@@ -120,7 +120,7 @@ pub fn filter_batch(
     each_kept(&mut |record| {
         plain.record_count += 1;
         plain.max_timestamp = plain.max_timestamp.max(record.timestamp);
-        has_tombstone |= record.value.is_none();
+        has_tombstone |= record.key.is_some() && record.value.is_none();
         horizon_fits &= record.timestamp.checked_sub(horizon_ms).is_some();
     })?;
     let mut header = plain;

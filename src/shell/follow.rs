@@ -17,7 +17,8 @@ const DEFAULT_START: &str = "LAST 10";
 /// The pause before a retry after a transient error.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-const CLAUSES: [&str; 10] = [
+const CLAUSES: [&str; 11] = [
+    "TOPIC",
     "PARTITION",
     "FOR",
     "AFTER",
@@ -33,8 +34,10 @@ const CLAUSES: [&str; 10] = [
 /// A script whose last statement has FOLLOW.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Follow {
-    /// The script for the first read. FOLLOW is replaced by spaces, so that error spans still match the user's script.
+    /// The script up to the first read. FOLLOW is replaced by spaces, so that error spans still match the user's script.
     first: String,
+    /// Where that read begins in the script.
+    start: usize,
     /// The `READ` statement without `FOR CONSUMER`, and without the clauses that say where to begin. The reads that
     /// wait for new messages are built from it.
     next: String,
@@ -96,8 +99,9 @@ impl Follow {
         };
         Some(Ok(Self {
             first,
-            next: without(&["AFTER", "SINCE", "LAST", "FOLLOW", "FOR"]),
-            take: has_reader.then(|| without(&["AFTER", "SINCE", "LAST", "FOLLOW"])),
+            start: statement[0].span.start,
+            next: without(&["AFTER", "SINCE", "LAST", "TOPIC", "FOLLOW", "FOR"]),
+            take: has_reader.then(|| without(&["AFTER", "SINCE", "LAST", "TOPIC", "FOLLOW"])),
         }))
     }
 
@@ -137,28 +141,34 @@ impl Shell {
         if let ScriptTarget::Remote(remote) = &self.store {
             remote.open_session();
         }
+        let mut first = follow.first.clone();
+        // The earlier statements show their results even if the read fails. With a syntax error, nothing may run.
+        let parsed = ql::parse_parameters((*self.parameters).clone()).and_then(|values| ql::parse(&first, &values));
+        if parsed.is_ok_and(|statements| statements.len() > 1) {
+            self.run_in_steps(&first[..follow.start], output)?;
+            first.replace_range(..follow.start, &" ".repeat(follow.start));
+        }
         output.is_following = true;
         // Request JSON, because only that format has the positions at which the next read continues.
-        let mut response = self.execute(JSON, &follow.first)?;
+        let mut response = self.execute(JSON, &first)?;
         loop {
             let unknown = || StoreError::Failed("the node sent a response that this shell does not understand".into());
             let read = JsonResponse::from_json(&response).ok_or_else(unknown)?;
             let positions = read.next.ok_or_else(unknown)?;
-            let (earlier, last) = read.text.split_at(read.last_result);
-            output.show(earlier)?;
+            let in_topic = read.topic_id.map(|id| format!(" TOPIC ID {id}")).unwrap_or_default();
             // The reads that follow get all newer messages, so only a read with LAST must be completed here.
-            let mut page = Page::new(last.to_owned(), &positions, read.rest.as_deref());
+            let mut page = Page::new(read.text, &positions, read.rest.as_deref());
             page.rest.take_if(|rest| rest.last.is_none());
             self.show_pages(page, output)?;
             if output.is_closed {
                 return Ok(());
             }
-            let next = follow.continued_at(&positions);
+            let next = follow.continued_at(&positions) + &in_topic;
             response = self.retry_read(&next, output)?;
             if let Some(take) = &follow.take {
                 // A second attempt could skip the messages that the first one has taken.
                 response = self
-                    .within_quota(|| self.ask(JSON, &format!("{}{take}", self.selected.prefix())))
+                    .within_quota(|| self.ask(JSON, &format!("{}{take}{in_topic}", self.selected.prefix())))
                     .map_err(|error| {
                         error
                             .without_span()

@@ -43,17 +43,17 @@ pub(super) fn values(response: &str) -> impl Iterator<Item = Value> {
     })
 }
 
-/// A response that was sent as JSON.
+/// The result of a READ, which was the last statement of a response in JSON.
 #[derive(Debug, PartialEq)]
 pub(super) struct JsonResponse {
-    /// The results, converted to TessariQL text. If a message written by TessariQL has a value of a type that JSON
+    /// The result, converted to TessariQL text. If a message written by TessariQL has a value of a type that JSON
     /// lacks, such as a datetime, that value appears as a string.
     pub(super) text: String,
     /// The positions at which the next read continues, in the syntax of `AFTER`.
     pub(super) next: Option<String>,
-    /// The index in `text` at which the last result begins.
-    pub(super) last_result: usize,
-    /// The statement that completes the last result, if that is partial.
+    /// The id of the topic to which these positions belong.
+    pub(super) topic_id: Option<u64>,
+    /// The statement that completes the result, if that is partial.
     pub(super) rest: Option<String>,
 }
 
@@ -61,38 +61,27 @@ impl JsonResponse {
     /// Returns `None` if `response` is not the JSON response to a script.
     pub(super) fn from_json(response: &str) -> Option<Self> {
         let response = json_tree::parse(response).ok()?;
+        let result = response.get("results")?.as_array()?.last()?;
         let mut text = String::new();
-        let mut next = None;
-        let mut last_result = 0;
         let mut rest = None;
-        let results = response.get("results")?.as_array()?;
-        for (index, result) in results.iter().enumerate() {
-            last_result = text.len();
-            if let Some(value) = result.get("value") {
-                text += &format!("{}\n", typed(value, &Json::Null)?);
+        for record in list(result.get("records")) {
+            let (_, key) = record.get("id")?.as_str()?.split_once(':')?;
+            text += &format!("{key}: {}\n", message(record.get("value")?)?);
+        }
+        for note in list(result.get("notes")) {
+            // FOLLOW continues its own read. It can't go back for older messages without a statement for them.
+            let is_partial = matches!(note.get("kind")?.as_str()?, "unfinished" | "limited");
+            let statement = note.get("rest").and_then(Json::as_str);
+            if is_partial && (statement.is_some() || note.get("newest").is_none()) {
+                rest = statement.map(str::to_owned);
+            } else {
+                text += &format!("-- {}\n", note.get("message")?.as_str()?);
             }
-            for record in list(result.get("records")) {
-                let (_, key) = record.get("id")?.as_str()?.split_once(':')?;
-                text += &format!("{key}: {}\n", message(record.get("value")?)?);
-            }
-            let is_last = index + 1 == results.len();
-            for note in list(result.get("notes")) {
-                let message = note.get("message")?.as_str()?;
-                // FOLLOW continues its own read. It can't go back for older messages without a statement for them.
-                let is_partial = matches!(note.get("kind")?.as_str()?, "unfinished" | "limited");
-                let statement = note.get("rest").and_then(Json::as_str);
-                if is_last && is_partial && (statement.is_some() || note.get("newest").is_none()) {
-                    rest = statement.map(str::to_owned);
-                } else {
-                    text += &format!("-- {message}\n");
-                }
-            }
-            next = result.get("next").map(Json::to_string).or(next);
         }
         Some(Self {
             text,
-            next,
-            last_result,
+            next: result.get("next").map(Json::to_string),
+            topic_id: result.get("topic_id").and_then(Json::as_u64),
             rest,
         })
     }
@@ -150,7 +139,6 @@ mod tests {
     fn json_gives_the_same_text_and_the_next_positions() {
         let response = r#"{"results": [
             {"kind": "done"},
-            {"kind": "value", "value": {"a": [1, null]}},
             {"kind": "records", "next": [5, 0], "notes": [
                 {"kind": "lapsed", "message": "lapsed: 3"}, {"kind": "unfinished", "message": "unfinished: .."}
             ], "records": [
@@ -159,8 +147,7 @@ mod tests {
                 {"id": "t:6", "value": {"value": {"key": "00"}}}
             ]}
         ]}"#;
-        let text = "{ a: [1, NULL] }\n\
-            0:5: { appended: datetime '2026-10-22T11:45:47.225Z', value: { headers: [{ key: 'h', value: 0x00 }], \
+        let text = "0:5: { appended: datetime '2026-10-22T11:45:47.225Z', value: { headers: [{ key: 'h', value: 0x00 }], \
             key: 0x632d3137, timestamp: NULL, value: NULL } }\n\
             6: { value: { key: '00' } }\n\
             -- lapsed: 3\n";

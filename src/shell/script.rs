@@ -36,6 +36,19 @@ impl Shell {
         let Some(statements) = parsed.ok().filter(|statements| statements.iter().any(is_read)) else {
             return output.show(&self.execute(TEXT, script)?);
         };
+        let mut has_changed = false;
+        let done = self.run_steps(script, &statements, output, &mut has_changed);
+        done.map_err(|error| error.edited(|details| details.partly_applied |= has_changed))
+    }
+
+    /// Runs the statements of `script`. Sets `has_changed` once a step has changed something.
+    fn run_steps(
+        &mut self,
+        script: &str,
+        statements: &[LocatedStatement],
+        output: &mut Output<'_>,
+        has_changed: &mut bool,
+    ) -> Result<(), StoreError> {
         // Within a script, only USE changes the selection. It outlasts a DROP, as it does in the store.
         let mut selected = self.selected.clone();
         for (index, step) in statements.chunk_by(|a, b| !is_read(a) && !is_read(b)).enumerate() {
@@ -64,6 +77,8 @@ impl Shell {
                 _ => output.show(&response)?,
             }
             for located in step {
+                *has_changed |= is_change(&located.statement)
+                    || matches!(&located.statement, Statement::Read(read) if read.consumer.is_some());
                 if let Statement::Use { namespace, database } = &located.statement {
                     selected.select(namespace.clone(), database.clone());
                 }

@@ -48,8 +48,8 @@ pub enum StoreError {
     Interrupted,
 }
 
-impl From<ql::Error> for StoreError {
-    fn from(error: ql::Error) -> Self {
+impl From<ql::ScriptError> for StoreError {
+    fn from(error: ql::ScriptError) -> Self {
         match error.code() {
             ql::Code::Retry | ql::Code::Unknown | ql::Code::Unavailable => Self::Temporary((&error).into()),
             _ => Self::Failed((&error).into()),
@@ -123,7 +123,7 @@ impl ScriptTarget {
         };
         // Each script needs its own reservation, or their sum would reach the limit of one response.
         let caller = Caller::new(caller.subject.clone(), caller.origin);
-        let parameters = ql::parse_parameters(parameters.clone())?;
+        let parameters = ql::parse_parameters(parameters.clone()).map_err(ql::ScriptError::from)?;
         let script = script.to_owned();
         // Spawn the script as a task instead of running it on this thread, so that closing the store cancels it. After
         // Ctrl-C, the shell may close the store while this thread still waits. The wait then ends with an error.

@@ -39,7 +39,8 @@ impl Scripts for Fake {
                 }
                 _ => Ok(Outcome::Done),
             };
-            parse_bytes(&script, &parameters)?.into_iter().map(response).collect()
+            let outcomes = parse_bytes(&script, &parameters)?.into_iter().map(response);
+            Ok(outcomes.collect::<Result<_, ql::Error>>()?)
         })
     }
 }

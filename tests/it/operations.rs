@@ -15,6 +15,7 @@ mod panics;
 mod paused_log;
 mod pipe;
 mod proto_formats;
+mod scripts;
 mod shell;
 mod slow;
 mod store_settings;

@@ -10,6 +10,9 @@ use std::sync::Arc;
 use storage::ids::TopicId;
 use uuid::Uuid;
 
+/// The store version from which new topics have a [`Topic::store_version`].
+const TOPIC_VERSIONS_VERSION: u32 = 4;
+
 impl CatalogState {
     /// Applies `command`, but refuses it if it adds topics to a database that then has more than `max` topics.
     pub(super) fn apply_with_topic_limit(
@@ -67,6 +70,11 @@ impl CatalogState {
             database_name: database.to_owned(),
             name,
             created_ms: now_ms,
+            store_version: if self.store_version >= TOPIC_VERSIONS_VERSION {
+                self.store_version
+            } else {
+                0
+            },
             ..Topic::default()
         };
         let partitions = spec.partitions;

@@ -68,6 +68,7 @@ pub(super) fn encode_topic(row: Topic) -> proto::Topic {
         cleanup: Some(encode_cleanup(row.cleanup)),
         kafka_configs: row.kafka_configs,
         created_ms: row.created_ms,
+        store_version: row.store_version,
     }
 }
 
@@ -95,6 +96,7 @@ pub(super) fn decode_topic(stored: proto::Topic) -> Result<Topic> {
         cleanup: stored.cleanup.map(decode_cleanup).unwrap_or_default(),
         kafka_configs: stored.kafka_configs,
         created_ms: stored.created_ms,
+        store_version: stored.store_version,
         previous: None,
         is_restoring: false,
         restored_from: None,

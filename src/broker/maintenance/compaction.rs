@@ -25,7 +25,7 @@ use crate::maintenance::throttle::Throttle;
 use crate::ranges::{LocalRange, Ranges, partitions_of};
 use cluster::catalog::{Catalog, Cleanup, Topic};
 use metrics::BrokerMetrics;
-use partition_log::{Compaction, Logs, Offset, PartitionLog, RewriteError, RewriteResult};
+use partition_log::{Compaction, FieldKey, Logs, Offset, PartitionLog, RewriteError, RewriteResult};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,6 +56,7 @@ pub(crate) struct Compactor {
     pub clock: Arc<Clock>,
     pub metrics: Arc<BrokerMetrics>,
     pub throttle: Throttle,
+    pub field_key: FieldKey,
 }
 
 impl Compactor {
@@ -239,6 +240,7 @@ impl Compactor {
             merge_bytes: share(topic.retain_bytes),
             merge_ms: share(topic.retain_ms),
             max_keys: MAX_KEYS,
+            key_field: topic.by.clone().map(|by| (by, self.field_key)),
         }
     }
 

@@ -10,7 +10,7 @@ use super::{
     Acknowledgements, FoundRecords, GroupCursor, InspectedWindow, Inspection, MAX_RECORDS, QueueError, QueuePartition,
     QueueResult, RecordState, WindowChange, WindowCommand, WindowSummary, Worker,
 };
-use crate::command::{RangeCommand, encode_account};
+use crate::command::{LAPSED_VERSION, RangeCommand, encode_account};
 use crate::entry_ids::EntryId;
 use crate::ranges::{LocalRange, Ranges};
 use cluster::catalog::{Charges, QueueKind};
@@ -37,6 +37,8 @@ pub(super) struct LedWindow {
     pub command: WindowCommand,
     pub max_unfinished: i64,
     pub is_share_group: bool,
+    /// Whether the store version lets the window keep its count of lapsed records.
+    pub counts_lapsed: bool,
 }
 
 impl LedWindow {
@@ -81,6 +83,7 @@ impl LedWindow {
             command,
             max_unfinished: rules.max_unfinished.map_or(i64::MAX, i64::from),
             is_share_group: !matches!(queue.kind, QueueKind::Message { .. }),
+            counts_lapsed: catalog.store_version() >= LAPSED_VERSION,
         };
         led.check_leadership().map(|()| led)
     }
@@ -179,7 +182,8 @@ impl LedWindow {
             }
         }
         if let Some(WindowChange::Reset(reset)) = &mut change {
-            reset.to = reset.to.clamp(0, self.stored().end);
+            let stored = self.stored();
+            reset.to = reset.to.clamp(stored.start, stored.end);
         }
         let response = self.submit(change).await?.await;
         if is_new {
@@ -265,16 +269,16 @@ pub(super) async fn submit(
 fn summary(window: &Window, stored: std::ops::Range<i64>, now_ms: i64) -> WindowSummary {
     let spans = &window.spans;
     let first_new = window.next.max(stored.start);
-    let records = |state| {
-        spans
-            .in_state(state, stored.start..first_new)
-            .map(|span| span.records())
-            .sum::<i64>()
+    let waiting = |offsets: std::ops::Range<i64>| {
+        let states = [RecordState::Available, RecordState::Delayed].into_iter();
+        let waiting = states.flat_map(|state| spans.in_state(state, offsets.clone()));
+        waiting.map(|span| span.records()).sum::<i64>()
     };
     WindowSummary {
         start: window.first_unfinished(stored.start),
         next: window.next,
-        waiting: (stored.end - first_new).max(0) + records(RecordState::Available) + records(RecordState::Delayed),
+        waiting: (stored.end - first_new).max(0) + waiting(stored.start..first_new),
+        lapsed: Some(window.lapsed + first_new - window.next + waiting(0..stored.start.min(window.next))),
         held: spans.count(RecordState::Held),
         unwritten: spans.dead(),
         archived: window.archived,

@@ -113,7 +113,9 @@ impl Planner {
         }
         reservation.reserve(&runs, next);
         let stored = led.stored();
+        let has_lapsed = runs.iter().any(|run| run.is_gone && run.start < stored.start);
         let acquisition = Acquisition {
+            counts_lapsed: (has_lapsed && led.counts_lapsed).then_some(true),
             runs,
             log_start: stored.start,
             log_end: stored.end,
@@ -121,7 +123,9 @@ impl Planner {
         let applied = led.submit(Some(WindowChange::Acquire(acquisition))).await?;
         limits.subtract(&acquired);
         Ok(Box::pin(async move {
-            acquired.records.spans = applied.await?.spans;
+            let changed = applied.await?;
+            acquired.records.spans = changed.spans;
+            acquired.lapsed = changed.lapsed;
             drop(reservation);
             if acquired.records.is_empty() {
                 acquired.records.batches.clear();
@@ -181,7 +185,14 @@ async fn select(
     });
     let FoundRecords { records, runs } = found.await?;
     let is_isolated = suspects.is_some();
-    Ok((Acquired { records, is_isolated }, runs))
+    Ok((
+        Acquired {
+            records,
+            is_isolated,
+            lapsed: None,
+        },
+        runs,
+    ))
 }
 
 impl Default for ReservationQueue {

@@ -13,6 +13,7 @@ pub struct QueueStatus {
     pub held: i64,
     pub unwritten: i64,
     pub archived: i64,
+    pub lapsed: i64,
     /// When the oldest unfinished record was appended, in milliseconds since the epoch.
     pub oldest_ms: Option<i64>,
 }
@@ -38,6 +39,7 @@ impl Broker {
             status.held += summary.held;
             status.unwritten += summary.unwritten;
             status.archived += summary.archived;
+            status.lapsed += summary.lapsed();
             if summary.lag() > 0 {
                 let query = OffsetQuery::AppendTime(Offset(summary.start));
                 oldest.push((slot, PartitionQuery::new(queues[slot].0, target.index, query)));

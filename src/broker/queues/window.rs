@@ -39,6 +39,8 @@ pub(crate) struct Window {
     pub(super) cursor: GroupCursor,
     /// The number of archived records: those that are finished because they were rejected or used up their deliveries.
     pub(super) archived: i64,
+    /// The number of unfinished records that acquisitions have passed, because retention or a trim had deleted them.
+    pub(super) lapsed: i64,
     /// The Raft term in which Kafka share consumers acquired the records that they hold. Their locks end when the term
     /// changes. `None` if no share consumer holds records.
     session_term: Option<u64>,
@@ -142,7 +144,7 @@ impl Window {
         let worker = &command.worker;
         let mut changed = Changed::default();
         match &command.change.kind {
-            Some(WindowChange::Acquire(acquisition)) => changed.spans = self.acquire(acquisition, command),
+            Some(WindowChange::Acquire(acquisition)) => changed = self.acquire(acquisition, command),
             Some(WindowChange::Acknowledge(all)) => changed.count = self.acknowledge(all, command)?,
             Some(WindowChange::Claim(claim)) => changed.spans = self.claim(claim, command),
             Some(WindowChange::Reset(reset)) => self.reset(*reset),
@@ -238,11 +240,12 @@ impl Window {
 
     /// Locks records for the worker of `command`, and returns them. `acquisition` lists the records, as chosen by the
     /// leader. Those that are no longer available are skipped.
-    fn acquire(&mut self, acquisition: &Acquisition, command: &WindowCommand) -> Vec<Span> {
+    fn acquire(&mut self, acquisition: &Acquisition, command: &WindowCommand) -> Changed {
         if self.has_other_session(&command.worker) {
             self.release_all(command);
         }
         let mut acquired = Vec::new();
+        let mut lapsed = 0;
         for run in &acquisition.runs {
             let earlier = run.start..run.end.min(self.next);
             let mut spans = self.select(earlier, |span| span.state() == RecordState::Available);
@@ -262,6 +265,7 @@ impl Window {
             }
             for mut span in spans {
                 if run.is_gone {
+                    lapsed += (span.end.min(acquisition.log_start) - span.start).max(0);
                     // These offsets have no records to deliver, for example after compaction, so mark them as finished.
                     // As in Redis, a record stays pending if a worker still holds it from before a reset of the queue's
                     // position.
@@ -280,7 +284,14 @@ impl Window {
                 }
             }
         }
-        acquired
+        if acquisition.counts_lapsed() {
+            self.lapsed += lapsed;
+        }
+        Changed {
+            count: 0,
+            spans: acquired,
+            lapsed: (lapsed > 0).then_some(lapsed),
+        }
     }
 
     /// Updates what Redis reports about the group once the records in `delivered` were delivered: the last delivered id
@@ -445,6 +456,7 @@ impl Window {
             spans: self.spans.within(ALL).collect(),
             workers: self.spans.workers().values().map(replicated).collect(),
             archived: self.archived,
+            lapsed: (self.lapsed > 0).then_some(self.lapsed),
             session_term: self.session_term,
             latest_ms: self.latest_ms,
             account: encode_account(self.account),
@@ -464,6 +476,7 @@ impl Window {
             cursor: row.cursor,
             spans,
             archived: row.archived,
+            lapsed: row.lapsed.unwrap_or(0),
             session_term: row.session_term,
             latest_ms: row.latest_ms,
             account: decode_account(row.account),

@@ -25,6 +25,7 @@ pub(super) fn rules() -> Compaction {
         merge_bytes: None,
         merge_ms: None,
         max_keys: 1000,
+        key_field: None,
     }
 }
 

@@ -42,6 +42,21 @@ pub struct ErrorDetails {
     /// The number of the record that `PRODUCE` has refused, from 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub record: Option<usize>,
+    /// Whether earlier statements of the script have changed something.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub partly_applied: bool,
+}
+
+/// Cuts out the middle of a message that quotes a huge name or value.
+fn shortened(message: String) -> String {
+    const MAX_BYTES: usize = 2000;
+    const KEPT_BYTES: usize = 300;
+    if message.len() <= MAX_BYTES {
+        return message;
+    }
+    let start = message.floor_char_boundary(KEPT_BYTES);
+    let end = message.ceil_char_boundary(message.len() - KEPT_BYTES);
+    format!("{}[{} more bytes]{}", &message[..start], end - start, &message[end..])
 }
 
 impl ErrorKind {
@@ -55,7 +70,7 @@ impl ErrorKind {
                 ObjectKind::Group => Reason::UnknownGroup,
                 ObjectKind::User | ObjectKind::Replica | ObjectKind::Listener => Reason::Other,
             },
-            Self::TopicDropped => Reason::UnknownTopic,
+            Self::TopicDropped | Self::TopicRecreated(_) => Reason::UnknownTopic,
             Self::NoSuchPartition { .. } => Reason::UnknownPartition,
             Self::NoSuchGroup(_) => Reason::UnknownGroup,
             Self::AlreadyExists { .. } | Self::GroupExists(_) => Reason::AlreadyExists,
@@ -80,9 +95,10 @@ impl From<&Error> for ErrorDetails {
         };
         Self {
             reason: kind.reason(),
-            message,
+            message: shortened(message),
             span: error.span,
             record,
+            partly_applied: false,
         }
     }
 }
@@ -90,7 +106,7 @@ impl From<&Error> for ErrorDetails {
 impl From<String> for ErrorDetails {
     fn from(message: String) -> Self {
         Self {
-            message,
+            message: shortened(message),
             ..Self::default()
         }
     }
@@ -110,6 +126,9 @@ impl fmt::Display for ErrorDetails {
         f.write_str(&self.message)?;
         if let Some(Span { start, end }) = self.span {
             write!(f, " (at {start}..{end})")?;
+        }
+        if self.partly_applied {
+            f.write_str("; earlier statements have taken effect")?;
         }
         Ok(())
     }

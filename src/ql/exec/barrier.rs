@@ -35,8 +35,14 @@ fn is_known(statement: &Statement, permissions: &StatementPermissions<'_>) -> bo
         Statement::Use { namespace, database } => permissions.select(namespace.as_deref(), database.clone()).is_ok(),
         Statement::Append { topic, .. } => permissions.topic(topic, Action::Write).is_ok(),
         Statement::Produce(record) => permissions.topic(&record.topic, Action::Write).is_ok(),
-        Statement::Read(read) => may_read(permissions, &read.topic, read.partition, read.consumer.as_deref()),
-        Statement::Queue(queue) => may_read(permissions, &queue.topic, queue.partition, Some(&queue.group)),
+        Statement::Read(read) => {
+            let group = read.consumer.as_deref();
+            may_read(permissions, &read.topic, read.topic_id, read.partition, group)
+        }
+        Statement::Queue(queue) => {
+            let group = Some(&*queue.group);
+            may_read(permissions, &queue.topic, queue.topic_id, queue.partition, group)
+        }
         _ => false,
     }
 }
@@ -45,10 +51,11 @@ fn is_known(statement: &Statement, permissions: &StatementPermissions<'_>) -> bo
 fn may_read(
     permissions: &StatementPermissions<'_>,
     topic: &TopicName,
+    topic_id: Option<u64>,
     partition: Option<u32>,
     group: Option<&str>,
 ) -> bool {
-    let Ok(topic) = permissions.topic(topic, Action::Read) else {
+    let Ok(topic) = permissions.continued_topic(topic, topic_id) else {
         return false;
     };
     let has_group = |group| {
@@ -85,9 +92,10 @@ impl ScriptRun<'_> {
 }
 
 /// Marks the result of a statement whose read barrier has failed. An error that looks final may come from an outdated
-/// catalog, so it is replaced.
+/// catalog, so it is replaced. So is an empty list, which has no place for the mark.
 pub(super) fn mark_unconfirmed(result: &mut Result<Outcome, ErrorKind>) {
     match result {
+        Ok(Outcome::Value(Value::Array(rows))) if rows.is_empty() => *result = Err(Unconfirmed.into()),
         Ok(Outcome::Value(value)) => mark_value(value),
         Err(error) if matches!(error.code(), Code::Invalid | Code::Forbidden | Code::Conflict) => {
             *error = Unconfirmed.into();

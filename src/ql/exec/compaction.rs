@@ -1,18 +1,9 @@
 //! Compacted topics in TessariQL: the keys of messages, and how COMPACT and RETAIN map to the cleanup policy.
 
-use super::super::ast::Declaration;
 use super::super::error::ErrorKind;
 use super::super::value::{Object, Value};
-use super::leader_retry::{retry_in_topic, wait_for_leaders};
 use super::message::key_bytes;
-use super::permissions::StatementPermissions;
-use super::quotas::Cost;
-use auth::Action;
-use broker::{BatchQuery, Broker};
 use cluster::catalog::{Cleanup, CleanupChange, CleanupPolicy, Topic, TopicChange};
-use partition_log::Offset;
-use record::{BatchDecodeError, BatchLimits, RecordReader};
-use std::sync::Arc;
 use std::time::Duration;
 
 /// The key to store with a message: the value of its BY field on a compacted topic, and `None` on other topics.
@@ -92,78 +83,4 @@ pub(super) fn describe(cleanup: &Cleanup) -> Value {
             time(cleanup.tombstone_ms.unwrap_or(Cleanup::TOMBSTONE_MS)),
         ),
     ])
-}
-
-/// Refuses ALTER TOPIC .. COMPACT if the topic holds messages without keys, because compaction would delete them.
-/// Looks only at the first and the last batch of each partition.
-pub(super) async fn check_stored_keys(
-    broker: &Broker,
-    declaration: &Declaration,
-    permissions: &StatementPermissions<'_>,
-) -> Result<(), ErrorKind> {
-    let Declaration::AlterTopic {
-        name,
-        change: TopicChange::Cleanup(CleanupChange::Policy(CleanupPolicy::Compact)),
-    } = declaration
-    else {
-        return Ok(());
-    };
-    let topic = permissions.topic(name, Action::AlterConfigs)?;
-    // Skip the check if the topic is already compacted, or if it was defined in the current BEGIN block and so does not
-    // exist yet.
-    if topic.cleanup.policy.compacts() || broker.catalog().view().topic_by_id(topic.id).is_none() {
-        return Ok(());
-    }
-    for index in 0..topic.partitions.len() as u32 {
-        let throttle = permissions.throttle;
-        let debt = throttle.admit(Cost::Read)?;
-        // A script that holds memory of the shared pool must not keep other requests waiting for it.
-        if permissions.memory.shared_bytes() == 0 {
-            throttle.sleep(debt).await;
-        }
-        throttle.check_connected()?;
-        let check = retry_in_topic(broker, topic.id, || ends_have_keys(broker, topic, index));
-        let (have_keys, _) = throttle.charge(Cost::Read, check).await;
-        if !have_keys? {
-            return Err(ErrorKind::InvalidValue(format!(
-                "partition {index} of {} holds messages without a key, which compaction would delete; declare a new \
-                     topic with COMPACT and copy the messages",
-                topic.name
-            )));
-        }
-    }
-    Ok(())
-}
-
-async fn ends_have_keys(broker: &Broker, topic: &Arc<Topic>, index: u32) -> Result<bool, ErrorKind> {
-    wait_for_leaders(broker, topic, index..index + 1).await?;
-    let mut batches = Vec::new();
-    for offset in [Offset(0), Offset::MAX] {
-        let query = BatchQuery {
-            topic: topic.clone(),
-            index,
-            offset,
-            max_bytes: 1,
-            backwards: offset == Offset::MAX,
-        };
-        for run in broker.queries.read_batch_runs(vec![query]).await {
-            batches.extend(run?.batches);
-        }
-    }
-    let check = move || {
-        for batch in &batches {
-            let mut records = RecordReader::new(&batch.bytes, BatchLimits::DEFAULT_MAX_DECOMPRESSED_BYTES)?;
-            while let Some(record) = records.next_head()? {
-                if !record.has_key {
-                    return Ok(false);
-                }
-            }
-        }
-        Ok::<_, BatchDecodeError>(true)
-    };
-    let failed = |error: &dyn std::fmt::Display| ErrorKind::Internal(format!("can't read a stored batch: {error}"));
-    let checked = storage::threads::blocking(check)
-        .await
-        .map_err(|error| failed(&error))?;
-    checked.map_err(|error| failed(&error))
 }

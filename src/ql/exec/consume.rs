@@ -3,7 +3,7 @@
 use super::groups::group_name;
 use super::leader_retry::{retry_in_topic, retry_without_leader, with_commit_timeout};
 use super::permissions::StatementPermissions;
-use super::readers::{committed_offset_at, find_reader};
+use super::readers::{Expiry, committed_offset_at, find_reader};
 use super::start::{epoch_ms, partitions};
 use super::{OBJECT_BYTES, Outcome, ScriptRun, check_writable};
 use crate::ast::{Consume, ConsumeStep, OffsetMove, PointInTime};
@@ -31,10 +31,7 @@ impl Consume {
     pub(super) fn find_topic<'v>(&self, permissions: &StatementPermissions<'v>) -> Result<&'v Arc<Topic>, ErrorKind> {
         let topic = permissions.topic(&self.topic, Action::Read)?;
         if self.id.is_some_and(|id| id != topic.uuid) {
-            return Err(ErrorKind::InvalidPosition(format!(
-                "the topic {} was dropped and created again; read the new topic from its start",
-                topic.name
-            )));
+            return Err(ErrorKind::TopicRecreated(topic.name.clone()));
         }
         Ok(topic)
     }
@@ -138,7 +135,7 @@ impl ScriptRun<'_> {
         let mut changes = Vec::new();
         for one in moves {
             let id = PartitionId::new(topic.id.0, partitions(topic, Some(one.partition))?.start);
-            let committed = committed_offset_at(Offset(one.to), broker.now_ms());
+            let committed = committed_offset_at(broker, Offset(one.to), Expiry::Never);
             let from = one.from.or_else(|| negative.get(&one.partition).copied());
             changes.push(ReaderChange::SetIf(id, from.map(Offset), committed));
         }

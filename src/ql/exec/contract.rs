@@ -78,7 +78,6 @@ impl Contract {
                 Info::Node | Info::Health | Info::Load | Info::History | Info::Diagnostics | Info::Clients(_),
             ) => query(Free, Local),
             Statement::Info(_) => query(Free, Diagnostic),
-            // The check for keys in ALTER TOPIC .. COMPACT pays for each partition that it reads.
             Statement::Declare(_) | Statement::Administer(_) => command(Free, Confirmed, Catalog),
             Statement::Backup(backup) => match backup {
                 BackupStatement::Save { is_forced: true } => command(Free, Confirmed, Data),
@@ -93,6 +92,13 @@ impl Contract {
             Statement::Commit => command(Free, Local, Catalog),
             Statement::Cancel => command(Free, Local, Unlisted),
         }
+    }
+
+    /// Whether a statement that has ended with `outcome` may have changed something.
+    pub(super) fn has_changed(&self, outcome: &Outcome) -> bool {
+        let is_empty =
+            matches!(outcome, Outcome::Records { records, notes, .. } if records.is_empty() && notes.is_empty());
+        self.changes != Changes::Unlisted || matches!(self.cost, Cost::Write | Cost::ReadAndWrite) && !is_empty
     }
 }
 
@@ -139,7 +145,6 @@ impl ScriptRun<'_> {
         if contract.cost != Cost::Write
             && let Err(above_quota) = throttle.admit(contract.cost)
         {
-            // An error would discard the messages that an earlier READ of this script has already committed.
             return match statement {
                 Statement::Read(read) => Ok(read.postponed()),
                 _ => Err(above_quota),

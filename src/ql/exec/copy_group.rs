@@ -8,7 +8,7 @@ use super::leader_retry::{retry_without_leader, with_commit_timeout};
 use super::permissions::StatementPermissions;
 use super::{Engine, OBJECT_BYTES, Outcome, ScriptRun, check_writable};
 use crate::ast::{CopyGroups, Statement};
-use crate::error::ErrorKind;
+use crate::error::{Code, ErrorKind};
 use crate::parser::value_memory;
 use crate::value::Value;
 use auth::{AccessTarget, Action};
@@ -38,8 +38,13 @@ impl ScriptRun<'_> {
         let mut rows = Vec::new();
         for pair in copy.pairs {
             let pairs = vec![pair];
-            if let Outcome::Value(row) = self.run_atomic(Statement::Copy(CopyGroups { pairs, ..copy })).await? {
-                rows.push(row);
+            match self.run_atomic(Statement::Copy(CopyGroups { pairs, ..copy })).await {
+                Ok(Outcome::Value(row)) => rows.push(row),
+                Ok(_) => {}
+                Err(error) if !rows.is_empty() && matches!(error.code(), Code::Retry | Code::Unavailable) => {
+                    return Err(error.after(format_args!("{} groups were copied", rows.len())));
+                }
+                Err(error) => return Err(error),
             }
         }
         Ok(Outcome::Value(Value::Array(rows)))

@@ -1,6 +1,7 @@
-//! DROP GROUP and DROP OFFSETS for Kafka groups, by the rules of Kafka's DeleteGroups and OffsetDelete.
+//! DROP GROUP and DROP OFFSETS for Kafka groups, by the rules of Kafka's DeleteGroups and OffsetDelete. Also guards the
+//! groups that go with a dropped database or namespace.
 
-use super::groups::{group_name, resolve};
+use super::groups::{group_name, list_error, resolve};
 use super::leader_retry::{retry_without_leader, with_commit_timeout};
 use super::permissions::StatementPermissions;
 use super::{Engine, check_writable};
@@ -9,9 +10,10 @@ use crate::error::ErrorKind;
 use auth::Action;
 use auth::group_names::{full_name, is_full_name};
 use broker::ReaderChange;
-use cluster::catalog::{MAX_GROUP_ID, Scope, Topic};
-use consumer_groups::{GroupAddress, GroupState, GroupType, reader_name};
+use cluster::catalog::{CatalogCommand, MAX_GROUP_ID, Scope, Topic};
+use consumer_groups::{GroupAddress, GroupError, GroupState, GroupType, group_scope_of, reader_name};
 use proto::GroupDeletion;
+use storage::ids::TopicId;
 
 /// Deletes a group without members, with its offsets or queues.
 pub(super) async fn drop_group(
@@ -79,6 +81,60 @@ pub(super) async fn drop_offsets(
         let changes = in_topic.map(|(id, _)| ReaderChange::Delete(id)).collect();
         let deleted = broker.committed_offsets.change(group_scope.key(), &reader, changes);
         Ok(with_commit_timeout(broker, deleted).await??)
+    })
+    .await
+}
+
+/// Refuses the drop of a database or namespace if one of its groups has progress in a topic that stays.
+pub(super) async fn check_dropped_groups(
+    engine: &Engine,
+    command: &CatalogCommand,
+    permissions: &StatementPermissions<'_>,
+) -> Result<(), ErrorKind> {
+    let state = permissions.state;
+    let scope = match command {
+        CatalogCommand::DropDatabase { namespace, name } => {
+            state.database(namespace, name).map(|row| Scope::Database(row.id))
+        }
+        CatalogCommand::DropNamespace { name } => state.namespace(name).map(|row| Scope::Namespace(row.id)),
+        _ => None,
+    };
+    let Some(scope) = scope.filter(|scope| engine.broker.catalog().view().scopes().any(|one| one == *scope)) else {
+        return Ok(());
+    };
+    let stays = |id| {
+        let topic = state.topic_by_id(id);
+        topic.is_some_and(|topic| !state.is_within(Scope::Database(topic.database), scope))
+    };
+    let refusal = |group: &str| {
+        let name = full_name(state, scope, group);
+        ErrorKind::NotEmpty(format!(
+            "it holds the group {name}, which has offsets in a topic that stays"
+        ))
+    };
+    // The groups of a lost range can't be listed. That must not keep a team's database from being dropped.
+    let is_default = permissions.names.default_database(state).map(Scope::Database) == Some(scope);
+    let mut queues = state.queues();
+    if let Some(queue) = queues.find(|queue| queue.share_group_scope() == Some(scope) && stays(queue.topic)) {
+        return Err(refusal(&queue.group));
+    }
+    retry_without_leader(&engine.broker, || async {
+        if is_default && !engine.groups.coordinator.placement.can_list_all(scope) {
+            return Err(list_error(GroupError::CoordinatorNotAvailable));
+        }
+        let mut pages = engine.groups.coordinator.pages(scope, None).map_err(list_error)?;
+        while let Some(groups) = pages.next().await.map_err(list_error)? {
+            for group in groups.iter().filter(|group| group_scope_of(group) == scope) {
+                if group
+                    .committed_offsets
+                    .iter()
+                    .any(|offset| stays(TopicId(offset.topic)))
+                {
+                    return Err(refusal(&group.group));
+                }
+            }
+        }
+        Ok(())
     })
     .await
 }

@@ -4,6 +4,7 @@ use super::super::ast::Filter;
 use super::super::json::{Document, TYPES_HEADER, escape_bytes};
 use super::super::value::Value;
 use super::OBJECT_BYTES;
+use super::produce::encode;
 use cluster::catalog::Topic;
 use record::{BatchHeader, RecordView};
 
@@ -87,19 +88,29 @@ pub(super) fn key_bytes(value: &Value) -> Option<Vec<u8>> {
     }
 }
 
+/// The key that the field `by` gives a message that TessariQL or a Redis client wrote. `None` for any other record.
+pub fn field_key(record: &RecordView<'_>, header: &BatchHeader, by: &str) -> Option<Vec<u8>> {
+    key_bytes(document(record, header)?.field(by))
+}
+
 /// The conditions of WHERE for the messages of a topic.
 pub(super) struct MessageFilter {
-    /// The key that a message must have, if there is such a condition. `Some(None)` matches messages without a key.
-    key: Option<Option<Vec<u8>>>,
+    /// The keys of which a message must have one: the value as CREATE encodes it, and as PRODUCE does. `None` stands
+    /// for no key.
+    keys: Option<[Option<Vec<u8>>; 2]>,
     contains: Option<String>,
-    /// The name of the topic's BY field. In messages that TessariQL wrote, the value of this field is the key.
+    /// The name of the topic's BY field.
     by: Option<String>,
 }
 
 impl MessageFilter {
     pub(super) fn new(filter: &Filter, topic: &Topic) -> Self {
+        let forms = |key: &Value| {
+            let mut unlimited = usize::MAX;
+            [key_bytes(key), encode(key, &mut unlimited).unwrap_or_default()]
+        };
         Self {
-            key: filter.key.as_ref().map(key_bytes),
+            keys: filter.key.as_ref().map(forms),
             contains: filter.contains.clone(),
             by: topic.by.clone(),
         }
@@ -107,27 +118,44 @@ impl MessageFilter {
 
     /// The temporary memory that [`Self::matches`] needs for this record, in bytes.
     pub(super) fn memory(&self, record: &RecordView<'_>, header: &BatchHeader) -> usize {
-        let decodes = self.key.is_some() && header.is_documents();
-        if decodes { memory(record, header) } else { 0 }
+        let value = record.value.unwrap_or_default();
+        if self.keys.is_some() && header.is_documents() {
+            memory(record, header)
+        } else if self.contains.is_some() && value.contains(&b'\\') {
+            3 * value.len()
+        } else {
+            0
+        }
     }
 
     pub(super) fn matches(&self, record: &RecordView<'_>, header: &BatchHeader) -> bool {
-        let mut chunks = record.value.unwrap_or_default().utf8_chunks();
-        let contains = |text: &str| text.is_empty() || chunks.any(|chunk| chunk.valid().contains(text));
-        self.contains.as_deref().is_none_or(contains)
-            && self
-                .key
-                .as_ref()
-                .is_none_or(|key| self.has_key(record, header, key.as_deref()))
+        let value = record.value.unwrap_or_default();
+        let key = || {
+            let field = || field_key(record, header, self.by.as_ref()?);
+            record.key.map(<[u8]>::to_vec).or_else(field)
+        };
+        self.contains.as_deref().is_none_or(|text| contains(value, text))
+            && self.keys.as_ref().is_none_or(|keys| keys.contains(&key()))
     }
+}
 
-    fn has_key(&self, record: &RecordView<'_>, header: &BatchHeader, key: Option<&[u8]>) -> bool {
-        match document(record, header) {
-            Some(Value::Object(fields)) => {
-                let field = self.by.as_ref().and_then(|by| fields.get(by));
-                field.and_then(key_bytes).as_deref() == key
-            }
-            _ => record.key == key,
-        }
+/// Whether `value` has this text: as it is stored, or once the escapes in its JSON strings are resolved.
+fn contains(value: &[u8], text: &str) -> bool {
+    let has_text = |bytes: &[u8]| bytes.utf8_chunks().any(|chunk| chunk.valid().contains(text));
+    text.is_empty() || has_text(value) || value.contains(&b'\\') && has_text(&unescaped(value))
+}
+
+/// Resolves the escapes in the strings of `json`, up to the first string that is not valid.
+fn unescaped(mut json: &[u8]) -> Vec<u8> {
+    let mut plain = Vec::with_capacity(json.len());
+    while let Some(start) = json.iter().position(|byte| *byte == b'"') {
+        let mut strings = serde_json::Deserializer::from_slice(&json[start..]).into_iter::<String>();
+        let Some(Ok(string)) = strings.next() else { break };
+        plain.extend_from_slice(&json[..=start]);
+        plain.extend_from_slice(string.as_bytes());
+        plain.push(b'"');
+        json = &json[start + strings.byte_offset()..];
     }
+    plain.extend_from_slice(json);
+    plain
 }

@@ -21,6 +21,9 @@ pub enum Outcome {
         /// For a read, the position in each partition after which the next read continues. AFTER accepts this list.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         next: Vec<MessagePosition>,
+        /// For a read, the topic to which its positions belong. TOPIC ID accepts this number.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        topic_id: Option<u64>,
         /// Warnings about the read, such as messages that retention removed before they were read.
         #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "with_messages")]
         notes: Vec<Note>,
@@ -33,9 +36,12 @@ pub enum Outcome {
 impl Outcome {
     /// The result of a statement that has appended these messages.
     pub(super) fn messages(records: Vec<ResultRecord>) -> Self {
-        let next = Vec::new();
-        let notes = Vec::new();
-        Self::Records { records, next, notes }
+        Self::Records {
+            records,
+            next: Vec::new(),
+            topic_id: None,
+            notes: Vec::new(),
+        }
     }
 }
 
@@ -119,7 +125,7 @@ fn how_to_continue(newest: bool, rest: Option<&str>) -> &'static str {
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, derive_more::Display)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Note {
-    /// Retention removed messages before the reader read them. Each such loss is reported only once.
+    /// Retention or a trim removed messages before the reader read them. Each such loss is reported only once.
     #[display("lapsed: retention removed {passed_over} messages of partition {partition} before {consumer} read them")]
     Lapsed {
         consumer: String,
@@ -127,8 +133,8 @@ pub enum Note {
         /// The number of messages that retention removed before the reader read them.
         passed_over: u64,
     },
-    /// The reader's committed offset was beyond the last message, so the reader would have skipped new messages. The
-    /// offset was reset to the end.
+    /// The reader's position was beyond the last message, so the reader would have skipped new messages. It continues
+    /// at the end.
     #[display(
         "beyond the end: {consumer} was at position {position} of partition {partition}, whose last message is {last}; \
          the position is now {last}"
@@ -136,7 +142,7 @@ pub enum Note {
     BeyondEnd {
         consumer: String,
         partition: u32,
-        /// The reader's committed offset before the reset, as a message position.
+        /// The position at which the reader wanted to continue.
         position: MessagePosition,
         /// The position of the partition's last message.
         last: MessagePosition,
@@ -171,7 +177,9 @@ impl Display for Outcome {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Done => Ok(()),
-            Self::Records { records, next, notes } => {
+            Self::Records {
+                records, next, notes, ..
+            } => {
                 for record in records {
                     write!(f, "{}: ", record.key)?;
                     print::object(f, &record.fields)?;
@@ -223,6 +231,7 @@ mod tests {
         let records = |next, notes| Outcome::Records {
             records: vec![record.clone()],
             next,
+            topic_id: None,
             notes,
         };
         let value = Value::object([("a", Value::from("b"))]);
@@ -247,6 +256,7 @@ mod tests {
         let outcome = Outcome::Records {
             records: Vec::new(),
             next: vec![MessagePosition(7), MessagePosition(0)],
+            topic_id: None,
             notes: vec![Note::Unfinished {
                 cut: Cut::Search,
                 rest: Some("READ ..".to_owned()),

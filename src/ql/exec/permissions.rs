@@ -110,6 +110,16 @@ impl<'v> StatementPermissions<'v> {
         found.ok_or_else(|| unknown(ObjectKind::Topic, &name))
     }
 
+    /// Finds a topic that the caller may read. If the statement's positions belong to the topic `id`, fails for any
+    /// other topic of that name.
+    pub(super) fn continued_topic(&self, name: &TopicName, id: Option<u64>) -> Result<&'v Arc<Topic>, ErrorKind> {
+        let topic = self.topic(name, Action::Read)?;
+        if id.is_some_and(|id| id != topic.id.0) {
+            return Err(ErrorKind::TopicRecreated(topic.name.clone()));
+        }
+        Ok(topic)
+    }
+
     /// Whether the caller may perform `action` on the group with the id `group` in `group_scope`.
     pub(super) fn may_group(&self, action: Action, group_scope: Scope, group: &str) -> bool {
         self.access.may_group(action, group_scope, group, self.names)

@@ -19,6 +19,9 @@ impl Placement {
             return self.partition_of_key(topic, key);
         }
         let field = topic.by.as_ref().and_then(|by| value.get(by));
+        if let Some(Value::Bytes(bytes)) = field.filter(|_| topic.hashes_raw_bytes()) {
+            return self.partition_of_key(topic, Some(bytes));
+        }
         let text = field.and_then(Value::placement_text);
         self.partition_of_key(topic, text.as_deref().map(str::as_bytes))
     }

@@ -39,7 +39,7 @@ fn refusal_at(accepted: usize, error: ErrorKind) -> ErrorKind {
 
 /// Encodes a TessariQL value as a record's key, value or header value. Returns `None` for `NULL` and `NONE`. Subtracts
 /// the size of JSON from `left`, and fails as soon as it would exceed that.
-fn encode(value: &Value, left: &mut usize) -> serde_json::Result<Option<Vec<u8>>> {
+pub(super) fn encode(value: &Value, left: &mut usize) -> serde_json::Result<Option<Vec<u8>>> {
     Ok(match value {
         Value::None | Value::Null => None,
         Value::String(text) => Some(text.as_bytes().to_vec()),

@@ -10,15 +10,16 @@ pub(super) use read::{QueueRead, is_of_group};
 use super::check_writable;
 use super::leader_retry::{retry_in_topic, retry_without_leader};
 use super::permissions::StatementPermissions;
-use super::start::partitions;
+use super::start::{find_offsets, partitions};
 use crate::MessagePosition;
 use crate::ast::{QueueAction, QueueClauses, QueueStatement, TopicName};
 use crate::error::ErrorKind;
 use auth::Action;
-use broker::Broker;
 use broker::queues::{Acknowledgement, Acknowledgements, QueuePartition, Reset};
+use broker::{Broker, OffsetQuery};
 use cluster::catalog::{CatalogCommand, CatalogState, DeadLetterTopic, Queue, QueueKind, QueueRules, Topic};
 use consumer_groups::group_of_reader;
+use std::sync::Arc;
 
 /// The change that a statement about a message group will make. The caller's permissions are already checked.
 pub(super) enum QueuePlan {
@@ -43,7 +44,7 @@ pub(super) async fn plan(
     permissions: &StatementPermissions<'_>,
 ) -> Result<QueuePlan, ErrorKind> {
     let group = &statement.group;
-    let topic = permissions.topic(&statement.topic, Action::Read)?;
+    let topic = permissions.continued_topic(&statement.topic, statement.topic_id)?;
     let action = match statement.action {
         QueueAction::Define(_) | QueueAction::Alter(_) => Action::AlterConfigs,
         QueueAction::Drop => Action::Delete,
@@ -129,7 +130,7 @@ fn rules(
 async fn define(
     broker: &Broker,
     group: &str,
-    topic: &Topic,
+    topic: &Arc<Topic>,
     definition: &QueueClauses,
     permissions: &StatementPermissions<'_>,
 ) -> Result<CatalogCommand, ErrorKind> {
@@ -146,7 +147,11 @@ async fn define(
     let positions = retry_without_leader(broker, || async {
         Ok(broker.committed_offsets.of_reader(topic.database.into(), group).await?)
     });
-    let mut starts = vec![0; topic.partitions.len()];
+    let all = 0..topic.partitions.len() as u32;
+    let oldest = retry_in_topic(broker, topic.id, || {
+        find_offsets(broker, topic, all.clone(), OffsetQuery::Earliest)
+    });
+    let mut starts: Vec<i64> = oldest.await?.into_iter().map(|offset| offset.0).collect();
     for (id, position) in positions.await?.into_iter().filter(|(id, _)| id.topic == topic.id) {
         if let Some(start) = starts.get_mut(id.index as usize) {
             *start = position.offset;
@@ -224,11 +229,7 @@ pub(super) async fn reset(broker: &Broker, targets: Vec<QueuePartition>, reset: 
     for (done, target) in targets.into_iter().enumerate() {
         let apply = || async { Ok(broker.queues.reset(vec![(target, reset)]).await.remove(0)?) };
         match retry_in_topic(broker, target.partition().topic, apply).await {
-            Err(error) if done > 0 => {
-                return Err(ErrorKind::OutcomeUnknown(format!(
-                    "{done} partitions were changed, the next failed: {error}"
-                )));
-            }
+            Err(error) if done > 0 => return Err(error.after(format_args!("{done} partitions were changed"))),
             result => result?,
         }
     }

@@ -12,7 +12,7 @@ use super::leader_retry::{retry_in_topic, wait_for_leaders, with_commit_timeout}
 use super::message::MessageFilter;
 use super::outcome::{Cut, Note, Outcome, ResultRecord};
 use super::permissions::StatementPermissions;
-use super::readers::{committed_offset_at, find_reader};
+use super::readers::{Expiry, committed_offset_at, find_reader};
 use super::scan::{PartitionScan, Scan, Scanner};
 use super::start::{partitions, start_offsets};
 use crate::MessagePosition;
@@ -67,6 +67,7 @@ impl Read {
             Some(ReadStart::AfterEach(positions)) => positions.clone(),
             _ => Vec::new(),
         };
+        let topic_id = self.topic_id;
         let note = Note::Unfinished {
             cut: Cut::Quota,
             rest: Some(Statement::Read(self).to_string()),
@@ -75,6 +76,7 @@ impl Read {
         Outcome::Records {
             records: Vec::new(),
             next,
+            topic_id,
             notes: vec![note],
         }
     }
@@ -140,10 +142,10 @@ impl MessageReader {
             None => None,
         };
         let Some(consumer) = &work.read.consumer else {
-            let start = start.unwrap_or_else(|| vec![Offset(0); partitions.len()]);
-            let scan = self.scanner.scan(work.scan(start), work.permissions.throttle).await?;
-            let notes = work.lapsed(&scan);
-            return Ok(work.finish(scan, notes));
+            let start = (0..partitions.len()).map(|at| start.as_ref().map(|start| start[at]));
+            let scan = work.scan(start.collect());
+            let scan = self.scanner.scan(scan, work.permissions.throttle).await?;
+            return Ok(work.finish(scan, "this READ"));
         };
         let (group_scope, reader) = find_reader(consumer, topic, work.permissions)?;
         if let Some(group) = group_of_reader(&reader) {
@@ -179,51 +181,32 @@ impl MessageReader {
         let seen: BTreeMap<u32, Offset> = positions
             .map(|(id, position)| (id.index, Offset(position.offset)))
             .collect();
-        let stored = work
-            .partitions
-            .clone()
-            .map(|index| seen.get(&index).copied().unwrap_or_default().max(Offset(0)));
-        let from = start.map_or_else(|| stored.collect(), <[Offset]>::to_vec);
-        let scan = self.scanner.scan(work.scan(from), work.permissions.throttle).await?;
+        // A new reader begins with the oldest message. So does a reader with a negative offset.
+        let from = (0..).zip(work.partitions.clone()).map(|(at, index)| match start {
+            Some(start) => Some(start[at]),
+            None => seen.get(&index).copied().filter(|offset| *offset >= Offset(0)),
+        });
+        let scan = work.scan(from.collect());
+        let scan = self.scanner.scan(scan, work.permissions.throttle).await?;
 
-        let commit_ms = self.broker.now_ms();
         let mut changes = Vec::new();
-        let mut notes = Vec::new();
         for part in &scan.partitions {
-            let partition = part.partition;
             let was = seen.get(&part.partition).copied();
-            let is_beyond = part.start > part.end;
-            if start.is_some() && is_beyond {
+            if start.is_some() && part.start > part.end {
                 let message = format!(
                     "the position {} does not exist yet; the last is {}",
                     part.start, part.end
                 );
                 return Err(ErrorKind::InvalidPosition(message));
             }
-            // Warn about skipped messages only if the read continued from a committed offset. A new reader begins with
-            // the oldest message, so it has missed nothing. So does a reader with a negative offset.
-            if start.is_none() && was.and_then(MessagePosition::of_reader).is_some() {
-                if is_beyond {
-                    notes.push(Note::BeyondEnd {
-                        consumer: consumer.to_owned(),
-                        partition,
-                        position: MessagePosition::before(part.start),
-                        last: MessagePosition::before(part.end),
-                    });
-                }
-                if part.removed > 0 {
-                    notes.push(Note::Lapsed {
-                        consumer: consumer.to_owned(),
-                        partition,
-                        passed_over: part.removed,
-                    });
-                }
-            }
-            let id = PartitionId::new(work.topic.id.0, partition);
-            let committed = committed_offset_at(scan.next(part), commit_ms);
+            let id = PartitionId::new(work.topic.id.0, part.partition);
+            let committed = committed_offset_at(&self.broker, scan.next(part), Expiry::of_reader(consumer));
+            // A named reader stores its position in an empty partition too, or it would not learn what lapses there. In
+            // a Kafka group, that offset would override `auto.offset.reset`.
+            let is_first_read = was.is_none() && group_of_reader(consumer).is_none();
             if start.is_some() {
                 changes.push(ReaderChange::Set(id, committed));
-            } else if scan.next(part) != part.start {
+            } else if scan.next(part) != part.start || is_first_read {
                 changes.push(ReaderChange::SetIf(id, was, committed));
             }
         }
@@ -236,7 +219,7 @@ impl MessageReader {
         )
         .await?
         {
-            Ok(()) => Ok(Some(work.finish(scan, notes))),
+            Ok(()) => Ok(Some(work.finish(scan, consumer))),
             Err(OffsetStoreError::Conflict) => Ok(None),
             Err(error) => Err(error.into()),
         }
@@ -244,8 +227,8 @@ impl MessageReader {
 }
 
 impl TopicRead<'_> {
-    /// Creates the scan for this READ. `start` has the first offset to read in each partition.
-    fn scan(&self, start: Vec<Offset>) -> Scan {
+    /// Creates the scan for this READ. `start` has the first offset to read in each partition, or `None` for the oldest.
+    fn scan(&self, start: Vec<Option<Offset>>) -> Scan {
         let limit = self.read.max_messages().unwrap_or(DEFAULT_LIMIT);
         let filter = self.read.filter.as_ref();
         let mut scan = Scan::new(self.topic.clone(), self.partitions.clone().zip(start), self.budget);
@@ -271,7 +254,11 @@ impl TopicRead<'_> {
         let mut after = vec![MessagePosition(0); self.partitions.end as usize];
         let mut until = after.clone();
         for part in &scan.partitions {
-            let unread = scan.unread(part);
+            let mut unread = scan.unread(part);
+            if scan.newest {
+                // Only the page that reaches the removed messages reports them.
+                unread.start -= part.removed;
+            }
             after[part.partition as usize] = MessagePosition::before(unread.start);
             until[part.partition as usize] = MessagePosition::before(unread.end);
         }
@@ -293,24 +280,30 @@ impl TopicRead<'_> {
         })
     }
 
-    /// Notes about the messages between AFTER and UNTIL that retention has removed, for example since the last page.
-    fn lapsed(&self, scan: &Scan) -> Vec<Note> {
-        if self.read.start.is_none() || self.read.until.is_none() || scan.newest {
-            return Vec::new();
-        }
-        let note = |part: &PartitionScan| Note::Lapsed {
-            consumer: "this READ".to_owned(),
-            partition: part.partition,
-            passed_over: part.removed,
+    /// The notes about positions of `reader` that the topic does not have.
+    fn position_notes(&self, scan: &Scan, reader: &str) -> Vec<Note> {
+        // With LAST, the removed messages matter only if the stored ones were too few.
+        let needs_oldest = !scan.newest || scan.missing() > 0 && scan.why_partial().is_none();
+        let note = |part: &PartitionScan| {
+            if part.start > part.end && self.read.until.is_none() {
+                return Some(Note::BeyondEnd {
+                    consumer: reader.to_owned(),
+                    partition: part.partition,
+                    position: MessagePosition::before(part.start),
+                    last: MessagePosition::before(part.end),
+                });
+            }
+            (part.removed > 0 && needs_oldest).then(|| Note::Lapsed {
+                consumer: reader.to_owned(),
+                partition: part.partition,
+                passed_over: part.removed.unsigned_abs(),
+            })
         };
-        scan.partitions
-            .iter()
-            .filter(|part| part.removed > 0)
-            .map(note)
-            .collect()
+        scan.partitions.iter().filter_map(note).collect()
     }
 
-    fn finish(&self, scan: Scan, mut notes: Vec<Note>) -> ReadResult {
+    fn finish(&self, scan: Scan, reader: &str) -> ReadResult {
+        let mut notes = self.position_notes(&scan, reader);
         let mut next = match &self.read.start {
             Some(ReadStart::AfterEach(positions)) => positions.clone(),
             _ => Vec::new(),
@@ -350,6 +343,15 @@ impl TopicRead<'_> {
             )
         });
         let records = records.collect();
-        (Outcome::Records { records, next, notes }, budget)
+        let topic_id = Some(self.topic.id.0);
+        (
+            Outcome::Records {
+                records,
+                next,
+                topic_id,
+                notes,
+            },
+            budget,
+        )
     }
 }

@@ -9,7 +9,7 @@ use super::leader_retry::retry_without_leader;
 use super::permissions::StatementPermissions;
 use auth::Action;
 use broker::StoredOffset;
-use broker::{Broker, CommittedOffset};
+use broker::{Broker, CommittedOffset, VERBATIM_COMMITS_VERSION};
 use cluster::catalog::Topic;
 use cluster::catalog::{Scope, ScopeKey};
 use connections::NoMemory;
@@ -20,13 +20,44 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Committed offsets by reader and partition.
 pub(super) type Readers = BTreeMap<String, BTreeMap<u32, Offset>>;
 
+/// Whether a committed offset of a Kafka group expires while the group is unused.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Expiry {
+    /// After `--offsets-retention-minutes`. A named reader is no Kafka group, and never expires.
+    Default,
+    /// A script may run once a month. It has no `auto.offset.reset`, and would read everything again.
+    Never,
+}
+
+impl Expiry {
+    /// The retention time that stands for [`Self::Never`]: 136 years.
+    const LONGEST_SECONDS: u32 = u32::MAX;
+
+    /// For the progress that a statement makes under the name `reader`.
+    pub(super) fn of_reader(reader: &str) -> Self {
+        group_of_reader(reader).map_or(Self::Default, |_| Self::Never)
+    }
+
+    /// For an offset that replaces one of `stored`, the offsets of a group.
+    pub(super) fn like<'o>(stored: impl IntoIterator<Item = &'o CommittedOffset>) -> Self {
+        let mut retentions = stored.into_iter().map(|offset| offset.retention_seconds).peekable();
+        if retentions.peek().is_none() || retentions.any(|seconds| seconds == Some(Self::LONGEST_SECONDS)) {
+            Self::Never
+        } else {
+            Self::Default
+        }
+    }
+}
+
 /// Builds the committed offset that a TessariQL statement stores for a reader. `next` is the offset of the next message
 /// to read.
-pub(super) fn committed_offset_at(next: Offset, commit_ms: i64) -> CommittedOffset {
+pub(super) fn committed_offset_at(broker: &Broker, next: Offset, expiry: Expiry) -> CommittedOffset {
+    let stays = expiry == Expiry::Never && broker.catalog().view().store_version() >= VERBATIM_COMMITS_VERSION;
     CommittedOffset {
         offset: next.0,
         leader_epoch: -1,
-        commit_ms,
+        commit_ms: broker.now_ms(),
+        retention_seconds: stays.then_some(Expiry::LONGEST_SECONDS),
         ..CommittedOffset::default()
     }
 }

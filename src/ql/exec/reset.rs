@@ -8,7 +8,7 @@ use super::check_writable;
 use super::groups::{GroupDirectory, group_name, resolve};
 use super::leader_retry::{retry_in_topic, wait_for_leaders, with_commit_timeout};
 use super::permissions::StatementPermissions;
-use super::readers::committed_offset_at;
+use super::readers::{Expiry, committed_offset_at};
 use super::start::{epoch_ms, find_offsets, partitions};
 use crate::MessagePosition;
 use auth::Action;
@@ -60,7 +60,9 @@ async fn reset_once(
     }
     let targets = resolve_target(broker, topic, reset.partition, reset.to, permissions).await?;
 
-    let commit_ms = broker.now_ms();
+    let reader = reader_name(&group.group);
+    let stored = broker.committed_offsets.of_reader(group_scope.key(), &reader).await?;
+    let expiry = Expiry::like(stored.iter().map(|(_, offset)| offset));
     let mut rows = Vec::new();
     let mut changes = Vec::new();
     for PartitionTarget { index, offsets, to } in targets {
@@ -75,11 +77,10 @@ async fn reset_once(
             ("to", MessagePosition::before(to).into()),
         ]));
         let id = PartitionId { topic: topic.id, index };
-        changes.push(ReaderChange::Set(id, committed_offset_at(to, commit_ms)));
+        changes.push(ReaderChange::Set(id, committed_offset_at(broker, to, expiry)));
     }
     if !reset.preview {
         changes.push(ReaderChange::ChargeTo(permissions.access.account()));
-        let reader = reader_name(&group.group);
         with_commit_timeout(
             broker,
             broker.committed_offsets.change(group_scope.key(), &reader, changes),

@@ -93,7 +93,9 @@ pub(super) struct PartitionScan {
     /// The partition's high watermark when the scan began, or `ceiling` if that is lower.
     pub(super) end: Offset,
     /// Number of messages that retention removed before they were read.
-    pub(super) removed: u64,
+    pub(super) removed: i64,
+    /// Whether the caller wants the oldest message, whichever that is, and so can't miss one before it.
+    wants_oldest: bool,
     /// The scan's cursor. A forward scan examines offset `at` next. A backward scan (newest first) examines `at - 1`
     /// next.
     at: Offset,
@@ -126,11 +128,16 @@ pub(super) struct FoundMessage {
 
 impl Scan {
     /// Creates a scan that returns the oldest messages first. `starts` has each partition to read, with its first
-    /// offset.
-    pub(super) fn new(topic: Arc<Topic>, starts: impl Iterator<Item = (u32, Offset)>, budget: ResultBudget) -> Self {
-        let partition = |(partition, start)| PartitionScan {
+    /// offset. `None` stands for the oldest message.
+    pub(super) fn new(
+        topic: Arc<Topic>,
+        starts: impl Iterator<Item = (u32, Option<Offset>)>,
+        budget: ResultBudget,
+    ) -> Self {
+        let partition = |(partition, start): (u32, Option<Offset>)| PartitionScan {
             partition,
-            start,
+            start: start.unwrap_or_default(),
+            wants_oldest: start.is_none(),
             ceiling: Offset::MAX,
             ..PartitionScan::default()
         };
@@ -194,7 +201,9 @@ impl Scan {
                 .and_then(|found| found.timestamp)
                 .map_or(i64::MIN, |append_ms| self.ranked(append_ms));
             let part = &mut self.partitions[index];
-            part.removed = (first.min(end) - part.start).max(0).unsigned_abs();
+            if !part.wants_oldest {
+                part.removed = (first.min(end) - part.start).max(0);
+            }
             part.end = end;
             part.edge = edge;
             part.floor = part.start.max(first).min(end);
@@ -240,8 +249,14 @@ impl Scan {
         let part = &mut self.partitions[index];
         if !newest && run.from > part.at {
             let from = run.from.min(part.ceiling);
-            part.removed += (from - part.at).unsigned_abs();
+            if !part.wants_oldest || part.last_found.is_some() {
+                part.removed += from - part.at;
+            }
             part.at = from;
+        } else if newest && !part.wants_oldest {
+            let floor = run.offsets.log_start.min(part.at).max(part.floor);
+            part.removed += floor - part.floor;
+            part.floor = floor;
         }
         let begun = part.at;
         let wanted = if newest {

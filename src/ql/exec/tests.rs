@@ -4,11 +4,14 @@ mod bounds;
 mod compaction;
 mod data;
 mod declarations;
+mod failures;
 mod grants;
 mod groups;
 mod hidden;
+mod keys;
 mod members;
 mod overviews;
+mod positions;
 mod readers;
 mod reading;
 mod remote;
@@ -35,6 +38,7 @@ use std::sync::Arc;
 use storage::fs::{FileSystem, MemoryFs};
 use storage::ids::{NodeId, PartitionId, SYSTEM_RANGE};
 use storage::meta::MetaStore;
+use storage::version::SUPPORTED_STORE_VERSION;
 
 /// Maximum size of a response: small, so that tests reach it easily.
 const RESPONSE_BYTES: usize = 64 * 1024;
@@ -156,6 +160,12 @@ impl Store {
         }
     }
 
+    async fn raise_version(&self) {
+        let catalog = self.broker.catalog();
+        let raise = catalog.view().version_to_raise(|_| Some(SUPPORTED_STORE_VERSION));
+        catalog.propose(CatalogCommand::Member(raise.unwrap())).await.unwrap();
+    }
+
     async fn start_ranges(&self) {
         start_ranges(&self.host, &self.broker).await;
     }
@@ -179,7 +189,8 @@ impl Store {
 
     async fn run_as(&self, subject: Subject, script: &str) -> Result<Vec<Outcome>, Error> {
         let script = Bytes::copy_from_slice(script.as_bytes());
-        self.engine.execute(by(subject), script, Parameters::new()).await
+        let result = self.engine.execute(by(subject), script, Parameters::new()).await;
+        result.map_err(|failure| *failure.error)
     }
 
     async fn done(&self, script: &str) {
@@ -239,7 +250,7 @@ impl Store {
 }
 
 /// The keys of the messages in the result of a single READ, and the positions for the next READ.
-fn keys(response: Result<Vec<Outcome>, Error>) -> (Vec<String>, Vec<i64>) {
+fn keys(response: Result<Vec<Outcome>, impl std::fmt::Debug>) -> (Vec<String>, Vec<i64>) {
     match response.unwrap().pop() {
         Some(Outcome::Records { records, next, .. }) => (
             records.into_iter().map(|record| record.key).collect(),

@@ -39,7 +39,12 @@ pub(super) async fn trim(
     let mut counts = Vec::with_capacity(targets.len());
     for target in &targets {
         let offsets = target.offsets.log_start..target.to;
-        let count = || async { Ok(broker.queries.count_records(topic, target.index, offsets.clone()).await?) };
+        let count = || async {
+            Ok(broker
+                .queries
+                .count_records(topic, target.index, offsets.clone())
+                .await?)
+        };
         counts.push(retry_in_topic(broker, topic.id, count).await?);
     }
     if !trim.preview {
@@ -71,9 +76,7 @@ async fn trim_partitions(broker: &Broker, topic: TopicId, targets: &[PartitionTa
             None => {}
             Some(error) if trimmed == 0 => return Err(error),
             Some(error) => {
-                let all = targets.len();
-                let why = format!("{trimmed} of {all} partitions were trimmed; in another one: {error}");
-                return Err(ErrorKind::OutcomeUnknown(why));
+                return Err(error.after(format_args!("{trimmed} of {} partitions were trimmed", targets.len())));
             }
         }
     }

@@ -10,10 +10,9 @@
 use super::super::ast::{Read, ReadStart};
 use super::super::error::ErrorKind;
 use super::ScriptRun;
-use super::outcome::Outcome;
+use super::outcome::{Note, Outcome};
 use super::queues::{self, QueueRead};
 use super::start::partitions;
-use auth::Action;
 use cluster::catalog::Topic;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,25 +58,15 @@ impl ScriptRun<'_> {
         };
         let mut is_of_group = false;
         let mut wake_permit = None;
-        let mut first_topic = None;
         loop {
             // Read the catalog again for each attempt, because the topic and the caller's permissions may have changed
             // during the wait.
             let view = broker.catalog().view();
             let permissions = self.engine.permissions(self.caller, &self.session, &view)?;
-            let topic = permissions.topic(&read.topic, Action::Read)?;
+            let topic = permissions.continued_topic(&read.topic, read.topic_id)?;
             // An anonymous READ continues at the positions of its last attempt, which mean nothing in another topic.
-            if *first_topic.get_or_insert(topic.id) != topic.id && read.consumer.is_none() {
-                return Err(ErrorKind::InvalidPosition(format!(
-                    "the topic {} was dropped and created again during the wait; read the new topic from its start",
-                    topic.name
-                )));
-            }
-            if read.topic_id.is_some_and(|id| id != topic.id.0) {
-                return Err(ErrorKind::InvalidPosition(format!(
-                    "the topic {} was dropped and created again during the read; read the new topic from its start",
-                    topic.name
-                )));
+            if read.consumer.is_none() {
+                read.topic_id = Some(topic.id.0);
             }
             let indexes = partitions(topic, read.partition)?;
             if partitions_permit.is_none() && read.wait.is_some() {
@@ -89,9 +78,10 @@ impl ScriptRun<'_> {
             if is_of_group {
                 let group = QueueRead::new(broker, &read, topic, &permissions)?;
                 let max_batch_bytes = engine.writer.max_message_bytes(topic);
-                let (records, note) = group.take(&mut self.budget, max_batch_bytes).await?;
+                let (records, notes) = group.take(&mut self.budget, max_batch_bytes).await?;
                 drop(wake_permit.take());
-                let is_final = !records.is_empty() || Instant::now() >= until || read.limit == Some(0);
+                let has_lapsed = notes.iter().any(|note| matches!(note, Note::Lapsed { .. }));
+                let is_final = !records.is_empty() || has_lapsed || Instant::now() >= until || read.limit == Some(0);
                 if !is_final {
                     begin_wait()?;
                 }
@@ -100,7 +90,8 @@ impl ScriptRun<'_> {
                     return Ok(Outcome::Records {
                         records,
                         next: Vec::new(),
-                        notes: note.into_iter().collect(),
+                        topic_id: Some(topic.id.0),
+                        notes,
                     });
                 }
                 continue;
@@ -113,7 +104,9 @@ impl ScriptRun<'_> {
             let outcome = engine.reader.read(&read, &permissions, &mut self.budget).await?;
             let left = until.saturating_duration_since(Instant::now());
             let next = match &outcome {
-                Outcome::Records { records, next, notes } if records.is_empty() && notes.is_empty() => next.clone(),
+                Outcome::Records {
+                    records, next, notes, ..
+                } if records.is_empty() && notes.is_empty() => next.clone(),
                 _ => return Ok(outcome),
             };
             // A READ with LIMIT 0 returns no message, so it need not wait.

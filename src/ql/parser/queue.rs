@@ -20,6 +20,7 @@ impl Parser<'_> {
         Ok(QueueStatement {
             group,
             topic: self.topic()?,
+            topic_id: None,
             partition: None,
             action: QueueAction::Drop,
         })
@@ -82,8 +83,10 @@ impl Parser<'_> {
         let topic = self.topic()?;
         let mut partition = None;
         let mut group = None;
+        let mut topic_id = None;
         while self.clause(&mut partition, "PARTITION", Self::partition)?
             || self.clause(&mut group, "FOR CONSUMER", Self::reader)?
+            || self.clause(&mut topic_id, "TOPIC ID", |parser| parser.count(0, MAX_INT))?
         {}
         let group = group.ok_or_else(|| self.unexpected("FOR CONSUMER"))?;
         self.expect("AT")?;
@@ -94,6 +97,7 @@ impl Parser<'_> {
         Ok(QueueStatement {
             group,
             topic,
+            topic_id,
             partition,
             action: rest(self, positions)?,
         })

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use uuid::Uuid;
 
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
-/// How often unchanged offsets are committed, so that they do not expire. The shortest retention is a minute.
+/// How often unchanged offsets are committed. Such a commit fails if the group has got members meanwhile.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 /// The least time that an empty read takes. A node does not wait for records while it stops, or for a large statement.
 const IDLE_INTERVAL: Duration = Duration::from_millis(250);
@@ -354,7 +354,7 @@ impl<'c> Consumer<'c> {
             return Ok(());
         };
         self.output.sync()?;
-        // Include the partitions without new records, so that their offsets do not expire.
+        // Include the partitions without new records, so that the next run learns what was deleted there.
         let moves = self
             .cursors
             .iter()

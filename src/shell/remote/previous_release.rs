@@ -23,6 +23,7 @@ pub(super) fn details(error: &str) -> ErrorDetails {
         _ => Reason::Other,
     };
     ErrorDetails {
+        partly_applied: false,
         reason,
         message: message.to_owned(),
         span,

@@ -225,10 +225,10 @@ fn redis_clients_learn_of_no_absence_from_an_old_catalog() {
 fn scripts_learn_of_no_absence_from_an_old_catalog_but_can_diagnose() {
     let mut store = Store::form();
     let old = store.declare_without_leader();
-    for statement in ["INFO FOR TOPIC", "READ FROM"] {
+    for statement in ["INFO FOR TOPIC", "READ FROM", "INFO FOR QUEUES --"] {
         let script = format!("{statement} {NEW_TOPIC}");
         let (_, response) = until_some("the member responds", || store.cluster.nodes[old].ask(&script));
-        assert!(response.contains("nothing was done, try again"), "{response}");
+        assert!(response.contains("this was not done, try it again"), "{response}");
     }
     let info = |what| store.cluster.anywhere(&[old], &format!("INFO FOR {what}"));
     assert!(info("HEALTH").contains("majority"));

@@ -5,8 +5,11 @@ mod paging;
 mod terminal;
 
 use harness::daemon::free_port;
+use harness::paths;
 use harness::process::{Process, run};
+use std::io::{BufRead, BufReader};
 use std::path::Path;
+use std::process::{Command, Stdio};
 use terminal::{CTRL_C, Terminal};
 
 const PASSWORD: &str = "Xk3-shell-wQ8";
@@ -140,6 +143,33 @@ fn an_error_underlines_its_place() {
     shell.see("\n> ");
     shell.enter("\\z");
     shell.see("\\z is not a command; \\? lists them");
+}
+
+#[test]
+fn follow_ends_if_its_topic_is_replaced_between_two_reads() {
+    let node = node();
+    let mut command = Command::new(paths::broker());
+    let script = "READ FROM shop.orders.payments FOLLOW";
+    command.args(["--at", &address(node.http), "-e", script]);
+    let mut shell = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut output = BufReader::new(shell.stdout.take().unwrap());
+    // The shell sends no read while it waits to write this message into the full pipe.
+    node.script(&format!(
+        "CREATE shop.orders.payments = {{ large: '{}' }}",
+        "x".repeat(900_000)
+    ));
+    output.skip_until(b'x').unwrap();
+    node.script(
+        "USE shop.orders; DROP TOPIC payments; DEFINE TOPIC payments;
+         INSERT INTO payments (fresh) VALUES (1), (2), (3), (4), (5)",
+    );
+    for line in output.lines() {
+        assert!(!line.unwrap().contains("fresh"), "it has continued in the new topic");
+    }
+    let ended = shell.wait_with_output().unwrap();
+    let error = String::from_utf8_lossy(&ended.stderr);
+    assert!(error.contains("dropped and created again"), "{error}");
+    assert_eq!(ended.status.code(), Some(1));
 }
 
 #[test]

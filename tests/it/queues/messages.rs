@@ -138,3 +138,22 @@ fn a_delayed_message_that_is_deleted_frees_capacity() {
     Wire::connect(node.resp).ask(&["XTRIM", "jobs", "MAXLEN", "4"]);
     assert_eq!(take(&node, ""), [(2, 1)]);
 }
+
+#[test]
+fn a_dead_letter_has_any_job_that_its_topic_has_accepted() {
+    let node = node();
+    node.script("TRIM TOPIC jobs TO LATEST");
+    for bytes in [600_000, 1_040_000] {
+        node.script(&format!("PRODUCE INTO jobs {{ value: '{}' }}", "j".repeat(bytes)));
+    }
+    node.script(&format!("{DEFINE} 1h DELIVERIES 1 DEAD LETTER TO dead"));
+    for (position, bytes) in [(6, 600_000), (7, 1_040_000)] {
+        assert_eq!(take(&node, "WAIT 30s"), [(position, 1)]);
+        node.script(&format!("NACK jobs FOR CONSUMER 'g' AT {position}"));
+        let letter = node.script(&format!("READ FROM dead AFTER {} WAIT 30s", position - 6));
+        assert!(
+            letter.contains(&format!("value: 0x{} }}", "6a".repeat(bytes))),
+            "{bytes}"
+        );
+    }
+}

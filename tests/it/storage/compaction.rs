@@ -8,7 +8,10 @@ use crate::clients::record::{Consume, Produce, Read, Record};
 use crate::clients::stock::Client;
 use crate::resp::wire::{Wire, timeless};
 use harness::process::Process;
+use harness::requests::text;
 use harness::wait::until;
+use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kafka_protocol::messages::{ApiKey, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
 /// The clauses of a topic that is compacted as early as possible.
 const EAGER: &str = "COMPACT SEGMENT 100ms DIRTY RATIO 0";
@@ -140,4 +143,32 @@ fn redis_refuses_entries_without_a_key_and_trims_that_the_policy_forbids() {
             "{command}: {response}"
         );
     }
+}
+
+#[test]
+fn compaction_takes_the_by_field_as_a_key_and_keeps_records_without_any() {
+    let node = node();
+    run(
+        &node,
+        "DEFINE TOPIC t PARTITIONS 1 BY account RETAIN 1d; ALTER TOPIC t SEGMENT 100ms; ALTER TOPIC t DIRTY RATIO 0;
+         ALTER TOPIC t TOMBSTONES 0s;
+         INSERT INTO t (account, n) VALUES ('a', 1), ('b', 2), ('a', 3), ('c', 4), (NULL, 5);
+         PRODUCE INTO t [{ value: 'no key' }, { value: NULL }, { key: 'c', value: NULL }, { key: 'd', value: 9 }]",
+    );
+    let config = AlterableConfig::default()
+        .with_name(text("cleanup.policy"))
+        .with_value(Some(text("compact,delete")));
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(2)
+        .with_resource_name(text("t"))
+        .with_configs(vec![config]);
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    let mut kafka = harness::wire::Wire::connect(node.kafka);
+    let response: IncrementalAlterConfigsResponse = kafka.call(ApiKey::IncrementalAlterConfigs, 1, &request);
+    assert_eq!(response.responses[0].error_code, 0);
+    until_left(&node, "t", &[2, 3, 5, 6, 7, 9]);
+
+    // A trim counts the records, and not the gaps, also once compaction is off.
+    assert!(run(&node, "TRIM TOPIC t TO POSITION 5 PREVIEW").contains("deleted: 3,"));
+    assert!(run(&node, "ALTER TOPIC t COMPACT NONE; TRIM TOPIC t TO LATEST").contains("deleted: 6,"));
 }

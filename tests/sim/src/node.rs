@@ -306,6 +306,7 @@ pub fn store_settings(plan: &Plan, timing: Timing) -> StoreSettings {
         broker: BrokerConfig {
             retention_interval: Duration::from_millis(400),
             transfer_step_bytes: 3_000,
+            field_key: ql::exec::field_key,
             scrub: ScrubConfig {
                 bytes_per_second: u64::MAX,
                 pause: Duration::from_secs(if plan.damages() { 1 } else { 20 }),

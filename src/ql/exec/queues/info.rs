@@ -103,6 +103,10 @@ fn describe(
         ("deliveries", rules.max_deliveries.into()),
         ("held", status.map(|status| status.held).into()),
         ("in_flight", rules.max_unfinished.into()),
+        (
+            "lapsed",
+            status.map(|status| status.lapsed).filter(|count| *count > 0).into(),
+        ),
         ("name", name.into()),
         ("partition", queue.only_partition().into()),
         ("topic", topic.full_name().into()),

@@ -118,16 +118,17 @@ impl<'r> QueueRead<'r> {
 
     /// Acquires messages. If some partitions fail but others yield messages, returns those messages and no error: they
     /// are now locked for the caller, so the caller must receive them. `max_batch_bytes` is the size of the largest
-    /// batch that the topic accepts. Also returns a note if the result may be partial.
+    /// batch that the topic accepts. Also returns notes about lapsed messages, and if the result may be partial.
     pub async fn take(
         &self,
         budget: &mut ResultBudget,
         max_batch_bytes: usize,
-    ) -> Result<(Vec<ResultRecord>, Option<Note>), ErrorKind> {
+    ) -> Result<(Vec<ResultRecord>, Vec<Note>), ErrorKind> {
         let limit = self.limit();
         let max_bytes = budget.left.min(MAX_BYTES);
         let mut retry = LeaderRetry::new(self.broker);
         let mut records = Vec::new();
+        let mut notes = Vec::new();
         let mut reserved = BatchQuery::memory(MAX_BYTES, max_batch_bytes);
         loop {
             self.memory.reserve(reserved).await?;
@@ -148,6 +149,12 @@ impl<'r> QueueRead<'r> {
             };
             let mut failure = None;
             for (target, result) in self.targets.iter().zip(results) {
+                let lapsed = result.as_ref().ok().and_then(|acquired| acquired.lapsed);
+                notes.extend(lapsed.map(|count| Note::Lapsed {
+                    consumer: self.read.consumer.clone().unwrap_or_default(),
+                    partition: target.index,
+                    passed_over: count.unsigned_abs(),
+                }));
                 match async { self.decode(*target, result?.records, budget, &mut headroom).await }.await {
                     Ok(more) => records.extend(more),
                     Err(error) => failure = Some(error),
@@ -158,17 +165,21 @@ impl<'r> QueueRead<'r> {
             let cut = is_full
                 .then_some(Cut::Size)
                 .or_else(|| failure.as_ref().map(|_| Cut::Failure));
-            let note = self.note(records.len(), cut);
             match failure.map(|why| explain_by_drop(self.broker, self.topic.id, why)) {
-                Some(_) if !records.is_empty() => return Ok((records, note)),
+                Some(_) if !records.is_empty() => {}
                 // The acquired messages did not fit into the reserved memory, and were given back to the queue. Retry
                 // with twice the memory. The doubling can't go on forever, because reserving fails above the limit for
                 // one response.
-                Some(_) if headroom.is_too_small => reserved *= 2,
-                Some(error) if retry.wait_for_retry(&error).await => {}
+                Some(_) if headroom.is_too_small => {
+                    reserved *= 2;
+                    continue;
+                }
+                Some(error) if retry.wait_for_retry(&error).await => continue,
                 Some(error) => return Err(error),
-                None => return Ok((records, note)),
+                None => {}
             }
+            notes.extend(self.note(records.len(), cut));
+            return Ok((records, notes));
         }
     }
 

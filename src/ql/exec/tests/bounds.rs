@@ -11,7 +11,7 @@ async fn run_with(store: &Store, script: &str, parameter: Value) -> (Option<Erro
     let script = format!("USE shop.orders; {script}");
     let parameters = Parameters::from([("p".to_owned(), parameter)]);
     let result = store.engine.execute(caller, script.into(), parameters).await;
-    (result.err().map(|error| error.kind), reservation.peak_bytes())
+    (result.err().map(|failure| failure.error.kind), reservation.peak_bytes())
 }
 
 fn controls(count: usize) -> String {

@@ -84,18 +84,6 @@ async fn a_compacted_topic_refuses_messages_without_a_key() {
 }
 
 #[tokio::test]
-async fn a_topic_that_holds_messages_without_keys_is_not_made_compacted() {
-    let store = Store::with_topic().await;
-    store.text("CREATE orders = { customer: 1 }").await;
-    assert_refused(&store, "ALTER TOPIC orders COMPACT", "compaction would delete").await;
-    store
-        .text("PRODUCE INTO plain { key: 1 }; ALTER TOPIC plain COMPACT")
-        .await;
-    store.text("ALTER TOPIC plain COMPACT NONE; CREATE plain = {}").await;
-    assert_refused(&store, "ALTER TOPIC plain COMPACT", "compaction would delete").await;
-}
-
-#[tokio::test]
 async fn a_tombstone_gets_the_key_and_the_partition_of_its_message() {
     let store = Store::with_topic().await;
     store.text("ALTER TOPIC orders COMPACT").await;

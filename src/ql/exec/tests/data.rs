@@ -173,7 +173,7 @@ async fn limits_and_positions_fall_inside_batches_of_every_codec() {
     for codec in [None, Gzip, SnappyRaw, Lz4, Zstd] {
         store.produce("plain", 0, values("v", 4, codec)).await;
     }
-    for after in 0..=21u64 {
+    for after in 0..=20u64 {
         for limit in [0, 1, 3, 4, 5, 30] {
             let text = store
                 .text(&format!("READ FROM plain AFTER {after} LIMIT {limit};"))

@@ -136,6 +136,7 @@ async fn an_unfinished_search_tells_where_to_continue() {
             records,
             next: then,
             notes,
+            ..
         }) = store.run(&script).await.unwrap().pop()
         else {
             panic!("{script}")
@@ -284,7 +285,7 @@ async fn statements_that_are_overtaken_by_a_drop_say_so() {
     store.done("DROP TOPIC shop.orders.orders").await;
     for (statement, refusal) in statements.iter().zip(refusals.await) {
         let overtaken = if statement.starts_with("PRODUCE") {
-            "the topic has changed; nothing was done, try again"
+            "the topic has changed; this was not done, try it again"
         } else {
             "the topic was dropped during the statement"
         };

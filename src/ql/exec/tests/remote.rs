@@ -21,7 +21,8 @@ fn engine(member: &TestMember) -> Arc<Engine> {
 
 async fn run(engine: &Engine, script: &str) -> Result<Vec<Outcome>, Error> {
     let script = Bytes::copy_from_slice(script.as_bytes());
-    engine.execute(by(Subject::Anonymous), script, Parameters::new()).await
+    let result = engine.execute(by(Subject::Anonymous), script, Parameters::new()).await;
+    result.map_err(|failure| *failure.error)
 }
 
 async fn text(engine: &Engine, script: &str) -> String {

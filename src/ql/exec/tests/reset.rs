@@ -134,3 +134,32 @@ async fn a_viewer_may_only_preview_a_reset() {
     store.run_as(ada, reset).await.unwrap();
     assert_eq!(positions(&store).await, [4, 0, 3]);
 }
+
+#[tokio::test]
+async fn the_offsets_of_a_script_stay_and_those_of_kafka_clients_expire() {
+    let store = Store::with_topic().await;
+    store.raise_version().await;
+    store.text("CREATE plain = {}").await;
+    let topic = store.topic("plain");
+    let offsets = &store.broker.committed_offsets;
+    for group in ["client", "reset", "taken"] {
+        let set = ReaderChange::Set(PartitionId::new(topic.id.0, 0), Default::default());
+        let reader = format!("kafka:{group}");
+        offsets.change(topic.database.into(), &reader, vec![set]).await.unwrap();
+    }
+    store
+        .text(
+            "RESET GROUP 'reset' ON plain TO LATEST;
+             COMMIT GROUP 'taken' ON plain OFFSETS [[0, 0, 1]];
+             COMMIT GROUP 'export' ON plain OFFSETS [[0, NONE, 1]]; RESET GROUP 'export' ON plain TO EARLIEST;
+             RESET NEW GROUP 'created' ON plain TO LATEST;
+             READ FROM plain FOR CONSUMER 'kafka:read'",
+        )
+        .await;
+    let in_a_year = store.broker.now_ms() + 365 * 86_400_000;
+    store.engine.groups.coordinator.expire(in_a_year).await;
+    assert_eq!(
+        offsets.local_readers(topic.database.into(), |_| true),
+        ["kafka:created", "kafka:export", "kafka:read", "kafka:taken"]
+    );
+}

@@ -199,7 +199,7 @@ fn later(s: &mut Session) -> Result<()> {
     let topic = topic(s, "t", &[("cleanup.policy", "delete")])?;
     write(s, &topic, Codec::None, 0, &["?=1", "a=1 ?=2 b=1", "a=2"])?;
     s.call("compact", 1, &change(&topic.name, "cleanup.policy", SET, "compact"))?;
-    until_removed(s, &topic, &[0, 1, 2])?;
+    until_removed(s, &topic, &[1])?;
     read(s, "fetch", &topic, 6)
 }
 

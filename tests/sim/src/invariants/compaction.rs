@@ -1,5 +1,8 @@
 //! Every replica of a compacted partition gives the same table as all of its records would: no key is lost, and no
 //! deleted key is back. One producer writes the partition, so each record follows from its offset.
+//!
+//! Some records are stored without a key, as if the topic had not been compacted then. Half of these are TessariQL
+//! messages, whose `BY` field is their key. The others have no key at all, and must stay.
 
 use super::{Checked, check};
 use partition_log::Offset;
@@ -9,15 +12,42 @@ use std::collections::BTreeMap;
 
 const NAME: &str = "compaction";
 
-/// The key of the record at an offset. Keys go out of use, so old records must survive.
+/// The topic's `BY` field.
+pub const KEY_FIELD: &str = "k";
+
+/// Whether the record at an offset is stored without a key.
+pub fn is_keyless(offset: i64) -> bool {
+    (4..8).contains(&(offset % 40))
+}
+
+/// The key of the record at an offset. Keys go out of use, so old records must survive. A record without any key is
+/// like one whose key never returns.
 pub fn key(offset: i64) -> i64 {
+    if is_keyless(offset) && offset % 2 == 0 {
+        return -offset;
+    }
     offset / 17 + offset * offset % 7
 }
 
 /// Key and value of the record at an offset.
 pub fn record(offset: i64) -> (String, Option<String>) {
-    let value = (offset % 3 != 0).then(|| format!("{offset:>300}"));
-    (key(offset).to_string(), value)
+    let key = key(offset);
+    let value = match (is_keyless(offset), key) {
+        (true, 0..) => Some(format!(r#"{{"{KEY_FIELD}":{key},"n":{offset:>280}}}"#)),
+        (true, _) => Some(format!(r#"{{"n":{offset:>280}}}"#)),
+        (false, _) => (offset % 3 != 0).then(|| format!("{offset:>300}")),
+    };
+    (key.to_string(), value)
+}
+
+/// Whether `found` are the stored key and value of the record at an offset.
+pub fn is_record(offset: i64, found: (Option<&[u8]>, Option<&[u8]>)) -> bool {
+    let (key, value) = record(offset);
+    found
+        == (
+            (!is_keyless(offset)).then_some(key.as_bytes()),
+            value.as_deref().map(str::as_bytes),
+        )
 }
 
 /// Checks a replica that has all records so far. The records from `kept_from` on were written after compaction was
@@ -53,8 +83,7 @@ fn offsets(log: &PartitionLog) -> anyhow::Result<Vec<i64>> {
             let (_, batch) = batch?;
             let mut records = RecordReader::new(&batch, 1 << 20)?;
             while let Some(found) = records.next()? {
-                let (key, value) = record(found.offset.0);
-                let is_right = (found.key, found.value) == (Some(key.as_bytes()), value.as_deref().map(str::as_bytes));
+                let is_right = is_record(found.offset.0, (found.key, found.value));
                 anyhow::ensure!(is_right, "a wrong record at offset {}", found.offset);
                 offsets.push(found.offset.0);
             }

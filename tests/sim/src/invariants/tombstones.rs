@@ -22,7 +22,7 @@ impl Tombstones {
     /// A fetch that was sent at `sent` has returned a record.
     pub fn read(&mut self, offset: i64, found: (Option<&[u8]>, Option<&[u8]>), sent: u64) -> Checked {
         let (key, value) = record(offset);
-        let is_right = found == (Some(key.as_bytes()), value.as_deref().map(str::as_bytes));
+        let is_right = compaction::is_record(offset, found);
         if value.is_some() {
             self.served.insert(key, sent);
         }

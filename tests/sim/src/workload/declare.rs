@@ -153,6 +153,7 @@ async fn declare_topics(endpoints: &Endpoints, plan: &Plan) -> [Arc<Topic>; 3] {
     };
     let compacted = TopicSpec {
         partitions: 1,
+        by: Some(crate::invariants::compaction::KEY_FIELD.to_owned()),
         cleanup: Cleanup {
             policy: CleanupPolicy::Compact,
             min_dirty_ratio: Some(0.1),

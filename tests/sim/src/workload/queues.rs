@@ -87,7 +87,7 @@ pub async fn check_restored(clients: &Clients, copy: TopicId) {
 }
 
 /// Asks one node after another, until one has a response.
-async fn ask<T, F>(clients: &Clients, request: impl FnOnce(Arc<Broker>) -> F + Clone + Send + 'static) -> T
+pub(super) async fn ask<T, F>(clients: &Clients, request: impl FnOnce(Arc<Broker>) -> F + Clone + Send + 'static) -> T
 where
     T: Send + 'static,
     F: Future<Output = Option<T>> + Send + 'static,

@@ -4,11 +4,16 @@
 use super::admin::set_config;
 use super::fetches::fetch_request;
 use super::producer::{base_offset, producer_id, request};
+use super::queues::ask;
 use super::{Clients, Stage};
 use crate::client::{Client, Route, topic_name};
-use crate::invariants::compaction::record;
+use crate::invariants::compaction::{is_keyless, record};
+use broker::{AppendBatch, Broker};
 use bytes::Bytes;
-use record::{BatchBuilder, NewRecord, RecordReader, split_batches};
+use record::{BatchBuilder, BatchHeader, NewRecord, RecordReader, split_batches};
+use std::sync::Arc;
+use storage::ids::PartitionId;
+use tokio::time::timeout;
 
 /// Sends until the faults are over.
 pub async fn run(clients: Clients) {
@@ -31,16 +36,26 @@ pub async fn run(clients: Clients) {
         }
         let end = next + 1 + endpoints.any(6) as i64;
         let mut builder = BatchBuilder::new().producer(id, 0, next as i32);
-        for (key, value) in (next..end).map(record) {
+        let has_keyless = (next..end).any(is_keyless);
+        if has_keyless {
+            builder = builder.attributes(BatchHeader::DOCUMENTS);
+        }
+        for offset in next..end {
+            let (key, value) = record(offset);
             let record = NewRecord {
-                key: Some(key.as_bytes()),
+                key: (!is_keyless(offset)).then_some(key.as_bytes()),
                 value: value.as_deref().map(str::as_bytes),
                 ..NewRecord::default()
             };
             builder.push(record).expect("a small record");
         }
-        let request = request(&client, &clients.table, 0, builder.build().expect("a small batch"));
-        let stored = base_offset(&client.complete(&Route::leader(&clients.table, 0), &request).await);
+        let batch = builder.build().expect("a small batch");
+        let stored = if has_keyless {
+            append_unchecked(&clients, batch).await
+        } else {
+            let request = request(&client, &clients.table, 0, batch);
+            base_offset(&client.complete(&Route::leader(&clients.table, 0), &request).await)
+        };
         if stored != next {
             return client.wrong(format!("the batch for offset {next} is stored at {stored}"));
         }
@@ -48,6 +63,26 @@ pub async fn run(clients: Clients) {
         *clients.shared.table_end.lock() = next;
         endpoints.pause(100).await;
     }
+}
+
+/// Appends a batch past the ports, which refuse records without a key. Returns its offset.
+async fn append_unchecked(clients: &Clients, bytes: Bytes) -> i64 {
+    let topic = clients.table.id;
+    let append = move |broker: Arc<Broker>| async move {
+        let batch = AppendBatch {
+            partition: PartitionId { topic, index: 0 },
+            range: broker.catalog().view().topic_by_id(topic)?.partitions[0],
+            header: BatchHeader::parse(&bytes).expect("a valid batch"),
+            bytes,
+            log_append_time: false,
+            resumes: false,
+        };
+        let appended = timeout(broker.timing().request(), async {
+            broker.appender.append(vec![batch]).await.await
+        });
+        Some(appended.await.ok()?.pop()?.ok()?.base_offset.0)
+    };
+    ask(clients, append).await
 }
 
 /// Reads the topic from its start again and again, each part at another member, until all is produced.
