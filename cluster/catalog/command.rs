@@ -211,6 +211,9 @@ pub enum CatalogCommand {
         group: String,
         changes: Vec<(GroupSetting, Option<SettingValue>)>,
     },
+    /// Sets [`CatalogState::keeps_store_groups`](super::CatalogState::keeps_store_groups). Refused if this default
+    /// database exists by now. Needs store version 4.
+    KeepStoreGroups { namespace: String, database: String },
     /// Declares a queue. If a share group already has a queue on the topic, the existing queue is kept.
     DefineQueue(Box<Queue>),
     /// Changes the delivery rules of the queues of a message group (a group of TessariQL or Redis clients). Rules that

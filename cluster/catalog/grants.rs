@@ -149,14 +149,6 @@ impl Grant {
         }
     }
 
-    /// Whether this grant allows reading the groups with a given name or prefix, rather than all groups. Such a grant
-    /// *closes* the matching groups: the `viewer` role alone no longer gives access to them.
-    pub fn closes_groups(&self) -> bool {
-        self.resource.kind == ResourceKind::Group
-            && !self.resource.name.is_empty()
-            && self.operation.implies(Operation::Read)
-    }
-
     /// Refuses a grant that could never allow anything.
     pub(super) fn check(&self) -> Result<(), CatalogError> {
         let Resource { kind, is_prefix, name } = &self.resource;
@@ -274,11 +266,7 @@ impl From<Grants> for Vec<Grant> {
 
 /// Whether any entry of `map` covers the name in `key` and satisfies the predicate `holds`. An entry covers a name if
 /// it has exactly that name, or if it is a prefix entry and the name begins with that prefix.
-pub(super) fn any_covering<V>(
-    map: &OrdMap<Resource, V>,
-    mut key: Resource,
-    holds: impl Fn(&Resource, &V) -> bool,
-) -> bool {
+fn any_covering<V>(map: &OrdMap<Resource, V>, mut key: Resource, holds: impl Fn(&Resource, &V) -> bool) -> bool {
     if map.get(&key).is_some_and(|value| holds(&key, value)) {
         return true;
     }

@@ -25,6 +25,7 @@ impl CatalogCommand {
             | Self::Member(_)
             | Self::AlterNamespace { .. }
             | Self::SetDefaultRetention { .. }
+            | Self::KeepStoreGroups { .. }
             | Self::DefineUser { only_first: true, .. }
             | Self::AlterUser { .. }
             | Self::DropUser { .. }

@@ -6,7 +6,6 @@ use super::authentication_history::AuthenticationHistory;
 use super::backup::BackupState;
 use super::command::{CatalogCommand, CatalogReply, ScopeName};
 use super::error::{CatalogError, ObjectKind};
-use super::grants::Resource;
 use super::group_settings::GroupSettings;
 use super::member::Member;
 use super::model::{Acknowledge, Database, Namespace, RangeRow, Scope, ScopeKey, Topic, User};
@@ -65,6 +64,8 @@ pub struct CatalogState {
     pub(super) is_version_held: bool,
     /// The default retention of new topics in milliseconds, unless the topic or its namespace has its own setting.
     default_retain_ms: Option<u64>,
+    /// See [`Self::keeps_store_groups`].
+    keeps_store_groups: bool,
     members: OrdMap<BrokerId, Arc<Member>>,
     banned: OrdSet<NodeId>,
     namespaces: OrdMap<String, Arc<Namespace>>,
@@ -87,11 +88,6 @@ pub struct CatalogState {
     queues: DeclaredQueues,
     dropped: Dropped,
     pub(super) users: OrdMap<String, Arc<User>>,
-    /// An index of the `read` grants that name a group or a group prefix. Once such a grant exists, the `viewer` role
-    /// alone no longer gives access to the matching groups (see `Grant::closes_groups`).
-    ///
-    /// Layout: the user's scope -> group name or prefix -> the user's name -> number of grants.
-    pub(super) closed_groups: OrdMap<Scope, OrdMap<Resource, OrdMap<String, i32>>>,
     /// The memory that each tenant's declarations use.
     pub(super) charges: Charges,
     /// Whether a statement has ever declared or changed a user. Creating the initial owner from a node's configuration
@@ -416,6 +412,7 @@ impl CatalogState {
             CatalogCommand::AlterTopic { topic, changes } => return self.alter_topic(topic, changes),
             CatalogCommand::DropTopic { topic } => return self.drop_topic(topic),
             CatalogCommand::AlterGroup { scope, group, changes } => self.alter_group(&scope, group, changes)?,
+            CatalogCommand::KeepStoreGroups { namespace, database } => self.keep_store_groups(&namespace, database)?,
             CatalogCommand::DefineQueue(queue) => return self.define_queue(*queue),
             CatalogCommand::AlterQueues { topic, group, changes } => self.alter_queues(topic, &group, &changes)?,
             CatalogCommand::DropQueues(ids) => self.drop_queues(ids),

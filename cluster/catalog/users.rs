@@ -2,7 +2,7 @@
 
 use super::command::{CatalogReply, Requester, ScopeName, UserChange, UserRef};
 use super::error::{CatalogError, ObjectKind};
-use super::grants::{Grant, Grants, Resource, ResourceKind, any_covering};
+use super::grants::{Grant, Grants, ResourceKind};
 use super::model::{PasswordHash, Role, Scope, User};
 use super::names::check_name;
 use super::state::{CatalogState, name_taken, unknown};
@@ -124,9 +124,6 @@ impl CatalogState {
 
     pub(super) fn drop_user(&mut self, user: &UserRef) -> Result<(), CatalogError> {
         let row = self.change_user(user)?.clone();
-        for grant in row.grants.iter() {
-            self.count_closing_grant(row.scope, &row.name, &grant, -1);
-        }
         self.charges.remove(self.user_charge(&row));
         self.users.remove(&user.name);
         Ok(())
@@ -143,7 +140,6 @@ impl CatalogState {
         }
         self.remove_grant(user, grant.clone())?;
         self.admit(self.row_charge(scope, &grant))?;
-        self.count_closing_grant(scope, &user.name, &grant, 1);
         self.change_user(user)?.grants.insert(grant);
         Ok(())
     }
@@ -157,42 +153,8 @@ impl CatalogState {
         let row = self.change_user(user)?;
         if let (scope, Some(removed)) = (row.scope, row.grants.remove(grant)) {
             self.charges.remove(self.row_charge(scope, &removed));
-            self.count_closing_grant(scope, &user.name, &removed, -1);
         }
         Ok(())
-    }
-
-    /// Whether some user has a `read` grant on this group's name or on a prefix of it. A user counts only if its
-    /// scope is exactly `scope` and `condition` returns true for it.
-    pub fn is_group_granted(&self, scope: Scope, group: &str, condition: impl Fn(&User) -> bool) -> bool {
-        self.closed_groups.get(&scope).is_some_and(|closed| {
-            any_covering(closed, Resource::named(ResourceKind::Group, group), |_, grantees| {
-                grantees
-                    .keys()
-                    .filter_map(|name| self.user(name))
-                    .any(|user| condition(user))
-            })
-        })
-    }
-
-    /// Updates the index behind [`Self::is_group_granted`]. `change` is 1 for an added grant, and -1 for a removed
-    /// grant.
-    pub(super) fn count_closing_grant(&mut self, scope: Scope, user: &str, grant: &Grant, change: i32) {
-        if !grant.closes_groups() {
-            return;
-        }
-        let closed = self.closed_groups.entry(scope).or_default();
-        let grantees = closed.entry(grant.resource.clone()).or_default();
-        match grantees.get(user).unwrap_or(&0) + change {
-            0 => grantees.remove(user),
-            count => grantees.insert(user.to_owned(), count),
-        };
-        if grantees.is_empty() {
-            closed.remove(&grant.resource);
-        }
-        if closed.is_empty() {
-            self.closed_groups.remove(&scope);
-        }
     }
 
     fn change_user(&mut self, user: &UserRef) -> Result<&mut User, CatalogError> {

@@ -3,13 +3,11 @@
 //! | role | on the user's scope and everything within |
 //! |---|---|
 //! | none | nothing |
-//! | viewer | Describe, DescribeConfigs, Read |
+//! | viewer | Describe, DescribeConfigs, and Read on topics |
 //! | editor | all but Administer |
 //! | owner | everything |
 //!
-//! A grant adds one operation on topics, groups or the store, within the user's scope. Grants take no permissions away,
-//! with one exception: a `read` grant on a group closes that group to other users with the role `viewer` (see
-//! `access/groups.rs`).
+//! A grant adds one operation on topics, groups or the store, within the user's scope. It takes no permission away.
 
 mod groups;
 
@@ -183,6 +181,11 @@ impl<'v> Permissions<'v> {
         }
     }
 
+    /// The permissions of `user`, which must be a user of `view`. `None` stands for a caller without restrictions.
+    pub fn new(view: &'v CatalogState, user: Option<&'v User>) -> Self {
+        Self { view, user }
+    }
+
     /// True if `action` is allowed on at least one object in `scope`, even if that object does not exist yet.
     pub fn may_within(&self, action: Action, scope: Scope) -> bool {
         let Some(user) = self.user else { return true };
@@ -215,7 +218,7 @@ impl<'v> Permissions<'v> {
             .is_some_and(|(user, operation)| user.grants.allow(operation, kind, name))
     }
 
-    fn has_topic_grant(&self, action: Action, full_name: String) -> bool {
+    pub(crate) fn has_topic_grant(&self, action: Action, full_name: String) -> bool {
         self.has_grant(action.operation(), ResourceKind::Topic, full_name)
             || (action == Action::Create && self.has_store_grant(action))
     }

@@ -2,14 +2,14 @@
 //!
 //! | name | group scope |
 //! |---|---|
-//! | `billing` | the node's default database if that lies within the user's scope, else the user's scope |
+//! | `billing` | the node's default database if that lies within the user's scope, else the user's scope. See also `CatalogState::keeps_store_groups` |
 //! | `@shop.orders:billing`, `@shop:billing`, `@:billing` | that database, that namespace, the store |
 //!
 //! The syntax alone decides whether a name is a full name or a group id. The contents of the catalog play no part in
 //! that.
 
 use crate::topic_names::{TopicNames, is_part};
-use cluster::catalog::{CatalogState, Scope};
+use cluster::catalog::{CatalogState, Scope, Topic};
 
 /// Why a name does not identify a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -47,10 +47,25 @@ pub fn full_name(state: &CatalogState, group_scope: Scope, id: &str) -> String {
 impl TopicNames {
     /// The group scope that a bare group id, such as `billing`, refers to for users whose scope is `scope`.
     pub fn group_scope_for(&self, state: &CatalogState, scope: Scope) -> Scope {
+        if self.keeps_own_groups(state, scope) {
+            return scope;
+        }
         let default = self.default_database(state).map(Scope::Database);
         default
             .filter(|group_scope| state.is_within(*group_scope, scope))
             .unwrap_or(scope)
+    }
+
+    /// Whether the groups of `scope` were in use before the default database existed, and so do not belong to it.
+    fn keeps_own_groups(&self, state: &CatalogState, scope: Scope) -> bool {
+        scope == Scope::Store && state.keeps_store_groups() && self.plain_database().is_some()
+    }
+
+    /// Whether a group of `group_scope` may have offsets in `topic`: some user has both in its scope. Any other offset
+    /// would show a lag that grows for ever, and keep the group's owner from dropping the group.
+    pub fn is_in_group_scope(&self, state: &CatalogState, group_scope: Scope, topic: &Topic) -> bool {
+        let mut scopes = state.scopes_around(Scope::Database(topic.database));
+        scopes.any(|scope| scope == group_scope || self.group_scope_for(state, scope) == group_scope)
     }
 
     /// Checks whether the users of `scope` lack their default group scope, because the default database is not declared
@@ -59,6 +74,7 @@ impl TopicNames {
     pub fn undeclared_group_scope(&self, state: &CatalogState, scope: Scope) -> Option<&(String, String)> {
         self.database.as_ref().filter(|(namespace, database)| {
             state.database(namespace, database).is_none()
+                && !self.keeps_own_groups(state, scope)
                 && format!("{namespace}.").starts_with(&state.name_prefix(scope))
         })
     }
@@ -76,9 +92,10 @@ impl TopicNames {
     ) -> Result<(Scope, &'n str), GroupNameError> {
         let Some((path, id)) = split(name) else {
             // Refuse a bare group id while the default database is not declared. Declaring it later would change the
-            // id's group scope, and the group would lose its committed offsets. With `--kafka-plain-names` there is no
-            // such risk: clients can read no topic until that database exists, so they have no offsets to lose.
-            if self.plain_database().is_none() && self.undeclared_group_scope(state, scope).is_some() {
+            // id's group scope, and the group would lose its committed offsets. With plain names, the first topic
+            // declares that database, so consumers must be able to wait for it. The store's groups keep their scope.
+            let stays = self.plain_database().is_some() && (scope == Scope::Store || state.topics().next().is_none());
+            if !stays && self.undeclared_group_scope(state, scope).is_some() {
                 return Err(GroupNameError::NoDefaultDatabase);
             }
             return Ok((self.group_scope_for(state, scope), name));

@@ -4,13 +4,13 @@
 //! |---|---|
 //! | none | `<namespace>.<database>.<topic>` |
 //! | `--kafka-database` | also `<topic>` alone, in that database |
-//! | `--kafka-plain-names` | every name that Kafka allows, in that database or in the user's own. RESP also takes full names |
+//! | `--kafka-plain-names` | every name that Kafka allows, in that database or in the user's own. If that database has no such topic, also the full name of a topic that the user may see |
 //!
 //! Errors don't reveal whether a topic exists to a user who may not describe it: the response is the same whether or
 //! not the topic exists.
 
 use crate::{AccessTarget, Action, Permissions};
-use cluster::catalog::{CatalogState, MAX_NAME, MAX_TOPIC_NAME, ObjectKind, Scope, Topic, check_name};
+use cluster::catalog::{CatalogState, MAX_NAME, MAX_TOPIC_NAME, ObjectKind, Scope, Topic, User, check_name};
 use std::borrow::Cow;
 use std::sync::Arc;
 use storage::ids::DatabaseId;
@@ -67,12 +67,29 @@ enum NameForm {
     /// Accepts full names (`shop.orders.payments`) and short names (`payments`).
     #[default]
     Parts,
-    /// Every name is a plain name: it means a topic in the default database, even if it contains dots.
+    /// A name means a topic in the default database, even if it contains dots. If there is none, it may be a full name.
     Plain,
-    /// A name with three parts whose first part is a declared namespace is a full name. Any other name is a plain name.
-    /// Declaring a namespace can thus change what a name means, but that needs permissions on the whole store, which
-    /// tenants lack.
-    PlainOrFull,
+}
+
+/// Why a topic can't be declared: with plain names, its name is the full name of another topic.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0} is the full name of another topic, whose clients would get the new one; choose another name")]
+pub struct HidesTopic(String);
+
+/// The topic whose full name is `name`, if `name` has that form.
+fn by_full_name<'s>(state: &'s CatalogState, name: &str) -> Option<&'s Arc<Topic>> {
+    let path = split(name)?;
+    state.topic(path.namespace, path.database, path.topic)
+}
+
+fn split(name: &str) -> Option<TopicPath<'_>> {
+    let (namespace, rest) = name.split_once('.')?;
+    let (database, topic) = rest.split_once('.')?;
+    Some(TopicPath {
+        namespace,
+        database,
+        topic,
+    })
 }
 
 /// Resolves the topic names that clients use (full, short or plain) to topics.
@@ -81,6 +98,8 @@ pub struct TopicNames {
     /// The namespace and database that short names refer to. Always set if plain names are used.
     pub(crate) database: Option<(String, String)>,
     form: NameForm,
+    /// With plain names, only the topics that this user may see have full names. `None` sees all.
+    user: Option<Arc<User>>,
 }
 
 impl TopicNames {
@@ -90,44 +109,97 @@ impl TopicNames {
         Self {
             database,
             form: NameForm::Parts,
+            user: None,
         }
     }
 
-    /// Creates a resolver for plain names in `database`, or in `main.main` if that is `None`. Other databases can't be
-    /// reached.
+    /// Creates a resolver for plain names in `database`, or in `main.main` if that is `None`.
     pub fn plain(database: Option<(String, String)>) -> Self {
         let (namespace, name) = DEFAULT_DATABASE;
         Self {
             database: database.or_else(|| Some((namespace.to_owned(), name.to_owned()))),
             form: NameForm::Plain,
+            user: None,
         }
     }
 
-    /// Accepts full names (`namespace.database.topic`) in addition to plain names, so that clients can reach other
-    /// databases. Has no effect unless plain names are enabled.
-    pub fn with_full_names(mut self) -> Self {
-        if self.form == NameForm::Plain {
-            self.form = NameForm::PlainOrFull;
-        }
-        self
+    /// The resolver for a caller with these permissions. It differs from `self` only with plain names.
+    pub fn for_caller(&self, state: &CatalogState, caller: &Permissions<'_>) -> Cow<'_, Self> {
+        self.for_scope(state, caller.scope(), caller.user())
     }
 
-    /// Returns the name resolver for the users of `scope`. It differs from `self` only if plain names are enabled and
-    /// `scope` is a database: names then refer to that database instead of the default database.
-    pub fn for_scope(&self, state: &CatalogState, scope: Scope) -> Cow<'_, Self> {
-        let own = self.plain_database().and_then(|_| {
+    /// The resolver with which `user` reads the names that the clients of `scope` use. If `scope` is a database, plain
+    /// names refer to it instead of the default database.
+    pub fn for_scope(&self, state: &CatalogState, scope: Scope, user: Option<&User>) -> Cow<'_, Self> {
+        if self.form != NameForm::Plain || scope.database().is_none() && user.is_none() {
+            return Cow::Borrowed(self);
+        }
+        let own = || {
             let database = state.database_by_id(scope.database()?)?;
             Some((
                 state.namespace_by_id(database.namespace)?.name.clone(),
                 database.name.clone(),
             ))
-        });
-        match own {
-            Some(_) => Cow::Owned(Self {
-                database: own,
-                form: self.form,
-            }),
-            None => Cow::Borrowed(self),
+        };
+        let shared = |user: &User| {
+            state
+                .user(&user.name)
+                .cloned()
+                .unwrap_or_else(|| Arc::new(user.clone()))
+        };
+        Cow::Owned(Self {
+            database: own().or_else(|| self.database.clone()),
+            form: self.form,
+            user: user.map(shared),
+        })
+    }
+
+    fn permissions<'a>(&'a self, state: &'a CatalogState) -> Permissions<'a> {
+        Permissions::new(state, self.user.as_deref())
+    }
+
+    fn sees(&self, state: &CatalogState, topic: &Topic) -> bool {
+        self.permissions(state)
+            .may(Action::Describe, AccessTarget::Topic(topic))
+    }
+
+    /// With plain names: the topic of this name in their database.
+    fn plain_topic<'s>(&self, state: &'s CatalogState, name: &str) -> Option<&'s Arc<Topic>> {
+        let (namespace, database) = self.plain_database()?;
+        state.topic(namespace, database, name)
+    }
+
+    /// The topic that the user may see, and that would have the full name `name` if no plain name came first.
+    pub fn hidden_topic<'s>(&self, state: &'s CatalogState, name: &str) -> Option<&'s Arc<Topic>> {
+        let hidden = by_full_name(state, name).filter(|topic| self.sees(state, topic));
+        hidden.filter(|_| self.plain_topic(state, name).is_some())
+    }
+
+    /// Checks the name of a topic that `creator` wants to declare. Call it on the node's resolver, not on a user's.
+    ///
+    /// # Errors
+    /// The new topic would hide one that its creator may see, or take the records that other users send to a full name.
+    pub fn check_new(
+        &self,
+        state: &CatalogState,
+        creator: &Permissions<'_>,
+        path: TopicPath<'_>,
+    ) -> Result<(), HidesTopic> {
+        let is_here = |namespace: &str, database: &str| (namespace, database) == (path.namespace, path.database);
+        let is_default = self
+            .plain_database()
+            .is_some_and(|(namespace, database)| is_here(namespace, database));
+        let is_new = state.topic(path.namespace, path.database, path.topic).is_none();
+        match by_full_name(state, path.topic) {
+            Some(other)
+                if is_new
+                    && (is_default
+                        || is_here(&other.namespace_name, &other.database_name)
+                        || creator.may(Action::Describe, AccessTarget::Topic(other))) =>
+            {
+                Err(HidesTopic(path.topic.to_owned()))
+            }
+            _ => Ok(()),
         }
     }
 
@@ -138,32 +210,28 @@ impl TopicNames {
 
     /// Resolves a topic name to its namespace, database and topic. The topic need not exist.
     pub fn parse<'a>(&'a self, state: &CatalogState, name: &'a str) -> Result<TopicPath<'a>, NameError> {
-        let mut parts = name.splitn(3, '.');
-        let full = match (self.form, parts.next(), parts.next(), parts.next()) {
-            (NameForm::Plain, ..) => None,
-            (NameForm::PlainOrFull, Some(namespace), ..) if state.namespace(namespace).is_none() => None,
-            (_, Some(namespace), Some(database), Some(topic)) => Some((namespace, database, topic)),
-            _ => None,
-        };
+        let full = split(name).filter(|_| {
+            self.form == NameForm::Parts
+                || self.plain_topic(state, name).is_none()
+                    && by_full_name(state, name).is_some_and(|topic| self.sees(state, topic))
+        });
         let short = || {
-            self.database
-                .as_ref()
-                .map(|(namespace, database)| (&**namespace, &**database, name))
+            let (namespace, database) = self.database.as_ref()?;
+            Some(TopicPath {
+                namespace,
+                database,
+                topic: name,
+            })
         };
-        let (namespace, database, topic) = full.or_else(short).ok_or(NameError::Invalid)?;
+        let path = full.or_else(short).ok_or(NameError::Invalid)?;
         let is_valid = match self.form {
-            NameForm::Parts => [namespace, database, topic].into_iter().all(is_part),
-            NameForm::Plain | NameForm::PlainOrFull => check_name(ObjectKind::Topic, topic).is_ok(),
-        };
-        let path = TopicPath {
-            namespace,
-            database,
-            topic,
+            NameForm::Parts => [path.namespace, path.database, path.topic].into_iter().all(is_part),
+            NameForm::Plain => check_name(ObjectKind::Topic, path.topic).is_ok(),
         };
         is_valid.then_some(path).ok_or(NameError::Invalid)
     }
 
-    /// Whether `name`, a valid topic name from a Kafka client, is a short or plain name rather than a full name.
+    /// Whether a prefix of topic names is one of short or plain names, rather than of full names.
     pub fn is_short(&self, name: &str) -> bool {
         self.form == NameForm::Plain || !name.contains('.')
     }
@@ -176,20 +244,31 @@ impl TopicNames {
         (is_inside && (self.form == NameForm::Plain || is_part(&topic.name))).then_some(&topic.name)
     }
 
-    /// The name under which lists show the topic; `None` if no valid name refers to the topic.
-    pub fn listed_name(&self, topic: &Topic) -> Option<String> {
-        match self.form {
-            NameForm::Plain => self.short_name(topic).map(str::to_owned),
-            NameForm::Parts | NameForm::PlainOrFull => self.reaches(topic).then(|| topic.full_name()),
+    /// The usual name by which clients refer to the topic; `None` if no name does.
+    pub fn name_of(&self, state: &CatalogState, topic: &Topic) -> Option<String> {
+        if let Some(plain) = self.short_name(topic).filter(|_| self.form == NameForm::Plain) {
+            return Some(plain.to_owned());
         }
+        let full = self.reaches(state, topic).then(|| topic.full_name());
+        full.filter(|name| self.plain_topic(state, name).is_none())
     }
 
-    /// Whether clients can refer to `topic` by any name that this resolver accepts.
-    pub fn reaches(&self, topic: &Topic) -> bool {
+    /// The name under which lists and patterns have the topic. With plain names, they have a topic of another database
+    /// only if a grant names it: a tool that deletes all listed topics must not reach into other teams' databases.
+    pub fn listed_name(&self, state: &CatalogState, topic: &Topic) -> Option<String> {
+        let is_listed = self.form == NameForm::Parts
+            || self.short_name(topic).is_some()
+            || self
+                .permissions(state)
+                .has_topic_grant(Action::Describe, topic.full_name());
+        is_listed.then(|| self.name_of(state, topic))?
+    }
+
+    /// Whether clients can refer to `topic`, at least by its id.
+    pub fn reaches(&self, state: &CatalogState, topic: &Topic) -> bool {
         match self.form {
             NameForm::Parts => is_part(&topic.name),
-            NameForm::Plain => self.short_name(topic).is_some(),
-            NameForm::PlainOrFull => true,
+            NameForm::Plain => self.short_name(topic).is_some() || self.sees(state, topic),
         }
     }
 
@@ -297,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_names_are_kafkas_and_stay_in_one_database() {
+    fn plain_names_are_kafkas() {
         let plain = TopicNames::plain(shop());
         for name in ["a", "a.b", "bank.accounts.c", "...", ".a.", &"x".repeat(249)] {
             assert_eq!(path(&plain, name), Some(format!("shop/orders/{name}")));
@@ -306,14 +385,5 @@ mod tests {
             assert_eq!(path(&plain, wrong), None, "{wrong:?}");
         }
         assert_eq!(path(&TopicNames::plain(None), "a").unwrap(), "main/main/a");
-    }
-
-    #[test]
-    fn only_namespaces_decide_between_a_full_and_a_plain_name() {
-        let both = TopicNames::plain(shop()).with_full_names();
-        assert_eq!(path(&both, "bank.accounts.c.d").unwrap(), "bank/accounts/c.d");
-        assert_eq!(path(&both, "bank.accounts").unwrap(), "shop/orders/bank.accounts");
-        assert_eq!(path(&both, "bank.loans.c").unwrap(), "bank/loans/c");
-        assert_eq!(path(&both, "db1.loans.c").unwrap(), "shop/orders/db1.loans.c");
     }
 }

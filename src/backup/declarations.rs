@@ -25,6 +25,7 @@ pub(crate) fn encode(saved: &SavedCatalog) -> Bytes {
     let stored = proto::Declarations {
         store: rows.store.map(|id| id.as_bytes().to_vec()),
         default_retain_ms: rows.default_retain_ms,
+        keeps_store_groups: rows.keeps_store_groups,
         next_topic: rows.next_topic,
         next_producer_id: rows.next_producer_id,
         namespaces: rows.namespaces.into_iter().map(topics::encode_namespace).collect(),
@@ -44,6 +45,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<SavedCatalog> {
     Ok(SavedCatalog::from(SavedRows {
         store: stored.store.as_deref().map(decode_uuid).transpose()?,
         default_retain_ms: stored.default_retain_ms,
+        keeps_store_groups: stored.keeps_store_groups,
         next_topic: stored.next_topic,
         next_producer_id: stored.next_producer_id,
         namespaces: decode_all(stored.namespaces, topics::decode_namespace)?,

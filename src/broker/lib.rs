@@ -344,6 +344,8 @@ pub struct BrokerConfig {
     pub scrub: ScrubConfig,
     /// Reads the `BY` field of a TessariQL message, which compaction takes as its key. By default, no record has one.
     pub field_key: partition_log::FieldKey,
+    /// The namespace and database of plain names, if the node has them.
+    pub plain_database: Option<(String, String)>,
 }
 
 impl Default for BrokerConfig {
@@ -356,6 +358,7 @@ impl Default for BrokerConfig {
             transfer_step_bytes: 256 << 20,
             scrub: ScrubConfig::default(),
             field_key: |_, _, _| None,
+            plain_database: None,
         }
     }
 }

@@ -89,7 +89,7 @@ impl DeadLetterFormat {
                     .flag(GroupSetting::CopiesDeadRecords)
                     == Some(true);
                 (
-                    writer.names.for_scope(state, group_scope).listed_name(source),
+                    writer.names.for_scope(state, group_scope, None).name_of(state, source),
                     Layout::Share { copies_record },
                 )
             }

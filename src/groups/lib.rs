@@ -18,6 +18,7 @@ mod coordinator;
 mod expiry;
 mod group;
 mod inherited_sessions;
+mod left_behind;
 mod list;
 mod member;
 mod offsets;

@@ -82,6 +82,7 @@ impl Coordinator {
         let may_read = |topic: &&Arc<Topic>| {
             let permissions = Permissions::of(&view.state, request.client.user);
             permissions.is_some_and(|permissions| permissions.may(Action::Read, AccessTarget::Topic(topic)))
+                && view.names.is_in_group_scope(&view.state, address.group_scope, topic)
         };
         let missing: Vec<_> = missing
             .filter_map(|topic| view.state.topic_by_id(topic))
@@ -89,6 +90,11 @@ impl Coordinator {
             .collect();
         if !missing.is_empty() {
             let _wait = self.live(address, |live| live.storage_waits.begin());
+            let ids: Vec<TopicId> = missing.iter().map(|topic| topic.id).collect();
+            if let Some(why) = Box::pin(self.left_behind(address, &ids)).await? {
+                tracing::warn!(why = ?why.to_string(), "a share consumer is refused");
+                return Err(GroupError::NotAuthorized);
+            }
             Box::pin(self.define_queues(address, &missing)).await?;
         }
         response.interval = self

@@ -67,8 +67,10 @@ impl TopicView {
 
     /// The rules that map topic names to topics for `user`. They depend on the user's scope.
     pub(crate) fn names_of(&self, user: Option<UserId>) -> Cow<'_, TopicNames> {
-        let scope = Permissions::of(&self.state, user).map(|permissions| permissions.scope());
-        self.names.for_scope(&self.state, scope.unwrap_or_default())
+        match Permissions::of(&self.state, user) {
+            Some(permissions) => self.names.for_caller(&self.state, &permissions),
+            None => Cow::Borrowed(&self.names),
+        }
     }
 
     /// Finds the topics of a subscription. With a pattern, this takes time in proportion to the number of topics in the
@@ -77,12 +79,12 @@ impl TopicView {
         let Some(permissions) = Permissions::of(&self.state, subscription.user) else {
             return Topics::new();
         };
-        let names = self.names.for_scope(&self.state, permissions.scope());
+        let names = self.names.for_caller(&self.state, &permissions);
         let pattern = Some(&subscription.pattern).filter(|pattern| !pattern.is_empty());
         let pattern = pattern.and_then(|pattern| compile(pattern).ok());
         let matched = pattern.iter().flat_map(|pattern| {
             let topics = self.state.topics();
-            let listed = topics.filter_map(|topic| Some((topic, names.listed_name(topic)?)));
+            let listed = topics.filter_map(|topic| Some((topic, names.listed_name(&self.state, topic)?)));
             listed.filter(|(_, name)| pattern.is_match(name.as_bytes()))
         });
         let named = subscription.names.iter();

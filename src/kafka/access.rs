@@ -9,7 +9,7 @@
 use super::call::KafkaCall;
 use super::errors;
 use auth::topic_names::TopicNames;
-use auth::topic_names::{NameError, TopicAccessError, TopicPath};
+use auth::topic_names::{HidesTopic, NameError, TopicAccessError, TopicPath};
 use auth::{AccessTarget, Action, Permissions};
 use cluster::catalog::{Account, Operation, ResourceKind};
 use cluster::catalog::{CatalogState, MAX_TOPIC_NAME, Requester, Scope, Topic};
@@ -48,6 +48,10 @@ fn bits(kind: ResourceKind, may: impl Fn(Action) -> bool) -> i32 {
     operations.fold(0, |bits, operation| bits | 1 << operation as i8)
 }
 
+fn to_topic_name(name: String) -> TopicName {
+    TopicName(StrBytes::from_string(name))
+}
+
 /// The caller's permissions according to one version of the catalog.
 pub(crate) struct Access<'s> {
     call: &'s KafkaCall,
@@ -61,10 +65,10 @@ pub(crate) struct Access<'s> {
 impl<'s> Access<'s> {
     pub(crate) fn new(call: &'s KafkaCall, state: &'s CatalogState) -> Self {
         let permissions = auth::permissions_of(state, &call.subject).ok();
-        let names = call.shared.names.for_scope(
-            state,
-            permissions.map(|permissions| permissions.scope()).unwrap_or_default(),
-        );
+        let names = match &permissions {
+            Some(permissions) => call.shared.names.for_caller(state, permissions),
+            None => Cow::Borrowed(&call.shared.names),
+        };
         Self {
             call,
             state,
@@ -158,7 +162,7 @@ impl<'s> Access<'s> {
     /// exists, so the error may confirm it, as in Kafka.
     pub(crate) fn topic_by_id(&self, action: Action, id: Uuid) -> Result<&'s Arc<Topic>, ResponseError> {
         let topic = self.state.topic_by_uuid(id);
-        let topic = topic.filter(|topic| self.names.reaches(topic));
+        let topic = topic.filter(|topic| self.names.reaches(self.state, topic));
         let topic = topic.ok_or(ResponseError::UnknownTopicId)?;
         if !self.may(action, AccessTarget::Topic(topic)) {
             return Err(self.refused(action, &topic.full_name(), ResponseError::TopicAuthorizationFailed));
@@ -166,21 +170,45 @@ impl<'s> Access<'s> {
         Ok(topic)
     }
 
-    /// The name to show for a topic in a listing, such as Metadata for all topics. `None` if the caller can't address
-    /// the topic by name. With plain names, that applies to the topics of other databases.
+    /// The name to show for a topic in a listing, such as Metadata for all topics. `None` if listings leave it out.
     pub(crate) fn listed_name(&self, topic: &Topic) -> Option<TopicName> {
-        let name = self.names.listed_name(topic)?;
-        Some(TopicName(StrBytes::from_string(name)))
+        self.names.listed_name(self.state, topic).map(to_topic_name)
     }
 
-    /// The name to show for a topic that the request gave by id. This is the short name if the connection subscribes to
-    /// the topic by that name. Otherwise it is the name under which Metadata lists the topic.
+    /// The name to show for a topic that the request has reached by an id or through a group.
+    pub(crate) fn name_of(&self, topic: &Topic) -> Option<TopicName> {
+        self.names.name_of(self.state, topic).map(to_topic_name)
+    }
+
+    /// The name to show for a topic that the request gave by id. If the topic has two names, this is the one to which
+    /// the connection subscribes.
     pub(crate) fn subscribed_name(&self, topic: &Topic) -> Option<TopicName> {
-        let short = self.names.short_name(topic);
-        match short.filter(|name| self.call.peer.subscribed.has_short(name)) {
-            Some(name) => Some(TopicName(StrBytes::from_string(name.to_owned()))),
-            None => self.listed_name(topic),
-        }
+        let names = self
+            .names
+            .short_name(topic)
+            .map(str::to_owned)
+            .into_iter()
+            .chain([topic.full_name()]);
+        let means_it = |name: &String| {
+            self.names
+                .topic(self.state, name)
+                .is_ok_and(|named| named.id == topic.id)
+        };
+        let mut subscribed = names.filter(|name| self.call.peer.subscribed.contains(name) && means_it(name));
+        subscribed.next().map(to_topic_name).or_else(|| self.name_of(topic))
+    }
+
+    /// Checks that a new topic at `path` would hide no other topic.
+    pub(crate) fn check_new(&self, path: TopicPath<'_>) -> Result<(), HidesTopic> {
+        let names = &self.call.shared.names;
+        self.permissions
+            .map_or(Ok(()), |creator| names.check_new(self.state, &creator, path))
+    }
+
+    /// The resolver with which the caller reads the names that the clients of `scope` use.
+    pub(crate) fn names_of(&self, scope: Scope) -> Cow<'s, TopicNames> {
+        let user = self.permissions.as_ref().and_then(Permissions::user);
+        self.call.shared.names.for_scope(self.state, scope, user)
     }
 
     /// Identifies the caller in a catalog command. The command fails if the caller's permissions change before the
@@ -260,10 +288,9 @@ impl<'s> Access<'s> {
             .unwrap_or_default()
     }
 
-    /// All topics that the caller can address by name. With plain names, these are the topics of one database.
-    /// Permissions are not checked.
+    /// The topics of a listing. Permissions are not checked.
     pub(crate) fn named_topics(&self) -> impl Iterator<Item = &'s Arc<Topic>> {
-        self.state.topics().filter(|topic| self.names.reaches(topic))
+        self.state.topics().filter(|topic| self.listed_name(topic).is_some())
     }
 
     /// The allowed operations on a topic, as Kafka's bit field.
@@ -287,6 +314,27 @@ impl<'s> Access<'s> {
     /// The allowed operations on a group, as Kafka's bit field.
     pub(crate) fn group_operations(&self, group_scope: Scope, group: &str) -> i32 {
         bits(ResourceKind::Group, |action| self.may_group(action, group_scope, group))
+    }
+
+    /// Writes a denial of `action` on the group `name` to the audit log, with the grant that is missing.
+    pub(crate) fn refused_group(&self, action: Action, name: &str) {
+        let what = self
+            .permissions
+            .map(|permissions| permissions.refused_group(action, name));
+        self.refused(
+            action,
+            what.as_deref().unwrap_or(name),
+            ResponseError::GroupAuthorizationFailed,
+        );
+    }
+
+    /// Refuses a topic in which no group of `group_scope` may have offsets.
+    pub(crate) fn check_in_group_scope(&self, group_scope: Scope, topic: &Topic) -> Result<(), ResponseError> {
+        if !self.call.shared.names.is_in_group_scope(self.state, group_scope, topic) {
+            let what = format!("{} in a group of another database", topic.full_name());
+            return Err(self.refused(Action::Read, &what, ResponseError::TopicAuthorizationFailed));
+        }
+        Ok(())
     }
 
     /// Writes a denial to the audit log, and returns `error`. Also records the version of the permissions, so that

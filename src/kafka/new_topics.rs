@@ -91,6 +91,9 @@ pub(super) async fn create_missing(call: &KafkaCall, mut names: BTreeSet<&TopicN
         if !access.may_on_name(Action::Create, name) {
             let error = access.refused(Action::Create, name, ResponseError::TopicAuthorizationFailed);
             not_created.insert(name.clone(), error);
+        } else if let Err(why) = access.check_new(path) {
+            log(call, name, &why.to_string());
+            not_created.insert(name.clone(), ResponseError::TopicAuthorizationFailed);
         } else if *count >= max as usize {
             log(call, name, &too_many);
             not_created.insert(name.clone(), ResponseError::PolicyViolation);

@@ -7,22 +7,21 @@ use kafka_protocol::messages::TopicName;
 use parking_lot::Mutex;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// Maximum number of short topic names that a connection remembers from its last subscription.
+/// Maximum number of topic names that a connection remembers from its last subscription.
 const MAX_NAMES: usize = 10_000;
 
-/// The short topic names (those without a dot) that the connection's client last subscribed to, as sorted hashes.
+/// The topic names that the connection's client last subscribed to, as sorted hashes.
 #[derive(Debug, Default)]
 pub(crate) struct SubscribedNames(Mutex<Vec<u64>>);
 
 impl SubscribedNames {
     pub(crate) fn set(&self, names: &[TopicName]) {
-        let short = names.iter().filter(|name| !name.contains('.'));
-        let mut hashes: Vec<u64> = short.take(MAX_NAMES).map(|name| hash(name)).collect();
+        let mut hashes: Vec<u64> = names.iter().take(MAX_NAMES).map(|name| hash(name)).collect();
         hashes.sort_unstable();
         *self.0.lock() = hashes;
     }
 
-    pub(crate) fn has_short(&self, name: &str) -> bool {
+    pub(crate) fn contains(&self, name: &str) -> bool {
         self.0.lock().binary_search(&hash(name)).is_ok()
     }
 }

@@ -2,8 +2,9 @@
 //! trial, so they report the same problems.
 
 use crate::{MigrationService, Result, acls, blocking, defaults, ended};
+use auth::Permissions;
 use auth::group_names::{full_name, is_full_name};
-use auth::topic_names::{INTERNAL_TOPICS, TopicNames, is_part};
+use auth::topic_names::{INTERNAL_TOPICS, TopicNames, TopicPath, is_part};
 use broker::VERBATIM_COMMITS_VERSION;
 use cluster::catalog::{
     CatalogCommand, CatalogState, KafkaSource, MAX_GROUP_ID, MigratingTopic, MigrationCommand, Scope, Topic, TopicSpec,
@@ -99,8 +100,8 @@ impl MigrationService {
 /// is `database`. Otherwise it is the default database of Kafka clients, or the whole store if they have none.
 pub(crate) fn group_scope_for(state: &CatalogState, names: &TopicNames, database: DatabaseId) -> Scope {
     match names.plain_database() {
-        Some(_) => Scope::Database(database),
-        None => names.group_scope_for(state, Scope::Store),
+        Some(_) if names.default_database(state) != Some(database) => Scope::Database(database),
+        _ => names.group_scope_for(state, Scope::Store),
     }
 }
 
@@ -167,6 +168,15 @@ impl Review {
             return Ok(());
         }
         if present.is_some_and(|present| !present.is_restoring) {
+            return Ok(());
+        }
+        let path = TopicPath {
+            namespace,
+            database,
+            topic: name,
+        };
+        if let Err(why) = config.names.check_new(state, &Permissions::new(state, None), path) {
+            self.findings.blocks.push(format!("topic {name}: {why}"));
             return Ok(());
         }
         if is_stale(topic, present) {

@@ -79,6 +79,7 @@ fn broker(config: &Config) -> BrokerConfig {
         max_producer_pairs: config.limits.max_producer_pairs,
         scrub: scrub(config),
         field_key: ql::exec::field_key,
+        plain_database: names(config).plain_database().cloned(),
         ..BrokerConfig::default()
     }
 }
@@ -182,7 +183,7 @@ pub fn resp(config: &Config, shared: &PortLimits) -> RespConfig {
     let limits = &config.limits;
     let defaults = RespConfig::default();
     RespConfig {
-        names: names(config).with_full_names(),
+        names: names(config),
         auto_create_limit: auto_create_limit(config),
         limits: CommandLimits {
             bytes: limits.max_request_bytes as usize,

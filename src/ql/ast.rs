@@ -397,7 +397,11 @@ pub enum Administration {
         name: String,
         change: AlterUserClause,
     },
-    DropUser(String),
+    DropUser {
+        name: String,
+        /// The clause `OPEN STORE`, without which the last user is not dropped.
+        opens_store: bool,
+    },
     /// `ALTER QUOTA`. A value of `None` in `changes` removes that quota.
     AlterQuota {
         entity: QuotaEntity,

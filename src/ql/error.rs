@@ -141,12 +141,6 @@ pub enum ErrorKind {
         action: auth::Action,
         table: String,
     },
-    /// The user may not change a group's committed offsets. The role `viewer` is not enough for that.
-    #[error(
-        "moving the offsets of {0} needs the role editor or owner, or a read grant on the group; a read \
-         without a group and a preview of a reset move nothing"
-    )]
-    MovesGroup(String),
     #[error("{0} has members, which would not notice new offsets; stop its consumers first")]
     GroupHasMembers(String),
     #[error("the group {0} has members that use these offsets; stop its consumers first")]
@@ -176,6 +170,8 @@ pub enum ErrorKind {
     Backup(String),
     #[error("{0} is the last owner of the store with a password; declare another one first")]
     LastOwner(String),
+    #[error("without its last user, anybody may do everything in the store; for that, run DROP USER {0} OPEN STORE")]
+    LastUser(String),
     /// The statement would create the store's first user, but not as an owner of the store. The first user ends
     /// anonymous access, so no one could administer the store afterwards.
     #[error(
@@ -207,9 +203,7 @@ impl ErrorKind {
     pub fn code(&self) -> Code {
         match self {
             Self::NotAuthenticated => Code::Unauthenticated,
-            Self::NotGranted { .. } | Self::RoleForbids { .. } | Self::OutsideScope(_) | Self::MovesGroup(_) => {
-                Code::Forbidden
-            }
+            Self::NotGranted { .. } | Self::RoleForbids { .. } | Self::OutsideScope(_) => Code::Forbidden,
             Self::AlreadyExists { .. }
             | Self::GroupExists(_)
             | Self::NotEmpty(_)
@@ -222,6 +216,7 @@ impl ErrorKind {
             | Self::NoCapacity(_)
             | Self::Backup(_)
             | Self::LastOwner(_)
+            | Self::LastUser(_)
             | Self::FirstUserNotOwner => Code::Conflict,
             Self::NoLeader(_) | Self::Retry(_) => Code::Retry,
             Self::OutcomeUnknown(_) => Code::Unknown,

@@ -173,6 +173,7 @@ impl Scripts for Engine {
                 },
                 waits_until: Instant::now() + MAX_WAIT,
                 write_delay: Duration::ZERO,
+                may_open_store: false,
             };
             run.admit(&statements).boxed().await?;
             let mut outcomes = Vec::with_capacity(statements.len());
@@ -360,6 +361,8 @@ struct ScriptRun<'e> {
     waits_until: Instant,
     /// How long the response must wait for the write quota.
     write_delay: Duration,
+    /// Whether the last `DROP USER` had the clause `OPEN STORE`.
+    may_open_store: bool,
 }
 
 impl<'e> ScriptRun<'e> {
@@ -473,6 +476,9 @@ impl<'e> ScriptRun<'e> {
             Statement::Administer(change) => {
                 let line = permissions.audit_line(Statement::Administer(change.clone()));
                 let gives_up_ranges = matches!(change, Administration::GiveUpRanges(_));
+                if let Administration::DropUser { opens_store, .. } = change {
+                    self.may_open_store = opens_store;
+                }
                 let command = permissions.administer(change, &engine.broker, &engine.auth).await?;
                 // Allow statements that change members or ranges even if this member lacks the role `writable`.
                 // Otherwise, if no member had that role, no statement could grant it again.
@@ -540,6 +546,11 @@ impl<'e> ScriptRun<'e> {
         let by = match self.caller.subject {
             Subject::LocalShell => None,
             Subject::Anonymous | Subject::User(_) => Some(by),
+        };
+        let command = if self.may_open_store {
+            command
+        } else {
+            declare::keeping_a_user(command, &broker.catalog().view())?
         };
         let command = command.on_behalf_of(by);
         check_audit_capacity()?;

@@ -342,7 +342,10 @@ impl<'s> Parser<'s> {
                 name: self.name(ObjectKind::Replica)?,
                 is_forced: self.eat("FORCE")?,
             }),
-            _ => Statement::Administer(Administration::DropUser(self.name(ObjectKind::User)?)),
+            _ => Statement::Administer(Administration::DropUser {
+                name: self.name(ObjectKind::User)?,
+                opens_store: self.eat("OPEN")? && self.expect("STORE").map(|_| true)?,
+            }),
         })
     }
 

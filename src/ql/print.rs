@@ -1,7 +1,7 @@
 //! Prints values as source that parses to the same value.
 
 use super::value::{Object, Value, duration_text, rfc3339};
-use cluster::catalog::identifier::is_word;
+use cluster::catalog::identifier::{Quoted, is_word};
 use std::fmt::{self, Display, Formatter, Write};
 
 impl Display for Value {
@@ -47,26 +47,6 @@ pub(super) fn list(f: &mut Formatter<'_>, items: impl IntoIterator<Item = impl D
         write!(f, "{}{item}", if at > 0 { ", " } else { "" })?;
     }
     Ok(())
-}
-
-pub(super) struct Quoted<'a>(pub &'a str);
-
-impl Display for Quoted<'_> {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        f.write_char('\'')?;
-        for c in self.0.chars() {
-            match c {
-                '\n' => f.write_str("\\n")?,
-                '\t' => f.write_str("\\t")?,
-                '\r' => f.write_str("\\r")?,
-                '\0' => f.write_str("\\0")?,
-                '\\' => f.write_str("\\\\")?,
-                '\'' => f.write_str("\\'")?,
-                c => f.write_char(c)?,
-            }
-        }
-        f.write_char('\'')
-    }
 }
 
 /// Prints a field name: without quotes if it is a word, otherwise as a string literal.

@@ -1,9 +1,10 @@
 //! Prints statements as source.
 
 use super::ast::*;
-use super::print::{FieldName, Quoted, list, object};
+use super::print::{FieldName, list, object};
 use super::value::{Value, duration_text};
 use cluster::catalog::identifier::Identifier;
+use cluster::catalog::identifier::Quoted;
 use cluster::catalog::{
     Acknowledge, Cleanup, CleanupChange, MemberChange, QuotaEntity, QuotaKind, QuotaName, ReassignmentChange, Roles,
     ScopeName, TopicChange,
@@ -387,7 +388,10 @@ impl Display for Administration {
                     AlterUserClause::Subject(None) => f.write_str("SET SUBJECT NONE"),
                 }
             }
-            Self::DropUser(name) => write!(f, "DROP USER {}", Identifier(name)),
+            Self::DropUser { name, opens_store } => {
+                write!(f, "DROP USER {}", Identifier(name))?;
+                clause(f, "OPEN", opens_store.then_some("STORE"))
+            }
             Self::AlterQuota { entity, changes } => {
                 write!(f, "ALTER QUOTA FOR {}", quota_entity(entity))?;
                 changes.iter().try_for_each(|(kind, rate)| match kind {

@@ -240,8 +240,20 @@ impl RespCall<'_> {
         let view = self.shared.view();
         let subject = self.peer.subject();
         let permissions = auth::permissions_of(&view, &subject)?;
-        let names = self.shared.config.names.for_scope(&view, permissions.scope());
-        match names.resolve(&view, Some(&permissions), action, &Key::parse(key).name) {
+        let names = self.shared.config.names.for_caller(&view, &permissions);
+        let name = Key::parse(key).name;
+        // Before store version 4, such a key meant the hidden topic, and its clients must not get the other one.
+        if names
+            .hidden_topic(&view, &name)
+            .is_some_and(|hidden| hidden.store_version == 0)
+        {
+            let prefix = names.default_prefix().unwrap_or_default();
+            let why = format!(
+                "{name} is the plain name of one topic, and the full name of another; drop one, or write {prefix}{name}"
+            );
+            return Err(RespError::invalid(why));
+        }
+        match names.resolve(&view, Some(&permissions), action, &name) {
             Ok(topic) => Ok(Some(topic.clone())),
             Err(TopicAccessError::Name(NameError::Unknown)) => Ok(None),
             Err(TopicAccessError::Name(error)) => Err(error.into()),
@@ -250,15 +262,19 @@ impl RespCall<'_> {
     }
 
     pub fn forbidden(&self, action: Action, key: &[u8]) -> RespError {
-        let key = shown(key);
+        self.refuse(action, &shown(key))
+    }
+
+    /// Logs that the caller may not perform `action` on `what`, and returns the error.
+    pub fn refuse(&self, action: Action, what: &str) -> RespError {
         let name = self.row.name;
         let subject = self.peer.subject();
-        if self.peer.logged.is_new((subject.user_id(), self.number, &key)) {
-            let line = format!("{name}: {action:?} {key}");
+        if self.peer.logged.is_new((subject.user_id(), self.number, what)) {
+            let line = format!("{name}: {action:?} {what}");
             let audit = self.shared.auth.audit();
             audit.refused(&subject, &self.peer.origin(), &line);
         }
-        let why = format!("this user has no permissions to run the '{name}' command on {key}");
+        let why = format!("this user has no permissions to run the '{name}' command on {what}");
         RespError::new(ErrorWord::NoPerm, why)
     }
 }

@@ -53,9 +53,11 @@ fn define_topic(call: &RespCall<'_>, raw: &[u8]) -> Result<CatalogCommand, RespE
         )));
     }
     let view = call.shared.view();
-    let scope = permissions_of(&view, &call.peer.subject())?.scope();
-    let names = call.shared.config.names.for_scope(&view, scope);
+    let creator = permissions_of(&view, &call.peer.subject())?;
+    let names = call.shared.config.names.for_caller(&view, &creator);
     let path = names.parse(&view, &key.name)?;
+    let checked = call.shared.config.names.check_new(&view, &creator, path);
+    checked.map_err(|why| RespError::invalid(why.to_string()))?;
     let mut commands = Vec::new();
     // With plain names, the default database is created automatically on first use. Any other database must already
     // exist.

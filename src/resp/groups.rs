@@ -53,8 +53,10 @@ fn find_stream(
     let Some(topic) = call.topic(Action::Read, key)? else {
         return Ok(None);
     };
-    if !auth::permissions_of(&call.shared.view(), &call.peer.subject())?.may_message_group(action, &topic, group) {
-        return Err(call.forbidden(action, format!("the group {group}").as_bytes()));
+    let view = call.shared.view();
+    let permissions = auth::permissions_of(&view, &call.peer.subject())?;
+    if !permissions.may_message_group(action, &topic, group) {
+        return Err(call.refuse(action, &permissions.refused_group(action, &shown(group.as_bytes()))));
     }
     if action != Action::Describe {
         check_writable(&call.shared.broker)?;

@@ -155,36 +155,54 @@ impl Admin {
     }
 }
 
-/// Resolves a topic's name from the command line. With plain names, a name of three or more parts is a full name
-/// only if it begins with a namespace. Backticks around a name always make it a plain name.
+/// Resolves a topic's name from the command line. With plain names, a name of three or more parts means the topic of
+/// that plain name. Without one, it is a full name if it begins with a namespace. Backticks around a name always make
+/// it a plain name, and backticks around its last part a full name. `info` runs an `INFO` statement.
 pub(crate) fn resolve_topic(
     text: &str,
-    store_info: impl FnOnce() -> Result<Value, StoreError>,
+    mut info: impl FnMut(&str) -> Result<Value, StoreError>,
 ) -> Result<TopicName, StoreError> {
     let quoted = text.strip_prefix('`').and_then(|rest| rest.strip_suffix('`'));
-    let mut database = None;
-    let mut name = quoted.unwrap_or(text);
     if quoted.is_none()
         && let [first, second, rest] = text.splitn(3, '.').collect::<Vec<_>>()[..]
     {
-        let store = store_info()?;
+        let store = info("INFO FOR STORE")?;
         let is_namespace = store.field("namespaces").items().contains(&first.into());
         let plain = store.field("kafka_plain_names").as_str();
         if is_namespace || plain.is_none_or(|plain| plain == format!("{first}.{second}")) {
-            database = Some((
+            let (namespace, own) = (
                 checked(ObjectKind::Namespace, first)?,
                 checked(ObjectKind::Database, second)?,
-            ));
-            name = rest.trim_matches('`');
+            );
+            let mut exists = |topic: TopicName| match info(&format!("INFO FOR TOPIC {topic}")) {
+                Ok(_) => Ok(true),
+                Err(StoreError::Failed(_)) => Ok(false),
+                Err(error) => Err(error),
+            };
+            let plain_name = TopicName {
+                database: None,
+                name: text.to_owned(),
+            };
+            let full_name = TopicName {
+                database: Some((namespace, own)),
+                name: checked(ObjectKind::Topic, rest.trim_matches('`'))?,
+            };
+            if plain.is_none() || check_name(ObjectKind::Topic, text).is_err() || !exists(plain_name)? {
+                return Ok(full_name);
+            } else if exists(full_name)? {
+                let why =
+                    format!("{text} names two topics; write `{text}` for the plain name, or {first}.{second}.`{rest}`");
+                return Err(StoreError::Failed(why.into()));
+            }
         }
     }
-    let name = checked(ObjectKind::Topic, name)?;
-    Ok(TopicName { database, name })
+    let name = checked(ObjectKind::Topic, quoted.unwrap_or(text))?;
+    Ok(TopicName { database: None, name })
 }
 
 impl Shell {
     fn resolve_topic(&self, text: &str) -> Result<TopicName, StoreError> {
-        resolve_topic(text, || self.info("INFO FOR STORE"))
+        resolve_topic(text, |script| self.info(script))
     }
 }
 

@@ -5,11 +5,14 @@
 
 use super::CatalogState;
 use super::pool::DEFAULT_REPLICAS;
-use crate::command::ScopeName;
-use crate::error::CatalogError;
+use crate::command::{CatalogCommand, ScopeName};
+use crate::error::{CatalogError, ObjectKind};
 use crate::group_settings::{GroupSetting, GroupSettings, SettingValue};
 use crate::model::{Scope, ScopeKey};
 use storage::ids::RangeId;
+
+/// The store version of [`CatalogCommand::KeepStoreGroups`].
+const KEPT_GROUPS_VERSION: u32 = 4;
 
 impl CatalogState {
     /// The range that stores the groups and readers of the group scope with this [scope key](Scope::key).
@@ -50,6 +53,34 @@ impl CatalogState {
         if let Some(range) = shared.or_else(|| self.create_range(None)) {
             self.change_range(range, |row| row.coordinates_store = true);
         }
+    }
+
+    /// Whether a bare group id of a store-wide user means the store's group, even on a node with plain names. That is
+    /// so if such groups were used before the default database existed, whose declaration would otherwise move them.
+    pub fn keeps_store_groups(&self) -> bool {
+        self.keeps_store_groups
+    }
+
+    /// The command that must be applied before a group of the store gets offsets, on a node whose plain names belong to
+    /// this database. `None` if there is nothing to do.
+    pub fn command_to_keep_store_groups(&self, (namespace, database): &(String, String)) -> Option<CatalogCommand> {
+        let is_needed =
+            !self.keeps_store_groups && self.database(namespace, database).is_none() && !self.topics.is_empty();
+        (is_needed && self.store_version >= KEPT_GROUPS_VERSION).then(|| CatalogCommand::KeepStoreGroups {
+            namespace: namespace.clone(),
+            database: database.clone(),
+        })
+    }
+
+    pub(super) fn keep_store_groups(&mut self, namespace: &str, name: String) -> Result<(), CatalogError> {
+        if !self.keeps_store_groups && self.database(namespace, &name).is_some() {
+            return Err(CatalogError::NameTaken {
+                kind: ObjectKind::Database,
+                name,
+            });
+        }
+        self.keeps_store_groups = true;
+        Ok(())
     }
 
     /// Whether the group scope that `scope_key` identifies was dropped. False for a scope that was declared so recently

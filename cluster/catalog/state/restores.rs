@@ -257,9 +257,6 @@ impl CatalogState {
                 };
                 self.next.user += 1;
                 self.charges.add(self.user_charge(&user));
-                for grant in user.grants.iter() {
-                    self.count_closing_grant(scope, &user.name, &grant, 1);
-                }
                 self.users.insert(user.name.clone(), Arc::new(user));
             }
         }
@@ -270,6 +267,7 @@ impl CatalogState {
         // This pattern lists every field, so that adding one fails to compile until you decide whether to restore it.
         let Self {
             default_retain_ms,
+            keeps_store_groups,
             quotas,
             // These fields are handled by other steps of the restore.
             store: _,
@@ -302,12 +300,12 @@ impl CatalogState {
             databases_by_id: _,
             topics_by_id: _,
             topics_by_uuid: _,
-            closed_groups: _,
             charges: _,
             avoided: _,
             avoided_ranges: _,
         } = saved;
         self.default_retain_ms = self.default_retain_ms.or(*default_retain_ms);
+        self.keeps_store_groups |= keeps_store_groups;
         for (entity, rates) in quotas {
             self.quotas.entry(entity.clone()).or_insert_with(|| rates.clone());
         }

@@ -24,6 +24,8 @@ pub struct Rows {
     store_version: u32,
     is_version_held: bool,
     default_retain_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    keeps_store_groups: bool,
     members: Vec<Arc<Member>>,
     banned: Vec<NodeId>,
     namespaces: Vec<Arc<Namespace>>,
@@ -59,6 +61,7 @@ impl From<&CatalogState> for Rows {
             store_version: s.store_version,
             is_version_held: s.is_version_held,
             default_retain_ms: s.default_retain_ms,
+            keeps_store_groups: s.keeps_store_groups,
             members: s.members.values().cloned().collect(),
             banned: s.banned.iter().copied().collect(),
             namespaces: s.namespaces.values().cloned().collect(),
@@ -96,6 +99,7 @@ impl From<Rows> for CatalogState {
             store_version: r.store_version,
             is_version_held: r.is_version_held,
             default_retain_ms: r.default_retain_ms,
+            keeps_store_groups: r.keeps_store_groups,
             members: index(&r.members, |m| m.broker),
             banned: r.banned.into_iter().collect(),
             namespaces: index(&r.namespaces, |n| n.name.clone()),
@@ -123,15 +127,9 @@ impl From<Rows> for CatalogState {
             permissions_version: r.permissions_version,
             avoided: Vec::new(),
             avoided_ranges: Vec::new(),
-            closed_groups: OrdMap::new(),
             charges: Charges::default(),
         };
         state.restore_charges();
-        for user in r.users {
-            for grant in user.grants.iter() {
-                state.count_closing_grant(user.scope, &user.name, &grant, 1);
-            }
-        }
         state
     }
 }

@@ -21,6 +21,7 @@ pub struct SavedCatalog(Arc<CatalogState>);
 pub struct SavedRows {
     pub store: Option<Uuid>,
     pub default_retain_ms: Option<u64>,
+    pub keeps_store_groups: bool,
     pub namespaces: Vec<Namespace>,
     pub databases: Vec<Database>,
     pub topics: Vec<Topic>,
@@ -39,6 +40,7 @@ impl From<SavedRows> for SavedCatalog {
         let mut state = CatalogState {
             store: rows.store,
             default_retain_ms: rows.default_retain_ms,
+            keeps_store_groups: rows.keeps_store_groups,
             group_settings: rows.group_settings.into_iter().collect(),
             quotas: rows.quotas.into_iter().collect(),
             next: NextIds {
@@ -127,6 +129,7 @@ impl CatalogState {
         let Self {
             store,
             default_retain_ms,
+            keeps_store_groups,
             namespaces,
             databases,
             group_settings,
@@ -159,7 +162,6 @@ impl CatalogState {
             databases_by_id: _,
             topics_by_id: _,
             topics_by_uuid: _,
-            closed_groups: _,
             charges: _,
             avoided: _,
             avoided_ranges: _,
@@ -167,6 +169,7 @@ impl CatalogState {
         SavedRows {
             store: *store,
             default_retain_ms: *default_retain_ms,
+            keeps_store_groups: *keeps_store_groups,
             namespaces: copies(namespaces.values()),
             databases: copies(databases.values()),
             topics: copies(self.topics()),

@@ -212,34 +212,6 @@ fn grants_add_up_and_leave_the_role_alone() {
 }
 
 #[test]
-fn a_group_is_closed_until_the_last_user_with_a_grant_on_it_is_gone() {
-    let mut s = with_topics();
-    let before = s.charges.clone();
-    let grants = vec![Grant::new(
-        Operation::Read,
-        Resource::prefixed(ResourceKind::Group, "app-"),
-    )];
-    for name in ["ada", "bob"] {
-        s.apply(define(name, ScopeName::Store, Role::None)).unwrap();
-        s.apply(CatalogCommand::Grant {
-            user: user(name),
-            grants: grants.clone(),
-        })
-        .unwrap();
-    }
-    assert_eq!(CatalogState::from(crate::state::Rows::from(&s)), s);
-    for name in ["ada", "bob"] {
-        assert!(
-            s.is_group_granted(Scope::Store, "app-1", |user| user.name == name)
-                && !s.is_group_granted(Scope::Store, "app", |_| true)
-        );
-        s.apply(CatalogCommand::DropUser { user: user(name) }).unwrap();
-    }
-    assert!(s.closed_groups.is_empty());
-    assert_eq!(s.charges, before);
-}
-
-#[test]
 fn the_last_owner_of_the_store_stays_while_it_has_users() {
     let mut s = with_topics();
     s.apply(define("root", ScopeName::Store, Role::Owner)).unwrap();

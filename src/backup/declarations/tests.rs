@@ -107,6 +107,7 @@ fn declarations() -> proto::Declarations {
     proto::Declarations {
         store: Some(vec![1; 16]),
         default_retain_ms: Some(2),
+        keeps_store_groups: true,
         next_topic: 4,
         next_producer_id: 5,
         namespaces: vec![proto::Namespace {

@@ -6,7 +6,7 @@ use crate::committed_offsets::{ConsumerOffsets, OffsetTable};
 use crate::ranges::Ranges;
 use crate::work::{self, LOOKUP_BYTES};
 use crate::{BrokerParts, CommittedOffset, OffsetStoreError, ReaderChange, RemoteReader, StoredOffset};
-use cluster::catalog::{Catalog, Charges, ScopeKey, Topic, limit_for_new_groups};
+use cluster::catalog::{Catalog, Charges, Scope, ScopeKey, Tenant, Topic, limit_for_new_groups};
 use cluster::raft::ProposeError;
 use futures::future::join_all;
 use partition_log::Offset;
@@ -14,7 +14,7 @@ use prost::Message;
 use proto::{CommittedOffsetQuery, CommittedOffsetRow};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use storage::ids::{PartitionId, RangeId, TopicId};
+use storage::ids::{PartitionId, RangeId, SYSTEM_RANGE, TopicId};
 use storage::machine::Payload;
 use storage::version::FIRST_STORE_VERSION;
 
@@ -32,6 +32,7 @@ pub struct OffsetStore {
     remote: RemoteReader,
     /// See [`BrokerConfig::max_offset_bytes`](crate::BrokerConfig::max_offset_bytes).
     max_bytes: u64,
+    plain_database: Option<(String, String)>,
 }
 
 impl OffsetStore {
@@ -43,7 +44,23 @@ impl OffsetStore {
             ranges,
             remote,
             max_bytes,
+            plain_database: parts.config.plain_database.clone(),
         }
+    }
+
+    /// Makes sure that the group ids of `scope` keep their meaning if the database of plain names is declared later.
+    async fn keep_scope(&self, scope: ScopeKey) -> Result<(), OffsetStoreError> {
+        let database = self.plain_database.as_ref().filter(|_| scope.scope() == Scope::Store);
+        if let Some(command) = database.and_then(|database| self.catalog.view().command_to_keep_store_groups(database))
+        {
+            // The offsets are unchanged after any error. The client's retry resolves its group id again.
+            let kept = Box::pin(self.catalog.propose(command)).await;
+            kept.or(Err(ProposeError::NotLeader {
+                range: SYSTEM_RANGE,
+                leader: None,
+            }))?;
+        }
+        Ok(())
     }
 
     /// Changes a reader's committed offsets with one entry in the log of the scope's coordinator range. Either all
@@ -58,6 +75,7 @@ impl OffsetStore {
         if changes.is_empty() {
             return Ok(());
         }
+        self.keep_scope(scope).await?;
         let range = self.coordinator_range(scope)?;
         let with_limit = |changes, max_bytes| command(&self.catalog, scope, reader, changes, max_bytes, None);
         let limit = self.limit_for(scope, reader);
@@ -85,6 +103,7 @@ impl OffsetStore {
         if changes.is_empty() {
             return Ok(());
         }
+        self.keep_scope(scope).await?;
         let range = self.coordinator_range(scope)?;
         let replica = self.ranges.get(range).filter(|replica| {
             let now = replica.leadership();
@@ -148,6 +167,17 @@ impl OffsetStore {
         let rows = self.list_committed(query).await?.into_iter();
         let id = |row: &CommittedOffsetRow| PartitionId::new(row.topic, row.index);
         Ok(rows.map(|row| (id(&row), row.committed.unwrap_or_default())).collect())
+    }
+
+    /// The topics in which a reader has positions, if a client without a user has created them.
+    pub async fn anonymous_topics(&self, scope: ScopeKey, reader: &str) -> Result<BTreeSet<TopicId>, OffsetStoreError> {
+        let query = CommittedOffsetQuery {
+            reader: Some(reader.to_owned()),
+            ..self.query(scope)?
+        };
+        let rows = self.list_committed(query).await?.into_iter();
+        let positions = rows.filter(|row| row.is_anonymous && row.committed.as_ref().is_some_and(|at| at.offset >= 0));
+        Ok(positions.map(|row| TopicId(row.topic)).collect())
     }
 
     /// Everything that is stored about a reader. Fails with [`ProposeError::NotLeader`] unless this node leads the
@@ -367,10 +397,17 @@ fn select(committed_offsets: &OffsetTable, query: &CommittedOffsetQuery) -> Vec<
         topic: id.topic.0,
         index: id.index,
         committed: Some(committed),
+        is_anonymous: false,
     };
     if let (Some(reader), None) = (&query.reader, query.topic) {
         let own = committed_offsets.of(scope, reader).into_iter();
-        return own.map(|(id, at)| row(scope, String::new(), id, at)).collect();
+        let stored = committed_offsets.reader(scope, reader);
+        let is_anonymous = stored.is_some_and(|stored| stored.account.tenant() == Tenant::Store);
+        let own_row = |(id, at)| CommittedOffsetRow {
+            is_anonymous,
+            ..row(scope, String::new(), id, at)
+        };
+        return own.map(own_row).collect();
     }
     let topic = TopicId(query.topic.unwrap_or_default());
     let mut rows = Vec::new();

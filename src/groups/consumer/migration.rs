@@ -121,7 +121,7 @@ impl ConsumerGroup {
             let mut assigned = named(member.assigned.keys(), self.subscriptions.topics(member.subscription));
             for unnamed in assigned.iter_mut().filter(|partitions| partitions.name.is_none()) {
                 let topic = view.state.topic_by_id(unnamed.topic);
-                unnamed.name = topic.and_then(|topic| view.names_of(member.client.user).listed_name(topic));
+                unnamed.name = topic.and_then(|topic| view.names_of(member.client.user).name_of(&view.state, topic));
             }
             let row = MemberRow {
                 assignment: encode(&assigned),

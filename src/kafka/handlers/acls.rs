@@ -68,10 +68,8 @@ async fn managed_acls<'s>(call: &KafkaCall, access: &Access<'s>) -> Result<Vec<A
     let bytes = sizes.sum();
     call.reservation.reserve(bytes).await?;
     let acls = users.into_iter().flat_map(|user| {
-        let names = call.shared.names.for_scope(state, user.scope);
-        user.grants
-            .iter()
-            .filter_map(move |grant| Acl::of_grant(user, grant, &names))
+        let names = call.shared.names.for_scope(state, user.scope, None);
+        user.grants.iter().map(move |grant| Acl::of_grant(user, grant, &names))
     });
     Ok(acls.collect())
 }
@@ -165,7 +163,7 @@ fn check_creation<'s>(
     if call.has_repaired(&creation.resource_name) {
         return Err(invalid_request("the name of the resource is not valid UTF-8".into()));
     }
-    let acl = Acl::of_creation(user, creation, state, &call.shared.names.for_scope(state, user.scope))
+    let acl = Acl::of_creation(user, creation, state, &Access::new(call, state).names_of(user.scope))
         .map_err(invalid_request)?;
     pending
         .apply(acl.grant_command())

@@ -7,6 +7,7 @@ use crate::errors::{self, AdminError};
 use crate::new_topics::{self, IfExists};
 use crate::topic_configs::{TOPIC_KEYS, check, check_cleanup, log_ignored, set, topic_value};
 use auth::Action;
+use auth::topic_names::HidesTopic;
 use broker::DeclarationTarget;
 use cluster::catalog::identifier::Identifier;
 use cluster::catalog::{
@@ -117,6 +118,8 @@ async fn create(
         let why = format!("topic {} already exists", *requested.name);
         return Err(AdminError::new(ResponseError::TopicAlreadyExists, why));
     }
+    let hides = |why: HidesTopic| AdminError::new(ResponseError::InvalidTopicException, why.to_string());
+    access.check_new(parts).map_err(hides)?;
     let replicas = NamespaceReplicas {
         namespace: parts.namespace,
         own: state.replicas(replication),
@@ -288,7 +291,7 @@ pub(crate) async fn delete_topics(call: &KafkaCall, request: DeleteTopicsRequest
             .with_topic_id(requested.topic_id);
         let outcome = match found {
             Ok(topic) => {
-                result.name = result.name.or_else(|| access.listed_name(topic));
+                result.name = result.name.or_else(|| access.name_of(topic));
                 result.topic_id = topic.uuid;
                 let by = Some(access.requester());
                 call.audited(topic.full_name(), call.broker().deleter.drop_topic(topic.clone(), by))

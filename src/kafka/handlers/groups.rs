@@ -94,7 +94,7 @@ fn find_group(call: &KafkaCall, access: &Access<'_>, action: Action, name: &str)
             Err(GroupError::InvalidGroupId)
         }
         Ok(_) | Err(GroupNameError::UnknownGroupScope) => {
-            access.refused(action, name, ResponseError::GroupAuthorizationFailed);
+            access.refused_group(action, name);
             Err(GroupError::NotAuthorized)
         }
     }

@@ -223,7 +223,7 @@ fn resolve_names(
     };
     let from = complete(topic);
     let to = statement.new_name.as_mut().map_or_else(|| from.clone(), complete);
-    permissions.check_reachable(&to[2])?;
+    permissions.check_new_topic(to.each_ref().map(String::as_str))?;
     Ok(Some(TopicRestore { from, to }))
 }
 

@@ -174,7 +174,7 @@ impl ScriptRun<'_> {
         let id = group_name(&reader);
         // A Kafka consumer needs the same permission to commit.
         if !permissions.may_group(Action::Read, scope, id) {
-            return Err(ErrorKind::MovesGroup(name.to_owned()));
+            return Err(permissions.group_refusal(Action::Read, name));
         }
         permissions.check_readable_in(scope, topic, name)?;
         check_writable(&self.engine.broker)?;
@@ -187,6 +187,7 @@ impl ScriptRun<'_> {
             Some(_) => {}
             None => groups.check_unambiguous(name, topic, permissions).await?,
         }
+        groups.check_continues(name, topic, permissions).await?;
         Ok(IdleGroup { scope, reader })
     }
 }

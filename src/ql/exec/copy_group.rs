@@ -103,7 +103,7 @@ async fn copy_group(
         if !permissions.access.may(Action::Read, AccessTarget::Topic(topic)) {
             return Err(permissions.refusal(Action::Read, &format!("all topics of the group {from}")));
         }
-        if permissions.is_readable_in(target_scope, topic) {
+        if permissions.names.is_in_group_scope(state, target_scope, topic) {
             copied.insert(topic.id);
         } else {
             left_out.push(Value::String(topic.full_name()));

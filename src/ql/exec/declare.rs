@@ -10,15 +10,15 @@ use super::permissions::StatementPermissions;
 use super::permissions::path;
 use crate::ast::Statement;
 use crate::ast::{Consume, ConsumeStep, QueueStatement, Read, ResetGroup, TrimTopic};
-use crate::print::Quoted;
 use auth::Auth;
-use auth::topic_names::is_part;
+use auth::topic_names::{TopicPath, is_part};
 use auth::{AccessTarget, Action, parse_hash};
 use broker::Broker;
 use cluster::catalog::identifier::Identifier;
+use cluster::catalog::identifier::Quoted;
 use cluster::catalog::{
     self, CatalogCommand, CatalogState, MemberChange, MemberCommand, MemberPhase, PasswordHash, Requester, Role,
-    ScopeName, UserRef,
+    ScopeName, User, UserRef,
 };
 use cluster::membership::{check_roles, drop_command};
 use std::sync::Arc;
@@ -136,7 +136,7 @@ impl StatementPermissions<'_> {
             } => {
                 let (namespace, database) = self.database_of(&name)?;
                 self.may(Action::Create, path(namespace, database, &name), &name.plain())?;
-                self.check_reachable(&name.name)?;
+                self.check_new_topic([&namespace.name, &database.name, &name.name])?;
                 CatalogCommand::DefineTopic {
                     namespace: namespace.name.clone(),
                     database: database.name.clone(),
@@ -169,14 +169,21 @@ impl StatementPermissions<'_> {
 
     /// Refuses a name for a new topic if Kafka clients could not use it. Without plain names, they address a topic as
     /// `namespace.database.topic`, so the topic's own name must have no dot and at most `catalog::MAX_NAME` characters.
-    pub(super) fn check_reachable(&self, name: &str) -> Result<(), ErrorKind> {
+    /// With plain names, it must not hide another topic.
+    pub(super) fn check_new_topic(&self, [namespace, database, name]: [&str; 3]) -> Result<(), ErrorKind> {
         if self.names.plain_database().is_none() && !is_part(name) {
             return Err(ErrorKind::InvalidValue(format!(
                 "`{name}` has a dot or more than {} characters, which needs a node with --kafka-plain-names",
                 catalog::MAX_NAME
             )));
         }
-        Ok(())
+        let path = TopicPath {
+            namespace,
+            database,
+            topic: name,
+        };
+        let checked = self.names.check_new(self.state, &self.access, path);
+        checked.map_err(|why| ErrorKind::InvalidValue(why.to_string()))
     }
 
     /// Checks the caller's permissions for a change of members, users or grants, and converts the change to a catalog
@@ -299,7 +306,7 @@ impl StatementPermissions<'_> {
                     }
                 }
             },
-            Administration::DropUser(name) => CatalogCommand::DropUser {
+            Administration::DropUser { name, .. } => CatalogCommand::DropUser {
                 user: UserRef::from(self.user(&name)?),
             },
             Administration::AlterQuota { entity, changes } => {
@@ -390,6 +397,30 @@ impl StatementPermissions<'_> {
             .hash_for(self.access.account(), password.expose().as_bytes())
             .await?)
     }
+}
+
+/// Keeps `command` from dropping the last user, which would open the store to everyone.
+///
+/// Two commands could each drop one of the last two users. So the result also depends on a user that stays.
+pub(super) fn keeping_a_user(command: CatalogCommand, state: &CatalogState) -> Result<CatalogCommand, ErrorKind> {
+    fn dropped(command: &CatalogCommand) -> Option<&UserRef> {
+        match command {
+            CatalogCommand::DropUser { user } => Some(user),
+            CatalogCommand::Batch(commands) => commands.iter().rev().find_map(dropped),
+            _ => None,
+        }
+    }
+    let Some(last) = dropped(&command).filter(|_| !state.is_open()) else {
+        return Ok(command);
+    };
+    let mut after = state.clone();
+    after.apply(command.clone())?;
+    if after.is_open() {
+        return Err(ErrorKind::LastUser(Identifier(&last.name).to_string()));
+    }
+    let stays = |user: &&Arc<User>| after.user(&user.name).is_some_and(|kept| kept.id == user.id);
+    let kept = state.users().find(stays).map(|user| Requester::from(Some(&**user)));
+    Ok(command.on_behalf_of(kept))
 }
 
 /// The note in the result of `DROP REPLICA`, unless the member has not joined and so is removed at once.

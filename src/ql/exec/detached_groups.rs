@@ -9,10 +9,10 @@ use super::permissions::StatementPermissions;
 use super::{Engine, ScriptRun};
 use crate::ast::{CopyGroups, Statement};
 use crate::error::ErrorKind;
-use crate::print::Quoted;
 use crate::value::Value;
 use auth::group_names::full_name;
 use auth::{AccessTarget, Action};
+use cluster::catalog::identifier::Quoted;
 use cluster::catalog::{CatalogCommand, CatalogState, Scope, ScopeName};
 use consumer_groups::{GroupError, GroupSummary, group_scope_of, reader_name};
 use futures::FutureExt;
@@ -83,8 +83,6 @@ impl ScriptRun<'_> {
                 (note.to_owned(), None)
             }
         };
-        // The client gets no results if a later statement of the script fails.
-        tracing::info!(?note, "a change of users may detach groups from their offsets");
         Some(Value::object([("note", note.into()), ("statement", statement.into())]))
     }
 }

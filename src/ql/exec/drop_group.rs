@@ -57,7 +57,9 @@ pub(super) async fn drop_offsets(
     let GroupAddress { group, group_scope, .. } = deletable_group(name, permissions)?;
     let topic = permissions.topic(topic, Action::Read)?;
     check_writable(broker)?;
-    let names = permissions.names.for_scope(permissions.state, group_scope);
+    let names = permissions
+        .names
+        .for_scope(permissions.state, group_scope, permissions.access.user());
     let is_topic = |name: &String| {
         names
             .topic(permissions.state, name)
@@ -168,7 +170,7 @@ fn check_own_topic(
     if !state.is_within(Scope::Database(topic.database), permissions.access.scope()) {
         return Err(permissions.refusal(Action::Delete, &format!("all topics of the group {name}")));
     }
-    if !is_full_name(group_name(name)) && !permissions.own_names().reaches(topic) {
+    if !is_full_name(group_name(name)) && !permissions.own_names().reaches(state, topic) {
         let full = full_name(state, address.group_scope, &address.group);
         let why =
             format!("the group {name} has offsets in another database; to delete it, write its full name, {full}");

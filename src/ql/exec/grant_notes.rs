@@ -5,15 +5,14 @@ use crate::value::Value;
 use cluster::catalog::identifier::Identifier;
 use cluster::catalog::{CatalogCommand, CatalogState, Grant, Operation, ResourceKind, Role, Scope, User};
 
-/// Builds a note for the caller if a GRANT or a REVOKE does less or more than it seems to. For example, the user's role
-/// may already allow the operation. Or a grant on a group may lock out other users with the role `viewer`, who then
-/// need their own grant on it. `state` is the catalog before the command.
+/// Builds a note for the caller if a GRANT or a REVOKE does less than it seems to. For example, the user's role may
+/// already allow the operation. `state` is the catalog before the command.
 pub(super) fn note(command: &CatalogCommand, state: &CatalogState) -> Option<String> {
     let sentences = match command {
-        CatalogCommand::Grant { user, grants } => [already_allowed(state.user(&user.name)?, grants), closing(grants)],
+        CatalogCommand::Grant { user, grants } => [allowed_by_role(state.user(&user.name)?, "already", grants), None],
         CatalogCommand::Revoke { user, grants } => {
             let user = state.user(&user.name)?;
-            [kept_by_role(user, grants), kept_by_grant(user, grants)]
+            [allowed_by_role(user, "still", grants), kept_by_grant(user, grants)]
         }
         _ => return None,
     };
@@ -23,29 +22,14 @@ pub(super) fn note(command: &CatalogCommand, state: &CatalogState) -> Option<Str
         .reduce(|first, second| format!("{first} {second}"))
 }
 
-fn already_allowed(user: &User, grants: &[Grant]) -> Option<String> {
-    // A `read` grant on a group is not redundant for a viewer: it lets the viewer change the group's committed offsets.
-    let gains = |grant: &Grant| {
-        (user.role, grant.resource.kind, grant.operation) == (Role::Viewer, ResourceKind::Group, Operation::Read)
-    };
-    allowed_by_role(user, "already", grants.iter().filter(|grant| !gains(grant)))
-}
-
-fn kept_by_role(user: &User, revoked: &[Grant]) -> Option<String> {
-    allowed_by_role(user, "still", revoked.iter())
-}
-
 /// Builds a note that lists the operations in `grants` that the user's role allows anyway. `None` if there are none.
 /// All `grants` must have the same resource.
-fn allowed_by_role<'g>(user: &User, adverb: &str, grants: impl Iterator<Item = &'g Grant>) -> Option<String> {
-    let allowed: Vec<&Grant> = grants.filter(|grant| role_allows(user, grant)).collect();
-    let condition = match (user.role, allowed.first()?.resource.kind) {
-        (Role::Viewer, ResourceKind::Group) => ", unless a grant to another user closes the group",
-        _ => "",
-    };
+fn allowed_by_role(user: &User, adverb: &str, grants: &[Grant]) -> Option<String> {
+    let allowed: Vec<&Grant> = grants.iter().filter(|grant| role_allows(user, grant)).collect();
+    allowed.first()?;
     let operations: Vec<String> = allowed.iter().map(|grant| grant.operation.to_string()).collect();
     Some(format!(
-        "The role {} {adverb} allows {}{condition}. To limit the user to its grants, run ALTER USER {} SET ROLE none.",
+        "The role {} {adverb} allows {}. To limit the user to its grants, run ALTER USER {} SET ROLE none.",
         <&str>::from(user.role),
         operations.join(", "),
         Identifier(&user.name),
@@ -54,18 +38,10 @@ fn allowed_by_role<'g>(user: &User, adverb: &str, grants: impl Iterator<Item = &
 
 fn role_allows(user: &User, grant: &Grant) -> bool {
     match grant.operation {
+        Operation::Read if grant.resource.kind == ResourceKind::Group => user.role >= Role::Editor,
         Operation::Read | Operation::Describe | Operation::DescribeConfigs => user.role >= Role::Viewer,
         _ => user.role >= Role::Editor,
     }
-}
-
-fn closing(grants: &[Grant]) -> Option<String> {
-    let grant = grants.iter().find(|grant| grant.closes_groups())?;
-    Some(format!(
-        "Viewers now need a grant of their own on {}. That includes queues with a matching name on the topics \
-         that this user reads.",
-        target(grant.resource.clone())
-    ))
 }
 
 /// After a REVOKE, another grant of the user may still allow some of the `revoked` operations. Builds a sentence that
@@ -102,7 +78,7 @@ pub(super) fn effective_permissions(user: &User, state: &CatalogState) -> Value 
     const MANAGES_GROUPS: &str = "consume in, reset, configure and delete all groups";
     let by_role: &[&str] = match user.role {
         Role::None => &[],
-        Role::Viewer => &[READS, "consume in the groups that no grant closes"],
+        Role::Viewer => &[READS, "see all groups"],
         Role::Editor => &[READS, EDITS, MANAGES_GROUPS],
         Role::Owner => &[READS, EDITS, MANAGES_GROUPS, "manage users and grants"],
     };

@@ -305,6 +305,37 @@ impl GroupDirectory {
         Ok(())
     }
 
+    /// Fails if the group `name` would begin `topic` anew, although its consumers have offsets under an earlier name.
+    pub(super) async fn check_continues(
+        &self,
+        name: &str,
+        topic: &Topic,
+        permissions: &StatementPermissions<'_>,
+    ) -> Result<(), ErrorKind> {
+        let (scope, id) = resolve(name, permissions)?;
+        let address = GroupAddress {
+            name: name.into(),
+            ..GroupAddress::new(id, scope)
+        };
+        let own = self
+            .broker
+            .committed_offsets
+            .of_reader(scope.key(), &reader_name(id))
+            .await?;
+        if own.iter().any(|(partition, _)| partition.topic == topic.id) {
+            return Ok(());
+        }
+        match self
+            .coordinator
+            .left_behind(&address, &[topic.id])
+            .await
+            .map_err(list_error)?
+        {
+            Some(why) => Err(ErrorKind::InvalidValue(why.to_string())),
+            None => Ok(()),
+        }
+    }
+
     /// Fails if the group has members, because its committed offsets must not be changed then. Kafka has the same rule.
     /// The members would continue from their own fetch positions, and overwrite the change with their next commit.
     pub(super) async fn check_movable(&self, reader: &str, group_scope: Scope) -> Result<(), ErrorKind> {
@@ -428,7 +459,7 @@ fn row(group: &GroupSummary, parts: &[Backlog<'_>], permissions: &StatementPermi
     let name = |topic| {
         permissions
             .own_names()
-            .listed_name(topic)
+            .name_of(permissions.state, topic)
             .unwrap_or_else(|| Topic::full_name(topic))
     };
     GroupRow {
@@ -486,7 +517,9 @@ fn may_see(group: &GroupSummary, permissions: &StatementPermissions<'_>) -> bool
 
 /// The rules for resolving the topic names that the group's members subscribe to.
 pub(super) fn member_names<'s>(group: &GroupSummary, permissions: &StatementPermissions<'s>) -> Cow<'s, TopicNames> {
-    permissions.names.for_scope(permissions.state, group_scope_of(group))
+    permissions
+        .names
+        .for_scope(permissions.state, group_scope_of(group), permissions.access.user())
 }
 
 /// The approximate memory, in bytes, that `member` and the `Value` built from it take together.

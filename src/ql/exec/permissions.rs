@@ -8,6 +8,7 @@
 use super::super::ast::TopicName;
 use super::super::error::ErrorKind;
 use super::ScriptSession;
+use super::groups::group_name;
 use super::quotas::Throttle;
 use auth::topic_names::TopicNames;
 use auth::topic_names::TopicPath;
@@ -129,21 +130,14 @@ impl<'v> StatementPermissions<'v> {
     /// checked separately. `name` is the group's name for the error message.
     pub(super) fn may_move(&self, group_scope: Scope, group: &str, name: &str) -> Result<(), ErrorKind> {
         if !self.may_group(Action::Move, group_scope, group) {
-            return Err(ErrorKind::MovesGroup(name.to_owned()));
+            return Err(self.group_refusal(Action::Move, group_name(name)));
         }
         Ok(())
     }
 
-    /// Whether a user whose groups belong to `group_scope` can have `topic` in its scope. An offset in any other topic
-    /// would show a lag that grows for ever, and keep the group's owner from dropping the group.
-    pub(super) fn is_readable_in(&self, group_scope: Scope, topic: &Topic) -> bool {
-        let mut scopes = self.state.scopes_around(Scope::Database(topic.database));
-        scopes.any(|scope| scope == group_scope || self.names.group_scope_for(self.state, scope) == group_scope)
-    }
-
     /// Fails unless a group of `group_scope` can have offsets in `topic`. `name` is the group's name for the error.
     pub(super) fn check_readable_in(&self, group_scope: Scope, topic: &Topic, name: &str) -> Result<(), ErrorKind> {
-        if !self.is_readable_in(group_scope, topic) {
+        if !self.names.is_in_group_scope(self.state, group_scope, topic) {
             return Err(ErrorKind::InvalidValue(format!(
                 "the topic {} is outside the scope of the group {name}; use a group of the topic's database",
                 topic.full_name()
@@ -158,20 +152,21 @@ impl<'v> StatementPermissions<'v> {
         if self.access.may_message_group(action, topic, group) {
             return Ok(());
         }
-        Err(match (action, self.access.role()) {
-            (Action::Move, _) => ErrorKind::MovesGroup(group.to_owned()),
-            (Action::Read, Role::Viewer) => ErrorKind::NotGranted {
-                user: self.access.name().unwrap_or_default().to_owned(),
-                action,
-                table: format!("the group {group}, which a grant to another user closes to viewers"),
-            },
-            _ => self.refusal_in_scope(action, &format!("the group {group}")),
-        })
+        Err(self.group_refusal(action, group))
+    }
+
+    /// The error for a denied action on the group that the caller has called `name`.
+    pub(super) fn group_refusal(&self, action: Action, name: &str) -> ErrorKind {
+        ErrorKind::NotGranted {
+            user: self.access.name().unwrap_or_default().to_owned(),
+            action,
+            table: self.access.refused_group(action, name),
+        }
     }
 
     /// The rules by which topic names are resolved when the calling user connects with a Kafka client.
     pub(super) fn own_names(&self) -> Cow<'v, TopicNames> {
-        self.names.for_scope(self.state, self.access.scope())
+        self.names.for_caller(self.state, &self.access)
     }
 
     /// The namespace and database that a topic's name includes, or else the selected namespace and database.

@@ -150,8 +150,15 @@ impl MessageReader {
         let (group_scope, reader) = find_reader(consumer, topic, work.permissions)?;
         if let Some(group) = group_of_reader(&reader) {
             work.permissions.may_move(group_scope, group, consumer)?;
+            work.permissions
+                .check_readable_in(group_scope, topic, group_name(consumer))?;
             self.groups
                 .check_unambiguous(group_name(consumer), topic, work.permissions)
+                .boxed()
+                .await?;
+            let name = group_name(consumer);
+            self.groups
+                .check_continues(name, topic, work.permissions)
                 .boxed()
                 .await?;
         }

@@ -430,7 +430,7 @@ fn administration() -> impl Strategy<Value = Statement> {
             ]
         )
             .prop_map(|(name, change)| Administration::AlterUser { name, change }),
-        user().prop_map(Administration::DropUser),
+        (user(), any::<bool>()).prop_map(|(name, opens_store)| Administration::DropUser { name, opens_store }),
         quota(),
         grant.clone().prop_map(Administration::Grant),
         grant.prop_map(Administration::Revoke),

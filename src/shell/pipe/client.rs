@@ -133,14 +133,15 @@ impl StatementClient {
 
     /// Resolves a topic's name from the command line.
     pub(super) fn topic(&mut self, name: &str) -> Result<TopicName, AttemptError> {
-        let store_info = || {
-            let response = self.run("INFO FOR STORE", &[], Repeat::UnlessRefused);
+        let info = |script: &str| {
+            let response = self.run(script, &[], Repeat::UnlessRefused);
             match response.and_then(|response| response.value::<Box<RawValue>>()) {
                 Ok(json) => Ok(Document::decode(json.get().as_bytes(), None).unwrap_or_default()),
-                Err(failure) => Err(StoreError::Failed(failure.to_string().into())),
+                Err(AttemptError::Refused(details)) => Err(StoreError::Failed(details)),
+                Err(failure) => Err(StoreError::Temporary(failure.to_string().into())),
             }
         };
-        resolve_topic(name, store_info).map_err(|error| AttemptError::Refused(error.into_details()))
+        resolve_topic(name, info).map_err(|error| AttemptError::Refused(error.into_details()))
     }
 
     /// Runs one statement. Does not repeat it if the node has never responded, because the address is probably wrong.

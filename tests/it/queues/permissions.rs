@@ -63,7 +63,7 @@ fn a_grant_may_name_the_group_of_its_own_user_in_full() {
         "GRANT read ON jobs TO app; GRANT read ON GROUP '@main.main:g' TO app",
     );
     run(&node, "app", "READ FROM jobs FOR CONSUMER 'kafka:g'");
-    assert!(!run(&node, "viewer", "INFO FOR TOPIC jobs").contains("kafka:g"));
+    assert_forbidden(&node, "app", "READ FROM jobs FOR CONSUMER 'kafka:h'");
 }
 
 #[test]
@@ -136,50 +136,15 @@ fn a_named_reader_has_the_permissions_of_a_group() {
     let node = with_users();
     run(&node, "root", "GRANT read ON jobs TO app");
     assert_forbidden(&node, "app", READ);
-    run(&node, "viewer", &format!("{READ} LIMIT 1"));
-    assert_forbidden(&node, "viewer", &format!("{READ} AFTER 5"));
-    run(&node, "root", "GRANT read ON GROUP 'g' TO app");
     assert_forbidden(&node, "viewer", READ);
-    assert!(!run(&node, "viewer", "INFO FOR TOPIC jobs").contains("position: 1"));
-    assert_eq!(run(&node, "app", READ).lines().count(), 4);
-    assert_eq!(run(&node, "app", &format!("{READ} AFTER 0")).lines().count(), 5);
-}
-
-#[test]
-fn a_viewer_works_in_open_groups_but_can_neither_move_nor_drop_them() {
-    let node = with_users();
-    run(&node, "root", DEFINE);
-    until("the declaration is in the audit log", || {
-        node.log().contains("DEFINE GROUP 'g'")
-    });
-    let mut redis = Wire::connect(node.resp);
-    redis.ask(&["AUTH", "viewer", "p"]);
-    let mut assert_refused = |command: &str| {
-        let response = redis.ask(&command.split(' ').collect::<Vec<_>>());
-        assert!(response.starts_with("-NOPERM"), "{command}: {response}");
-    };
-    run(&node, "viewer", "READ FROM jobs FOR CONSUMER 'g'");
-    assert_forbidden(&node, "viewer", "ALTER GROUP 'g' ON TOPIC jobs START AT 5");
-    assert_forbidden(&node, "viewer", "DROP GROUP 'g' ON TOPIC jobs");
-    assert_refused("XGROUP SETID jobs g $");
-    assert_refused("XCLAIM jobs g c 0 2-0 FORCE");
-    assert_refused("XGROUP DELCONSUMER jobs g c");
-    assert_refused("XGROUP DESTROY jobs g");
-    run(&node, "root", "READ FROM jobs FOR CONSUMER 'plain' LIMIT 1");
-    assert_refused("XGROUP CREATE jobs plain $");
-    assert_refused("XGROUP CREATE new g $ MKSTREAM");
     run(
         &node,
         "root",
-        "GRANT read ON jobs TO app; GRANT read ON GROUP 'g' TO app",
+        &format!("{READ} LIMIT 1; GRANT read ON GROUP 'g' TO app"),
     );
-    assert_forbidden(&node, "viewer", "READ FROM jobs FOR CONSUMER 'g'");
-    assert_forbidden(&node, "viewer", "ACK jobs FOR CONSUMER 'g' AT 1");
-    assert_refused("XREADGROUP GROUP g c STREAMS jobs >");
-    assert_refused("XACK jobs g 1-0");
-    assert_refused("XPENDING jobs g");
-    assert_refused("XAUTOCLAIM jobs g c 0 0");
-    assert_eq!(run(&node, "viewer", "INFO FOR QUEUES"), "[]\n");
+    assert!(run(&node, "viewer", "INFO FOR TOPIC jobs").contains("position: 1"));
+    assert_eq!(run(&node, "app", READ).lines().count(), 4);
+    assert_eq!(run(&node, "app", &format!("{READ} AFTER 0")).lines().count(), 5);
 }
 
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";

@@ -3,7 +3,7 @@
 mod acls;
 pub(crate) mod calls;
 mod changes;
-mod matrix;
+pub(crate) mod matrix;
 mod sight;
 mod with_kafka;
 

@@ -6,6 +6,7 @@ mod deletions;
 mod exhaustion;
 mod groups;
 mod largest_requests;
+mod names;
 mod near_limits;
 mod offsets;
 mod passwords;
@@ -17,6 +18,7 @@ pub(crate) mod share_worker;
 mod shares;
 mod statements;
 mod tools;
+mod viewers;
 mod work;
 
 use super::authorization::calls::*;

@@ -28,33 +28,33 @@ pub(super) struct Acl<'s> {
 }
 
 impl<'s> Acl<'s> {
-    /// Converts a grant to an ACL. `None` if the grant is on topics that the user's Kafka clients can't address by
-    /// name.
-    pub fn of_grant(user: &'s User, grant: Grant, names: &TopicNames) -> Option<Self> {
+    /// Converts a grant to an ACL.
+    pub fn of_grant(user: &'s User, grant: Grant, names: &TopicNames) -> Self {
         let resource = &grant.resource;
-        let name =
-            match (resource.kind, names.default_prefix()) {
-                (ResourceKind::Store, _) => CLUSTER_NAME,
-                (ResourceKind::Topic, Some(database)) if names.plain_database().is_some() => resource
-                    .overlaps(&database)
-                    .then(|| resource.name.strip_prefix(&database).unwrap_or_default())?,
-                (ResourceKind::Topic, Some(database)) if grant.has_short_name => {
-                    resource.name.strip_prefix(&database).unwrap_or(&resource.name)
-                }
-                _ => &resource.name,
-            };
+        let name = match (resource.kind, names.default_prefix()) {
+            (ResourceKind::Store, _) => CLUSTER_NAME,
+            (ResourceKind::Topic, Some(database))
+                if names.plain_database().is_some() && resource.overlaps(&database) =>
+            {
+                resource.name.strip_prefix(&database).unwrap_or_default()
+            }
+            (ResourceKind::Topic, Some(database)) if grant.has_short_name => {
+                resource.name.strip_prefix(&database).unwrap_or(&resource.name)
+            }
+            _ => &resource.name,
+        };
         let (name, pattern) = match name {
             "" => (ALL_NAMES, LITERAL),
             name if resource.is_prefix => (name, PREFIXED),
             name => (name, LITERAL),
         };
         let name = StrBytes::from_string(name.to_owned());
-        Some(Self {
+        Self {
             user,
             grant,
             name,
             pattern,
-        })
+        }
     }
 
     /// Converts an entry of CreateAcls to an ACL of `user`.
@@ -126,7 +126,10 @@ impl<'s> Acl<'s> {
 /// was a short name; false for a full name or a plain name.
 fn complete(topics: &mut Resource, state: &CatalogState, names: &TopicNames) -> Result<bool, String> {
     if !topics.is_prefix {
-        names.parse(state, &topics.name).map_err(|error| error.to_string())?;
+        let path = names.parse(state, &topics.name).map_err(|error| error.to_string())?;
+        if path.topic != topics.name {
+            return Ok(false);
+        }
     }
     let is_plain = names.plain_database().is_some();
     let is_short = is_plain || !topics.name.is_empty() && names.is_short(&topics.name);

@@ -199,7 +199,7 @@ async fn delete_group(call: &KafkaCall, id: &str) -> Result<(), ResponseError> {
 /// topic by name, unless the request gives the group's full name.
 async fn may_delete(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress) -> Result<(), ResponseError> {
     let state = access.state();
-    let is_named = |topic: &Topic| is_full_name(&address.name) || access.names.reaches(topic);
+    let is_named = |topic: &Topic| is_full_name(&address.name) || access.names.reaches(state, topic);
     let is_own = |topic: &Topic| is_named(topic) && state.is_within(Scope::Database(topic.database), access.scope());
     let topics = call.shared.groups.topics_with_progress(address).await.map_err(error)?;
     if !topics.iter().all(|topic| is_own(topic)) {

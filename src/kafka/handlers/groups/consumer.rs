@@ -230,7 +230,7 @@ pub(super) async fn visible_group(
 pub(super) fn id_and_name(access: &Access<'_>, partitions: &NamedPartitions) -> Option<(Uuid, TopicName)> {
     let topic = access.state().topic_by_id(partitions.topic)?;
     let name = partitions.name.as_deref().map(|name| TopicName(string(name)));
-    Some((topic.uuid, name.or_else(|| access.listed_name(topic))?))
+    Some((topic.uuid, name.or_else(|| access.name_of(topic))?))
 }
 
 async fn describe(call: &KafkaCall, id: &str, with_operations: bool) -> Result<DescribedGroup, AdminError> {

@@ -21,7 +21,7 @@ use kafka_protocol::messages::offset_fetch_response::{
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 use partition_log::Offset;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use storage::ids::{PartitionId, TopicId};
 use uuid::Uuid;
 
@@ -92,8 +92,11 @@ pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest
     // coordinator.
     let mut verdicts: Vec<Option<ResponseError>> = Vec::new();
     for topic in &request.topics {
-        let has_short_name = access.names.is_short(&topic.name);
-        let found = requested_topic(call, &access, Action::Read, &topic.name, topic.topic_id);
+        let mut found = requested_topic(call, &access, Action::Read, &topic.name, topic.topic_id);
+        if let Ok(address) = &address {
+            found = found.and_then(|topic| access.check_in_group_scope(address.group_scope, topic).and(Ok(topic)));
+        }
+        let has_short_name = found.is_ok_and(|found| found.name == topic.name.as_str());
         for p in &topic.partitions {
             let metadata = p.committed_metadata.as_deref().unwrap_or_default();
             verdicts.push(match found.and_then(|topic| partition_of(topic, p.partition_index)) {
@@ -126,7 +129,7 @@ pub(crate) async fn offset_commit(call: &KafkaCall, request: OffsetCommitRequest
             None
         }
         Ok(address) if verdicts.iter().any(is_valid) => {
-            if call.version >= TOPIC_IDS_FROM && access.names.plain_database().is_none() {
+            if call.version >= TOPIC_IDS_FROM {
                 infer_name_forms(call, &access, address, &mut commits).await;
             }
             let generation = request.generation_id_or_member_epoch;
@@ -313,6 +316,12 @@ async fn read(
         return Ok(all_offsets(&access, committed_offsets));
     };
     let find = |t: &OffsetFetchRequestTopics| requested_topic(call, &access, Action::Describe, &t.name, t.topic_id);
+    let known: BTreeSet<TopicId> = committed_offsets.keys().map(|id| id.topic).collect();
+    let unread = requested.iter().filter_map(|topic| Some(find(topic).ok()?.id));
+    let unread: Vec<_> = unread.filter(|id| !known.contains(id)).collect();
+    if let Some(why) = call.shared.groups.left_behind(&address, &unread).await.map_err(error)? {
+        return Err(access.refused(Action::Read, &why.to_string(), ResponseError::GroupAuthorizationFailed));
+    }
     // Reserve memory for the committed metadata once for each mention of a partition. A request can name a partition
     // many times, and the response then repeats its metadata.
     let named = requested
@@ -356,10 +365,12 @@ fn all_offsets(
     let topics = by_topic.into_iter().filter_map(|(id, committed_offsets)| {
         let topic = access.state().topic_by_id(id);
         let topic = topic.filter(|topic| access.may(Action::Describe, AccessTarget::Topic(topic)))?;
-        let is_short = committed_offsets.first()?.1.has_short_name == Some(true);
         let names = &access.names;
-        let short = names.short_name(topic).filter(|_| is_short);
-        let name = short.map(str::to_owned).or_else(|| names.listed_name(topic))?;
+        let name = match (committed_offsets.first()?.1.has_short_name, names.short_name(topic)) {
+            (Some(true), Some(short)) => short.to_owned(),
+            (Some(false), Some(_)) => topic.full_name(),
+            _ => names.name_of(access.state(), topic)?,
+        };
         let partitions = committed_offsets
             .into_iter()
             .map(|(index, p)| offset(index, Ok(Some(p))));

@@ -111,7 +111,7 @@ fn all_partitions(access: &Access<'_>, address: &GroupAddress) -> Vec<(TopicName
         .share_queues(address.group_scope, &address.group)
         .filter_map(|queue| state.topic_by_id(queue.topic))
         .filter(|topic| access.may(Action::Describe, AccessTarget::Topic(topic)))
-        .filter_map(|topic| Some((access.listed_name(topic)?, (0..topic.partitions.len() as i32).collect())))
+        .filter_map(|topic| Some((access.name_of(topic)?, (0..topic.partitions.len() as i32).collect())))
         .collect()
 }
 
@@ -132,13 +132,17 @@ async fn alter(call: &KafkaCall, request: AlterShareGroupOffsetsRequest) -> Resu
     let access = Access::new(call, &state);
     let names = || request.topics.iter().map(|topic| topic.topic_name.as_str());
     let address = address(call, &access, Action::Move, &request.group_id)?;
+    let find = |name: &str| {
+        let topic = access.topic(Action::Read, name)?;
+        access.check_in_group_scope(address.group_scope, topic).and(Ok(topic))
+    };
     let topics: Vec<_> = names()
-        .filter_map(|name| access.topic(Action::Read, name).ok())
+        .filter_map(|name| find(name).ok())
         .unique_by(|topic| topic.id)
         .collect();
     let mut starts = BTreeMap::new();
     let mut check = |reset: &TopicReset| {
-        let topic = access.topic(Action::Read, &reset.topic_name);
+        let topic = find(&reset.topic_name);
         let partitions = reset.partitions.iter().map(|partition| {
             let found = topic.and_then(|topic| Ok((topic.id, partitions::index(topic, partition.partition_index)?)));
             starts.extend(found.map(|id| (id, partition.start_offset)));

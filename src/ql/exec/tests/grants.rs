@@ -3,7 +3,7 @@
 use super::*;
 use auth::topic_names::TopicNames;
 use auth::{AccessTarget, Action, permissions_of};
-use cluster::catalog::{Operation, ResourceKind, Role, Scope};
+use cluster::catalog::{Operation, ResourceKind, Scope};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -120,29 +120,8 @@ fn any_grant(random: &mut StdRng) -> String {
     format!("{} ON {target}", pick(random, &operations))
 }
 
-/// Whether a viewer's `lost` permission is explained by a closed group: the grantee would use that group, and one of
-/// the grantee's `read` grants names it.
-fn is_closed_for(store: &Store, grantee: &str, lost: &Permission) -> bool {
-    let view = store.broker.catalog().view();
-    let permissions = permissions_of(&view, &store.subject(grantee)).unwrap();
-    let (group, would_use) = match lost.object {
-        Object::Queue(topic, group) => (
-            group,
-            permissions.may(Action::Read, AccessTarget::Topic(view.topic_by_id(topic).unwrap())),
-        ),
-        Object::KafkaGroup(group_scope, group) => (group, group_scope == permissions.scope()),
-        Object::Scope(_) | Object::Topic(_) => return false,
-    };
-    let grants = &permissions.user().unwrap().grants;
-    would_use
-        && grants.allow_explicitly(Operation::Read, ResourceKind::Group, group.to_owned())
-        && view.user(&lost.user).unwrap().role == Role::Viewer
-        && lost.user != grantee
-}
-
 #[tokio::test(flavor = "multi_thread")]
-async fn a_grant_takes_away_only_closed_groups_and_its_revocation_undoes_it() {
-    let mut closed = 0;
+async fn a_grant_takes_nothing_away_and_its_revocation_undoes_it() {
     for seed in 0..6 {
         let random = &mut StdRng::seed_from_u64(seed);
         let store = Store::with_root().await;
@@ -159,13 +138,7 @@ async fn a_grant_takes_away_only_closed_groups_and_its_revocation_undoes_it() {
             let statement = format!("GRANT {grant} TO {user}");
             let result = store.run_as(store.subject("root"), &statement).await;
             let after = all_permissions(&store);
-            for lost in before.difference(&after) {
-                assert!(
-                    is_closed_for(&store, &user, lost),
-                    "seed {seed}: {statement} takes {lost:?}"
-                );
-                closed += 1;
-            }
+            assert!(before.is_subset(&after), "seed {seed}: {statement}");
             assert!(
                 after.difference(&before).all(|won| won.user == user),
                 "seed {seed}: {statement}"
@@ -181,7 +154,6 @@ async fn a_grant_takes_away_only_closed_groups_and_its_revocation_undoes_it() {
             before = after;
         }
     }
-    assert!(closed > 0, "no grant has closed a group");
 }
 
 /// A random statement, which may address the objects of any team.

@@ -222,7 +222,10 @@ async fn moving_the_committed_offsets_of_a_kafka_group_needs_more_than_read_perm
     store.run_as(user("ada", b"another").await, as_group).await.unwrap();
     for subject in [user("eve", b"a third one").await, user("bob", b"a fourth one").await] {
         let refused = store.run_as(subject.clone(), as_group).await.unwrap_err();
-        assert_eq!(refused.kind, ErrorKind::MovesGroup("kafka:billing".to_owned()));
+        assert!(
+            refused.to_string().contains("GRANT read ON GROUP 'billing' TO "),
+            "{refused}"
+        );
         let own = "READ FROM orders; READ FROM orders FOR CONSUMER 'reports'";
         store.run_as(subject, own).await.unwrap();
     }

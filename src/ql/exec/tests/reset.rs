@@ -128,7 +128,10 @@ async fn a_viewer_may_only_preview_a_reset() {
     let reset = "RESET GROUP 'billing' ON orders TO LATEST";
     store.run_as(eve.clone(), &format!("{reset} PREVIEW")).await.unwrap();
     let refused = store.run_as(eve, reset).await.unwrap_err();
-    assert_eq!(refused.kind, ErrorKind::MovesGroup("billing".to_owned()));
+    assert!(
+        refused.to_string().contains("GRANT read ON GROUP 'billing' TO eve"),
+        "{refused}"
+    );
     assert_eq!(positions(&store).await, [1, 3]);
     let ada = Subject::User(store.auth.authenticate("ada", b"a third one", &ORIGIN).await.unwrap());
     store.run_as(ada, reset).await.unwrap();

@@ -569,7 +569,7 @@ async fn users_and_grants_are_there_after_a_restart_and_without_the_last_the_sto
     let store = store.restart().await;
     assert_eq!(store.as_user("root", "INFO FOR USERS").await, before);
     store.as_user("ada", "CREATE plain = {}").await;
-    store.as_user("root", "DROP USER ada; DROP USER root").await;
+    store.as_user("root", "DROP USER ada; DROP USER root OPEN STORE").await;
     store.text("READ FROM plain").await;
 }
 

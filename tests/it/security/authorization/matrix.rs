@@ -9,7 +9,7 @@ type Row = (ApiKey, &'static str, fn(&mut Wire, Uuid, &str) -> i16, [i16; 8]);
 const X: i16 = CLOSED;
 
 /// The order matters: each row relies on the state that the rows before it left.
-pub(super) const MATRIX: &[Row] = &[
+pub(crate) const MATRIX: &[Row] = &[
     (
         ApiKey::ApiVersions,
         "",
@@ -134,7 +134,7 @@ pub(super) const MATRIX: &[Row] = &[
         ApiKey::JoinGroup,
         "",
         |wire, _, caller| join(wire, &format!("joined_{caller}"), TOPIC),
-        [X, 0, 0, 0, 0, 0, 30, 0],
+        [X, 30, 0, 0, 0, 0, 30, 0],
     ),
     (
         ApiKey::SyncGroup,
@@ -146,7 +146,7 @@ pub(super) const MATRIX: &[Row] = &[
             let response: Option<SyncGroupResponse> = wire.ask(ApiKey::SyncGroup, 3, &request);
             response.map_or(CLOSED, |a| a.error_code)
         },
-        [X, 25, 25, 25, 25, 25, 30, 25],
+        [X, 30, 25, 25, 25, 25, 30, 25],
     ),
     (
         ApiKey::Heartbeat,
@@ -158,7 +158,7 @@ pub(super) const MATRIX: &[Row] = &[
             let response: Option<HeartbeatResponse> = wire.ask(ApiKey::Heartbeat, 3, &request);
             response.map_or(CLOSED, |a| a.error_code)
         },
-        [X, 25, 25, 25, 25, 25, 30, 25],
+        [X, 30, 25, 25, 25, 25, 30, 25],
     ),
     (
         ApiKey::LeaveGroup,
@@ -170,13 +170,13 @@ pub(super) const MATRIX: &[Row] = &[
             let response: Option<LeaveGroupResponse> = wire.ask(ApiKey::LeaveGroup, 2, &request);
             response.map_or(CLOSED, |a| a.error_code)
         },
-        [X, 25, 25, 25, 25, 25, 30, 25],
+        [X, 30, 25, 25, 25, 25, 30, 25],
     ),
     (
         ApiKey::OffsetCommit,
         "",
         |wire, _, caller| offset_commit(wire, caller, TOPIC),
-        [X, 0, 0, 0, 29, 0, 30, 29],
+        [X, 30, 0, 0, 29, 0, 30, 29],
     ),
     (
         ApiKey::OffsetFetch,
@@ -245,7 +245,7 @@ pub(super) const MATRIX: &[Row] = &[
             let response: Option<ShareGroupHeartbeatResponse> = wire.ask(ApiKey::ShareGroupHeartbeat, 1, &request);
             response.map_or(CLOSED, |a| a.error_code)
         },
-        [X, 0, 0, 0, 29, 0, 30, 29],
+        [X, 30, 0, 0, 29, 0, 30, 29],
     ),
     (
         ApiKey::ShareGroupDescribe,
@@ -256,7 +256,7 @@ pub(super) const MATRIX: &[Row] = &[
             let response: Option<ShareGroupDescribeResponse> = wire.ask(ApiKey::ShareGroupDescribe, 1, &request);
             response.map_or(CLOSED, |a| a.groups[0].error_code)
         },
-        [X, 0, 0, 0, 69, 0, 30, 69],
+        [X, 69, 0, 0, 69, 0, 30, 69],
     ),
     (
         ApiKey::ShareFetch,
@@ -276,7 +276,7 @@ pub(super) const MATRIX: &[Row] = &[
                 a.responses.first().map_or(a.error_code, |t| t.partitions[0].error_code)
             })
         },
-        [X, 0, 0, 0, 29, 0, 30, 29],
+        [X, 30, 0, 0, 29, 0, 30, 29],
     ),
     (
         ApiKey::ShareAcknowledge,
@@ -287,7 +287,7 @@ pub(super) const MATRIX: &[Row] = &[
             let response: Option<ShareAcknowledgeResponse> = wire.ask(ApiKey::ShareAcknowledge, 2, &request);
             response.map_or(CLOSED, |a| a.error_code)
         },
-        [X, 123, 123, 123, 123, 123, 30, 123],
+        [X, 30, 123, 123, 123, 123, 30, 123],
     ),
     (
         ApiKey::DescribeShareGroupOffsets,
@@ -338,7 +338,7 @@ pub(super) const MATRIX: &[Row] = &[
                 wire.ask(ApiKey::ConsumerGroupHeartbeat, 0, &request);
             response.map_or(CLOSED, |a| a.error_code)
         },
-        [X, 0, 0, 0, 29, 0, 30, 29],
+        [X, 30, 0, 0, 29, 0, 30, 29],
     ),
     (
         ApiKey::ConsumerGroupDescribe,
@@ -349,7 +349,7 @@ pub(super) const MATRIX: &[Row] = &[
             let response: Option<ConsumerGroupDescribeResponse> = wire.ask(ApiKey::ConsumerGroupDescribe, 1, &request);
             response.map_or(CLOSED, |a| a.groups[0].error_code)
         },
-        [X, 0, 0, 0, 69, 0, 30, 69],
+        [X, 69, 0, 0, 69, 0, 30, 69],
     ),
     (
         ApiKey::ListGroups,

@@ -7,6 +7,7 @@ fn deletions_need_their_permissions_and_are_audited() {
     let store = SharedStore::start(PLAIN);
     let mut wire = store.user("ada", "ON shop.db ROLE viewer");
     store.user("eve", "ON legacy.db ROLE owner");
+    store.own("GRANT read ON GROUP PREFIX '' TO ada");
     assert_eq!(
         [offset_commit(&mut wire, "g", "t"), offset_commit(&mut wire, "h", "t")],
         [0; 2]

@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 #[test]
 fn a_group_that_is_named_many_times_is_described_once() {
     let store = SharedStore::start(&[]);
-    let mut viewer = store.user("viewer", "ROLE viewer");
-    join_with_much_metadata(&mut viewer, "g", "legacy.db.t");
+    let mut tenant = store.user("tenant", "ROLE editor");
+    join_with_much_metadata(&mut tenant, "g", "legacy.db.t");
     let request = DescribeGroupsRequest::default().with_groups(vec![group("g"); 2000]);
-    let response: DescribeGroupsResponse = viewer.call(ApiKey::DescribeGroups, 5, &request);
+    let response: DescribeGroupsResponse = tenant.call(ApiKey::DescribeGroups, 5, &request);
     assert_eq!((response.groups.len(), response.groups[0].members.len()), (1, 1));
     store.assert_peak_below(300, "DescribeGroups");
 }
@@ -20,11 +20,11 @@ fn a_group_that_is_named_many_times_is_described_once() {
 #[test]
 fn strings_end_where_those_of_kafka_do() {
     let store = SharedStore::start(&[]);
-    let mut viewer = store.user("viewer", "ROLE viewer");
+    let mut tenant = store.user("tenant", "ROLE editor");
     for (length, has_response) in [(32_767, true), (32_768, false)] {
         let request = join_request("g", "legacy.db.t", "").with_protocol_type(text(&"x".repeat(length)));
         assert_eq!(
-            viewer
+            tenant
                 .ask::<_, JoinGroupResponse>(ApiKey::JoinGroup, 6, &request)
                 .is_some(),
             has_response
@@ -35,13 +35,13 @@ fn strings_end_where_those_of_kafka_do() {
 #[test]
 fn the_long_names_of_a_tenants_groups_use_up_only_its_own_share() {
     let store = SharedStore::start(&[]);
-    let mut viewer = store.user("viewer", "ON legacy.db ROLE viewer");
+    let mut tenant = store.user("tenant", "ON legacy.db ROLE editor");
     let long = text(&"x".repeat(32_000));
     let mut codes = (0..1000).map(|number| {
         let request = join_request(&format!("g{number}"), "legacy.db.t", "")
             .with_protocol_type(long.clone())
             .with_group_instance_id(Some(long.clone()));
-        viewer
+        tenant
             .call::<_, JoinGroupResponse>(ApiKey::JoinGroup, 6, &request)
             .error_code
     });
@@ -54,7 +54,7 @@ fn the_long_names_of_a_tenants_groups_use_up_only_its_own_share() {
 fn the_partitions_that_patterns_match_are_charged() {
     let store = SharedStore::start(&[]);
     store.own("DEFINE TOPIC legacy.db.wide PARTITIONS 20000");
-    let mut viewer = store.user("viewer", "ON legacy.db ROLE viewer");
+    let mut tenant = store.user("tenant", "ON legacy.db ROLE editor");
     let mut codes = (0..100).map(|number| {
         let mut request = ConsumerGroupHeartbeatRequest::default()
             .with_group_id(group(&format!("g{number}")))
@@ -63,7 +63,7 @@ fn the_partitions_that_patterns_match_are_charged() {
             .with_subscribed_topic_regex(Some(text(".*")))
             .with_topic_partitions(Some(Vec::new()));
         until_some("the member gets partitions, or is refused", || {
-            let response: ConsumerGroupHeartbeatResponse = viewer.call(ApiKey::ConsumerGroupHeartbeat, 1, &request);
+            let response: ConsumerGroupHeartbeatResponse = tenant.call(ApiKey::ConsumerGroupHeartbeat, 1, &request);
             request.member_epoch = response.member_epoch;
             let has_partitions = response.assignment.is_some_and(|all| !all.topic_partitions.is_empty());
             // A new group is refused with COORDINATOR_NOT_AVAILABLE. For the first, that may only mean a slow start.
@@ -113,10 +113,10 @@ fn a_hundred_thousand_groups_end_with_their_topic() {
 fn waiting_fetches_do_not_keep_the_memory_of_all_requests() {
     let store = SharedStore::start(&["--max-inflight-bytes", "16777216"]);
     let mut other = store.user("other", "ON shop.db ROLE editor");
-    store.user("viewer", "ON legacy.db ROLE viewer");
+    store.user("tenant", "ON legacy.db ROLE editor");
     let request = fetch_request("legacy.db.t", uuid::Uuid::nil(), 0, i32::MAX)
         .with_unknown_tagged_field(99, vec![0; 1 << 20].into());
-    let mut waiting: Vec<Wire> = (0..14).map(|_| store.wire("viewer")).collect();
+    let mut waiting: Vec<Wire> = (0..14).map(|_| store.wire("tenant")).collect();
     for wire in &mut waiting {
         wire.send(ApiKey::Fetch, 12, &request);
     }

@@ -16,9 +16,9 @@ fn hundred_jobs(name: &str) -> String {
 #[test]
 fn a_team_and_a_store_wide_application_have_separate_consumer_groups() {
     let store = SharedStore::start(&[]);
-    let mut team = store.user("team", "ON legacy.db ROLE viewer");
-    let mut department = store.user("department", "ON NAMESPACE legacy ROLE viewer");
-    let mut app = store.user("app", "ROLE viewer");
+    let mut team = store.user("team", "ON legacy.db ROLE editor");
+    let mut department = store.user("department", "ON NAMESPACE legacy ROLE editor");
+    let mut app = store.user("app", "ROLE editor");
     assert_eq!([A, B].map(|name| offset_commit(&mut app, "g", name)), [0, 0]);
     for wire in [&mut team, &mut department] {
         assert_eq!(committed_topics(wire, "g"), [""; 0]);
@@ -32,8 +32,8 @@ fn a_team_and_a_store_wide_application_have_separate_consumer_groups() {
 #[test]
 fn a_team_and_a_store_wide_application_have_separate_share_groups() {
     let store = SharedStore::start(&[]);
-    let mut team = ShareWorker::join(store.user("team", "ON legacy.db ROLE viewer"), &[A]);
-    let mut app = ShareWorker::join(store.user("app", "ROLE viewer"), &[A, B]);
+    let mut team = ShareWorker::join(store.user("team", "ON legacy.db ROLE editor"), &[A]);
+    let mut app = ShareWorker::join(store.user("app", "ROLE editor"), &[A, B]);
     store.own(&hundred_jobs(A));
     store.own(&hundred_jobs(B));
     assert_eq!([team.take(A), app.take(A), app.take(B)], [100; 3]);
@@ -44,7 +44,7 @@ fn a_team_and_a_store_wide_application_have_separate_share_groups() {
 fn a_group_keeps_its_settings_when_the_database_of_its_first_topic_is_dropped() {
     let store = SharedStore::start(&[]);
     store.own("DEFINE TOPIC shop.db.dead");
-    let mut app = ShareWorker::join(store.user("app", "ROLE viewer"), &[A, B]);
+    let mut app = ShareWorker::join(store.user("app", "ROLE editor"), &[A, B]);
     let dead_letters = ("errors.deadletterqueue.topic.name", "shop.db.dead");
     assert_eq!(configure(&mut store.wire("root"), "g", dead_letters), Ok(()));
     store.own("DROP TOPIC legacy.db.t; USE NAMESPACE legacy; DROP DATABASE db; DROP NAMESPACE legacy");
@@ -86,7 +86,7 @@ fn a_group_outlives_the_only_replica_of_its_first_topic() {
 fn an_owners_setting_for_a_teams_group_is_refused_until_it_names_the_group_in_full() {
     for (arguments, name) in [(&[][..], B), (PLAIN, "t")] {
         let store = SharedStore::start(arguments);
-        let worker = store.user("worker", "ON shop.db ROLE viewer");
+        let worker = store.user("worker", "ON shop.db ROLE editor");
         store.own(&hundred_jobs(B));
         let mut root = store.wire("root");
         let refusal = configure(&mut root, "g", EARLIEST).expect_err("the id is ambiguous");
@@ -121,7 +121,7 @@ fn an_operator_reaches_a_teams_group_only_by_its_full_name() {
     for arguments in [&[][..], &["--kafka-database", "shop.other"]] {
         let store = SharedStore::start(arguments);
         store.own(&format!("DEFINE TOPIC shop.db.u; {}", hundred_jobs(B)));
-        let mut team = store.user("team", "ON shop.db ROLE viewer");
+        let mut team = store.user("team", "ON shop.db ROLE editor");
         let mut root = store.wire("root");
         assert_eq!(offset_commit(&mut team, "g", B), 0);
         assert_eq!(listed_groups(&mut team), ["g"]);

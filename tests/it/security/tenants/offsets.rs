@@ -11,7 +11,7 @@ use kafka_protocol::messages::alter_share_group_offsets_request::{
 #[test]
 fn another_namespace_can_neither_delete_nor_drop_the_offsets_of_a_group() {
     let mut store = SharedStore::start(&[]);
-    let mut app = store.user("app", "ROLE viewer");
+    let mut app = store.user("app", "ROLE editor");
     assert_eq!(
         ["legacy.db.t", "shop.db.t"].map(|name| offset_commit(&mut app, "g", name)),
         [0, 0]
@@ -40,7 +40,7 @@ fn no_flag_hides_offsets_from_a_team_or_from_a_full_name() {
     assert_eq!(offset_commit(&mut store.wire("root"), "g", "shop.db.t"), 0);
     assert_eq!(
         offset_commit(
-            &mut store.user("tenant", "ON shop.other ROLE viewer"),
+            &mut store.user("tenant", "ON shop.other ROLE editor"),
             "g",
             "shop.other.t"
         ),
@@ -76,7 +76,7 @@ fn no_flag_hides_offsets_from_a_team_or_from_a_full_name() {
 #[test]
 fn a_grant_deletes_no_group_of_another_tenant() {
     let store = SharedStore::start(&[]);
-    let mut tenant = store.user("tenant", "ON shop.db ROLE viewer");
+    let mut tenant = store.user("tenant", "ON shop.db ROLE editor");
     assert_eq!(offset_commit(&mut tenant, "app-1", "shop.db.t"), 0);
     let mut app = store.user("app", "ROLE none");
     store.own("GRANT all ON GROUP PREFIX 'app-' TO app");
@@ -100,7 +100,7 @@ fn kafka_clients_find_the_committed_offsets_that_statements_set() {
 fn a_read_begins_no_second_group_where_the_group_of_a_team_may_be_meant() {
     let store = SharedStore::start(&[]);
     store.own("INSERT INTO shop.db.t (n) VALUES (1), (2), (3)");
-    let mut team = store.user("team", "ON shop.db ROLE viewer");
+    let mut team = store.user("team", "ON shop.db ROLE editor");
     assert_eq!(offset_commit(&mut team, "billing", "shop.db.t"), 0);
     let read = |group| format!("READ FROM shop.db.t FOR CONSUMER 'kafka:{group}'");
     let (status, response) = store.try_as("root", &read("billing"));
@@ -180,7 +180,7 @@ fn a_share_group_continues_in_the_scope_that_it_is_copied_to() {
         assert_eq!(response.error_code, 0);
     }
     let note = store.own(&format!(
-        "BEGIN; DEFINE USER app ON shop.db ROLE viewer PASSWORD '{PASSWORD}'; COMMIT"
+        "BEGIN; DEFINE USER app ON shop.db ROLE editor PASSWORD '{PASSWORD}'; COMMIT"
     ));
     assert!(note.contains("@shop.db:g"), "{note}");
     store.own("COPY GROUP 'ahead' TO '@shop.db:g'");
@@ -211,7 +211,7 @@ fn each_member_finds_and_copies_the_groups_of_other_scopes() {
         run(format!("{read} 'kafka:{old}' AFTER 2 LIMIT 0"));
         assert!(run(format!("{read} 'kafka:g{number}'")).contains(&old));
         let note = run(format!(
-            "DEFINE USER u{number} ON shop.orders ROLE viewer PASSWORD '{PASSWORD}'"
+            "DEFINE USER u{number} ON shop.orders ROLE editor PASSWORD '{PASSWORD}'"
         ));
         assert!(note.contains(&old), "{note}");
         run(format!("COPY GROUP '{old}' TO '{new}'"));

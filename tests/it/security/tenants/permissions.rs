@@ -4,37 +4,35 @@ use super::*;
 use cluster::catalog::{Operation, ResourceKind};
 
 #[test]
-fn a_read_grant_closes_a_group_to_other_viewers_until_it_is_revoked() {
+fn consuming_in_a_group_needs_a_grant_or_an_editor_and_the_log_names_the_grant() {
     let store = SharedStore::start(&[]);
-    let [mut billing, mut viewer, mut editor] = [("billing", "none"), ("viewer", "viewer"), ("editor", "editor")]
+    let [mut billing, mut viewer, mut editor] = [("billing", "viewer"), ("viewer", "viewer"), ("editor", "editor")]
         .map(|(name, role)| store.user(name, &format!("ON shop.db ROLE {role}")));
-    let commit = |wire: &mut Wire| ["billing", "open"].map(|id| offset_commit(wire, id, "shop.db.t"));
-    store.own("GRANT read ON shop.db.t TO billing");
+    let commit = |wire: &mut Wire| ["billing", "other"].map(|id| offset_commit(wire, id, "shop.db.t"));
     assert_eq!(commit(&mut billing), [30, 30]);
+    store.node.until_logged("GRANT read ON GROUP 'billing' TO billing");
 
     store.own("GRANT read ON GROUP 'billing' TO billing");
     assert_eq!(
         [&mut billing, &mut viewer, &mut editor].map(commit),
-        [[0, 30], [30, 0], [0, 0]]
+        [[0, 30], [30, 30], [0, 0]]
     );
     assert_eq!(
         [join, offset_fetch].map(|ask| ask(&mut viewer, "billing", "shop.db.t")),
-        [30; 2]
+        [30, 0]
     );
-    assert_eq!(listed_groups(&mut viewer), ["open"]);
-    let (_, seen) = store.try_as("viewer", "INFO FOR GROUPS; INFO FOR TOPIC shop.db.t");
-    assert!(seen.contains("kafka:open") && !seen.contains("billing"), "{seen}");
+    assert_eq!(listed_groups(&mut viewer), ["billing", "other"]);
     let read = "READ FROM shop.db.t FOR CONSUMER 'kafka:billing'";
     assert_eq!(["viewer", "billing"].map(|name| store.try_as(name, read).0), [403, 200]);
 
     store.own("REVOKE read ON GROUP 'billing' FROM billing");
-    assert_eq!([&mut billing, &mut viewer].map(commit), [[30, 30], [0, 0]]);
+    assert_eq!(commit(&mut billing), [30, 30]);
 }
 
 #[test]
-fn a_grant_to_describe_closes_no_group() {
+fn a_grant_to_describe_shows_a_group() {
     let store = SharedStore::start(&[]);
-    let mut consumer = store.user("consumer", "ON shop.db ROLE viewer");
+    let mut consumer = store.user("consumer", "ON shop.db ROLE editor");
     let mut monitor = store.user("monitor", "ON shop.db ROLE none");
     store.own("GRANT describe ON GROUP 'g' TO monitor");
     assert_eq!(
@@ -47,19 +45,13 @@ fn a_grant_to_describe_closes_no_group() {
 }
 
 #[test]
-fn a_grant_reaches_and_closes_only_the_group_that_its_user_would_use() {
+fn a_grant_reaches_only_the_group_that_its_user_would_use() {
     let store = SharedStore::start(&[]);
-    let mut viewer = store.user("viewer", "ON shop.db ROLE viewer");
     let mut app = store.user("app", "ROLE none");
-    let read = || store.try_as("viewer", "READ FROM t FOR CONSUMER 'g'").0;
-    let mut commit =
-        || [(&mut viewer, "g"), (&mut app, "@shop.db:g")].map(|(wire, id)| offset_commit(wire, id, "shop.db.t"));
-    store.own("GRANT read ON legacy.db.t TO app; GRANT read ON GROUP 'g' TO app");
-    assert_eq!((read(), commit()), (200, [0, 30]));
-    store.own("GRANT read ON shop.db.t TO app; GRANT all ON GROUP PREFIX '' TO app");
-    assert_eq!((read(), commit()), (403, [0, 30]));
+    store.own("GRANT read ON shop.db.t TO app; GRANT read ON GROUP 'g' TO app; GRANT all ON GROUP PREFIX '' TO app");
+    assert_eq!(offset_commit(&mut app, "@shop.db:g", "shop.db.t"), 30);
     store.own("GRANT read ON GROUP '@shop.db:g' TO app");
-    assert_eq!(commit(), [30, 0]);
+    assert_eq!(offset_commit(&mut app, "@shop.db:g", "shop.db.t"), 0);
 }
 
 #[test]
@@ -112,13 +104,6 @@ fn with_plain_names_each_database_is_a_cluster_of_its_own() {
     );
     assert_eq!(committed_topics(&mut one, "g"), ["t"]);
 
-    store.user("main", "ROLE none");
-    store.own("GRANT read ON GROUP 'g' TO main; GRANT read ON GROUP 'g' TO one");
-    assert_eq!(
-        offset_commit(&mut store.user("viewer", "ON shop.other ROLE viewer"), "g", "t"),
-        0,
-        "the grants are for other clusters"
-    );
     let mut redis = crate::resp::wire::Wire::connect(store.node.resp);
     redis.ask(&["AUTH", "one", PASSWORD]);
     assert_eq!(redis.ask(&["XLEN", "t"]), ":1");
@@ -158,7 +143,7 @@ fn a_grant_or_a_revocation_without_effect_says_why() {
             "REVOKE write ON shop.db.t FROM ada",
             "still has the grant all ON PREFIX",
         ),
-        ("GRANT read ON GROUP 'g' TO ada", "Viewers now need a grant"),
+        ("GRANT read ON GROUP 'g' TO ada", ""),
         ("INFO FOR USER ada", "may: ['read all topics in shop.db'"),
         ("ALTER USER ada SET ROLE none", ""),
         ("REVOKE all ON PREFIX '' IN shop.db FROM ada", ""),

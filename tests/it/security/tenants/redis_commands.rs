@@ -14,7 +14,7 @@ const WRITE: &[&str] = &["write"];
 const BOTH: &[&str] = &["read", "write"];
 
 /// A command, the quotas that it uses, and its line in the audit log. `ID` stands for the id of the first entry.
-const COMMANDS: &[(&str, &[&str], Option<&str>)] = &[
+pub(super) const COMMANDS: &[(&str, &[&str], Option<&str>)] = &[
     ("PING", NONE, None),
     ("ECHO a", NONE, None),
     ("HELLO 2", NONE, None),

@@ -86,7 +86,7 @@ r-a ALTER TOPIC u COMPACT
 --a DROP REPLICA second
 --a DEFINE NODE ROLES serving, writable, coordinating";
 
-fn statements() -> impl Iterator<Item = (&'static str, &'static str)> {
+pub(super) fn statements() -> impl Iterator<Item = (&'static str, &'static str)> {
     STATEMENTS.lines().filter_map(|line| line.split_once(' '))
 }
 
