@@ -7,6 +7,8 @@
 //! - Two: it trusts the clock that agrees with the previous comparison plus the time elapsed since. If neither can be
 //!   trusted, the later clock stamps new records, and a record expires only once both clocks say so.
 //! - Three or more: it trusts the median.
+//!
+//! The trusted time can still jump. Whatever deletes by age therefore takes its time from [`Clock::expiry_ms`].
 
 mod jumps;
 
@@ -96,33 +98,41 @@ impl Clock {
 
     /// The current time, milliseconds since the epoch.
     pub fn now_ms(&self) -> i64 {
-        let now_ms = self.checked(|times| times.now);
-        self.jumps.lock().observe(now_ms);
-        now_ms
+        self.read().now
     }
 
-    /// How long this process has seen the store's time run without a jump of an hour or more, as of the last call of
-    /// [`Self::now_ms`].
+    /// How long this process has seen the store's time run without a jump, as of the last call of [`Self::now_ms`].
     pub fn steady_for(&self) -> Duration {
         self.jumps.lock().steady_for()
     }
 
-    /// Whether this process has seen the store's time jump by an hour or more within the last `period`. If so, state
-    /// that seems older than `period` may in fact be younger.
-    pub fn has_jumped_within(&self, period: Duration) -> bool {
-        let now_ms = self.checked(|times| times.now);
-        let mut jumps = self.jumps.lock();
-        jumps.observe(now_ms);
-        jumps.has_jumped && jumps.steady_for() < period
-    }
-
-    /// The latest time that has surely passed, in milliseconds since the epoch. It decides which data has expired. It
-    /// is 0 on a member that has not yet compared its clock with another member's clock since its start.
+    /// The latest time that has surely passed, in milliseconds since the epoch. It is 0 on a member that has not yet
+    /// compared its clock with another member's clock since its start.
     pub fn surely_passed_ms(&self) -> i64 {
         if self.has_peers.load(Ordering::Acquire) && self.compared.lock().is_none() {
             return 0;
         }
-        self.checked(|times| times.passed)
+        self.read().passed
+    }
+
+    /// The time that decides whether data is older than `age_ms`. `passed_ms` comes from [`Self::surely_passed_ms`],
+    /// and is the result unless the time has jumped within that age. Data then ages by the monotonic clock.
+    pub fn expiry_ms(&self, passed_ms: i64, age_ms: u64) -> i64 {
+        let jumps = self.jumps.lock();
+        let without_jumps = jumps.earliest_ms(Duration::from_millis(age_ms), std::time::Instant::now());
+        passed_ms.min(without_jumps.unwrap_or(passed_ms))
+    }
+
+    /// Reads the clock, and notes a jump. An unconfirmed clock stamps no records, so its correction is no jump.
+    fn read(&self) -> Times {
+        let mut jumps = self.jumps.lock();
+        let own = own_ms();
+        let now = self.checked(own, |times| times.now);
+        let passed = self.checked(own, |times| times.passed);
+        if !self.is_unconfirmed.load(Ordering::Acquire) {
+            jumps.observe(now, std::time::Instant::now());
+        }
+        Times { now, passed }
     }
 
     /// Returns the current time in milliseconds since the epoch, guarded against a system clock that has jumped or is
@@ -130,9 +140,8 @@ impl Clock {
     ///
     /// The last comparison with other members' clocks gave two times: one for new records and one for expiry. `time`
     /// selects one of them. Adding the time elapsed since the comparison gives an estimate of the current time. The
-    /// result is the system clock's time if that is close to the estimate, and otherwise the estimate.
-    fn checked(&self, time: impl FnOnce(Times) -> i64) -> i64 {
-        let own = own_ms();
+    /// result is `own`, the system clock's time, if that is close to the estimate, and otherwise the estimate.
+    fn checked(&self, own: i64, time: impl FnOnce(Times) -> i64) -> i64 {
         let Some(compared) = *self.compared.lock() else {
             return own;
         };
@@ -187,7 +196,7 @@ impl Clock {
             times
         };
         self.confirm();
-        self.jumps.lock().observe(times.now);
+        self.read();
         let is_wrong = times.now != own;
         if self.is_wrong.swap(is_wrong, Ordering::Relaxed) != is_wrong {
             let off_seconds = (own - times.now) / 1000;
@@ -357,15 +366,15 @@ mod tests {
 
     #[test]
     fn a_jump_of_the_majority_is_remembered_after_its_correction() {
-        let day = Duration::from_secs(24 * 60 * 60);
         let clock = Clock::default();
+        let delay_ms = |age_ms| own_ms() - clock.expiry_ms(clock.surely_passed_ms(), age_ms);
         clock.compare(&[own_ms(), own_ms()]);
         clock.compare(&[own_ms(), own_ms() - WEEK]);
-        assert!(!clock.has_jumped_within(day));
+        assert!(delay_ms(WEEK as u64) < MAX_SKEW_MS);
         clock.compare(&[own_ms() - WEEK; 2]);
         clock.compare(&[own_ms(); 2]);
-        assert!(clock.has_jumped_within(day));
-        assert!(!clock.has_jumped_within(Duration::ZERO));
+        assert!(delay_ms(WEEK as u64) > WEEK - MAX_SKEW_MS);
+        assert!(delay_ms(0) < MAX_SKEW_MS);
     }
 
     #[test]

@@ -158,8 +158,10 @@ impl Appender {
         if self.clock.steady_for() < MAX_RETRY_TIME {
             return i64::MAX;
         }
-        // If the members' clocks disagree, `append_ms` may be ahead of the true time by this much.
-        let ahead_ms = append_ms.saturating_sub(self.clock.surely_passed_ms()).max(0);
+        let passed_ms = self.clock.surely_passed_ms();
+        let expiry_ms = self.clock.expiry_ms(passed_ms, PRODUCER_EXPIRY_MS.unsigned_abs());
+        // If clocks disagree or have jumped, `append_ms` may be ahead of the true time by this much.
+        let ahead_ms = append_ms.saturating_sub(expiry_ms).max(0);
         PRODUCER_EXPIRY_MS.saturating_add(ahead_ms)
     }
 

@@ -528,10 +528,7 @@ impl Broker {
             sizes: Default::default(),
         };
         self.spawn("storage-quotas", meter.run());
-        self.spawn(
-            "retention",
-            self.retention().run(config.retention_interval, clock.clone()),
-        );
+        self.spawn("retention", self.retention().run(config.retention_interval));
         self.spawn("compaction", compactor.run(config.retention_interval, repairer));
         self.spawn("log-scrubber", scrubber.run());
         self.spawn("lock-expiry", self.queues.clone().run());
@@ -543,6 +540,7 @@ impl Broker {
             catalog: self.parts.catalog.clone(),
             ranges: self.ranges.clone(),
             logs: self.parts.logs.clone(),
+            clock: self.parts.clock.clone(),
             delayed: self.delayed_retention.clone(),
         }
     }
@@ -592,15 +590,15 @@ impl Broker {
         self.now_ms()
     }
 
-    /// A time that is certainly not in the future, even if a member's clock is wrong. Use it as the current time when
-    /// deleting data by age.
+    /// A time that is certainly not in the future, even if a member's clock is wrong.
     pub fn passed_ms(&self) -> i64 {
         self.parts.clock.surely_passed_ms()
     }
 
-    /// Whether the store's time has jumped within the last `period`, so that ages of up to `period` are uncertain.
-    pub fn has_clock_jumped_within(&self, period: Duration) -> bool {
-        self.parts.clock.has_jumped_within(period)
+    /// The time that decides whether data is older than `age`. `passed_ms` comes from [`Self::passed_ms`].
+    pub fn expiry_ms(&self, passed_ms: i64, age: Duration) -> i64 {
+        let age_ms = age.as_millis().try_into().unwrap_or(u64::MAX);
+        self.parts.clock.expiry_ms(passed_ms, age_ms)
     }
 
     /// The last measured sizes of the databases and namespaces that have a storage quota.

@@ -81,16 +81,13 @@ impl Coordinator {
         now_ms: i64,
         retention: Option<Duration>,
     ) -> Result<(), OffsetStoreError> {
-        // After a jump of the clock, a recent commit may seem old. Keep the offsets for one more retention time.
-        let is_certain = |retention: &Duration| !self.broker.has_clock_jumped_within(*retention);
         let is_old = |stored: &ConsumerOffsets| {
             let kept = if stored.committed_offsets.is_empty() {
                 Some(self.config.forget_empty)
             } else {
-                retention
-                    .and_then(|default| longest_retention(stored, default))
-                    .filter(is_certain)
+                retention.and_then(|default| longest_retention(stored, default))
             };
+            let now_ms = self.broker.expiry_ms(now_ms, kept.unwrap_or_default());
             let idle_ms = u128::try_from(now_ms.saturating_sub(stored.active_ms())).unwrap_or(0);
             stored.members.is_empty() && kept.is_some_and(|kept| idle_ms > kept.as_millis())
         };

@@ -88,7 +88,7 @@ impl Compactor {
         }
         let expired = logs
             .iter()
-            .filter(|(_, log)| log.has_expired_tombstones(self.clock.surely_passed_ms()));
+            .filter(|(id, log)| (self.compacted_topic(*id)).is_some_and(|topic| log.has_expired_tombstones(self.expiry_ms(&topic))));
         let expired = expired.map(|(id, _)| *id).collect();
         let everywhere = self.compacted_everywhere(replica, expired).await;
         // On a full disk, compact more aggressively: include the active segment, and run a pass however little it
@@ -158,7 +158,7 @@ impl Compactor {
     /// Finds the offset up to which this replica's tombstones have expired, so that other members can query it.
     async fn find_expired(&self, log: &Arc<PartitionLog>, replica: &LocalRange) {
         let id = log.id();
-        let now_ms = self.clock.surely_passed_ms();
+        let now_ms = self.compacted_topic(id).map_or(0, |topic| self.expiry_ms(&topic));
         if !log.may_have_expired(now_ms) || self.ranges.other_replicas(replica).is_empty() {
             return;
         }
@@ -167,6 +167,13 @@ impl Compactor {
         if let Ok(Err(error)) = threads::blocking(move || log.find_expired(now_ms, &throttle)).await {
             tracing::debug!(partition = %id, %error, "can't search for expired tombstones, will retry");
         }
+    }
+
+    /// The time that decides which tombstones of `topic` have expired, and which records are old enough to compact.
+    fn expiry_ms(&self, topic: &Topic) -> i64 {
+        let tombstone_ms = topic.cleanup.tombstone_ms.unwrap_or(Cleanup::TOMBSTONE_MS);
+        let age_ms = tombstone_ms.max(topic.cleanup.min_lag_ms.unwrap_or(0));
+        self.clock.expiry_ms(self.clock.surely_passed_ms(), age_ms)
     }
 
     /// The topic of a partition, if the topic's current cleanup policy includes compaction.
@@ -216,10 +223,8 @@ impl Compactor {
                 .map(|limit| limit / MIN_SEGMENTS)
         };
         let tombstone_ms = cleanup.tombstone_ms.unwrap_or(Cleanup::TOMBSTONE_MS);
-        // After a jump of the clock, a recent tombstone may seem expired. Keep all for one more retention time.
-        let keeps_tombstones = self.clock.has_jumped_within(Duration::from_millis(tombstone_ms));
         Compaction {
-            now_ms: self.clock.surely_passed_ms(),
+            now_ms: self.expiry_ms(topic),
             up_to,
             min_dirty_ratio: cleanup.min_dirty_ratio.unwrap_or(Cleanup::MIN_DIRTY_RATIO),
             min_lag_ms: cleanup.min_lag_ms.unwrap_or(0),
@@ -231,11 +236,7 @@ impl Compactor {
                 .now_ms()
                 .saturating_add_unsigned(tombstone_ms)
                 .min(i64::MAX / 2),
-            compacted_everywhere: if keeps_tombstones {
-                Offset(0)
-            } else {
-                compacted_everywhere
-            },
+            compacted_everywhere,
             merge_bytes: share(topic.retain_bytes),
             merge_ms: share(topic.retain_ms),
             max_keys: MAX_KEYS,

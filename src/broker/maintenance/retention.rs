@@ -37,6 +37,7 @@ pub(crate) struct Retention {
     pub catalog: Catalog,
     pub ranges: Arc<Ranges>,
     pub logs: Arc<Logs>,
+    pub clock: Arc<Clock>,
     /// The partitions in which the last pass found that records from the future delay retention. One for each topic.
     pub delayed: Arc<Mutex<Vec<DelayedRetention>>>,
 }
@@ -51,12 +52,12 @@ struct RangeRetention {
 
 impl Retention {
     /// Applies retention at each `interval`, until the future is dropped.
-    pub async fn run(self, interval: Duration, clock: Arc<Clock>) {
+    pub async fn run(self, interval: Duration) {
         let mut ticks = tokio::time::interval(interval.max(Duration::from_millis(1)));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            self.apply(clock.surely_passed_ms()).await;
+            self.apply(self.clock.surely_passed_ms()).await;
         }
     }
 
@@ -167,8 +168,9 @@ impl Retention {
     async fn inspect(&self, range: RangeId, now_ms: i64) -> RangeRetention {
         let catalog = self.catalog.view();
         let logs = self.logs.clone();
+        let clock = self.clock.clone();
         // Reads index files, so run it on a blocking thread.
-        let found = storage::threads::blocking(move || inspect(&catalog, &logs, range, now_ms));
+        let found = storage::threads::blocking(move || inspect(&catalog, &logs, &clock, range, now_ms));
         found.await.unwrap_or_default()
     }
 }
@@ -204,11 +206,11 @@ fn with_retention(
         .filter_map(|(topic, id)| Some((id, logs.get(id)?, topic.retain_ms, topic.retain_bytes)))
 }
 
-fn inspect(catalog: &CatalogState, logs: &Logs, range: RangeId, now_ms: i64) -> RangeRetention {
+fn inspect(catalog: &CatalogState, logs: &Logs, clock: &Clock, range: RangeId, now_ms: i64) -> RangeRetention {
     let knows_time = now_ms > 0;
     let mut found = RangeRetention::default();
     for (id, log, ms, bytes) in with_retention(catalog, logs, range) {
-        let to = log.retention_start(now_ms, ms, bytes);
+        let to = log.retention_start(clock.expiry_ms(now_ms, ms.unwrap_or(0)), ms, bytes);
         if to > log.log_start() {
             found.trims.push((id, to));
         } else if knows_time

@@ -1,4 +1,4 @@
-//! A single node whose clock is set back, and then corrected.
+//! A single node whose clock is set back or ahead, and then corrected.
 
 use crate::resp::wire::Wire as RedisWire;
 use crate::support::requests::{batch, create, idempotent_batch, list_offset, new_producer_id, produce_one, until_led};
@@ -27,6 +27,15 @@ fn restart_with_clock(node: &mut Process, shift: &str) -> Wire {
     wire
 }
 
+/// Waits for a whole pass of retention, which lies between the first and the third expiry in the new `topic`.
+fn until_retention_has_run(wire: &mut Wire, topic: &str) {
+    create(wire, topic, 1, &[("retention.ms", "1")]);
+    for end in 1..=3 {
+        produce_one(wire, topic, batch(1));
+        until("retention runs", || list_offset(wire, topic, EARLIEST).1 == end);
+    }
+}
+
 #[test]
 #[ignore = "needs faketime"]
 fn no_record_expires_by_the_earlier_time_of_another() {
@@ -40,12 +49,7 @@ fn no_record_expires_by_the_earlier_time_of_another() {
     node.add_argument("--retention-check-seconds=1");
     let mut wire = restart_with_clock(&mut node, "+0d");
     node.script("ALTER TOPIC shop.orders.t RETAIN 7d");
-    // A whole pass of retention lies between the first and the third expiry in this topic.
-    create(&mut wire, "brief", 1, &[("retention.ms", "1")]);
-    for end in 1..=3 {
-        produce_one(&mut wire, "brief", batch(1));
-        until("retention runs", || list_offset(&mut wire, "brief", EARLIEST).1 == end);
-    }
+    until_retention_has_run(&mut wire, "brief");
     assert_eq!(list_offset(&mut wire, "t", EARLIEST).1, 0);
 
     let mut wire = restart_with_clock(&mut node, "+8d");
@@ -84,7 +88,7 @@ fn health_names_records_from_the_future_that_delay_retention() {
 
 #[test]
 #[ignore = "needs faketime"]
-fn a_jump_that_pauses_expiry_is_logged() {
+fn a_jump_of_the_clock_does_not_count_towards_the_age_of_records() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let shift = dir.path().join("shift");
     let set_clock = |text: &str| {
@@ -98,12 +102,19 @@ fn a_jump_that_pauses_expiry_is_logged() {
         chaos::faketime().expect("libfaketime").display(),
         shift.display()
     );
-    let node = Process::start_by(&script, &["--kafka-plain-names"]);
-    node.script("DEFINE TOPIC t; CREATE t = { n: 1 }");
+    let flags = ["--kafka-database=shop.orders", "--retention-check-seconds=1"];
+    let node = Process::start_by(&script, &flags);
+    node.script(
+        "DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders; USE DATABASE orders;
+         DEFINE TOPIC t RETAIN 7d; CREATE t = { n: 1 }; DEFINE TOPIC soon RETAIN 3s; CREATE soon = { n: 1 }",
+    );
+    let mut wire = Wire::connect(node.kafka);
     assert!(!node.log().contains("the time has jumped"));
-    set_clock("+2d");
-    node.script("CREATE t = { n: 2 }");
-    until("the jump is logged", || node.log().contains("the time has jumped"));
+    set_clock("+30d");
+    node.until_logged("the time has jumped");
+    until_retention_has_run(&mut wire, "brief");
+    assert_eq!(list_offset(&mut wire, "t", EARLIEST).1, 0);
+    until("records still age", || list_offset(&mut wire, "soon", EARLIEST).1 == 1);
 }
 
 #[test]
