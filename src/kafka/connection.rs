@@ -11,6 +11,8 @@
 //! so that the next produce can run. Its response is sent later, in order. Any other request runs only when nothing
 //! before it is pending, as in Kafka, where a connection runs one request at a time.
 //!
+//! A producer with `acks=0` may disconnect as soon as it has sent its requests. They still run, however long that takes.
+//!
 //! The user is determined when a request starts to run, so requests pipelined behind an authentication run as the new
 //! user. If the store requires authentication, requests are read one at a time until the client has authenticated.
 
@@ -18,6 +20,7 @@ use super::call::{KafkaCall, KafkaContext, KafkaPeer};
 use super::dispatch::{self, RequestProgress};
 use super::frame::{FrameError, FrameReader};
 use super::guard::{Checked, Head, header_rest};
+use super::handlers::produce;
 use super::response::{KafkaResponse, RequestError};
 use super::table::Api;
 use super::write;
@@ -35,8 +38,8 @@ use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
 use std::io;
-use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
@@ -64,6 +67,8 @@ struct RequestResources {
     _ahead: Option<OwnedSemaphorePermit>,
     counted: Option<RequestMemoryGuard>,
     reservation: Option<Arc<ResponseReservation>>,
+    /// Whether the request is a produce with `acks=0`.
+    is_unacknowledged: bool,
 }
 
 /// A request with a decoded header.
@@ -106,7 +111,7 @@ where
     S: AsyncWrite + Unpin + Send,
 {
     let (queue, arrivals) = mpsc::channel(shared.config.pipeline.max(1));
-    let pipeline = ResponsePipeline {
+    let mut pipeline = ResponsePipeline {
         arrivals,
         sink,
         peer: peer.clone(),
@@ -115,9 +120,11 @@ where
         pending: VecDeque::new(),
         running: None,
         waiting: None,
+        is_running_unacknowledged: false,
+        has_stopped_responding: false,
     };
     let drain = shared.config.port.drain;
-    let mut responding = pin!(pipeline.run());
+    let mut responding = Box::pin(pipeline.run());
     let origin = Origin::current();
     let reading = async {
         tokio::select! {
@@ -155,7 +162,11 @@ where
             responded = responding => responded,
         }
     };
-    match tokio::time::timeout(drain, draining).await {
+    let drained = tokio::time::timeout(drain, draining).await;
+    if matches!(ended, KafkaEnd::Frame(_)) && matches!(drained, Err(_) | Ok(Err(KafkaEnd::Write(_)))) {
+        return Box::pin(pipeline.finish_unacknowledged()).await.err().unwrap_or(ended);
+    }
+    match drained {
         Ok(Err(error)) => error,
         _ => ended,
     }
@@ -206,6 +217,7 @@ async fn read<R: AsyncRead + Unpin>(
             timed: None,
             counted: None,
             reservation: None,
+            is_unacknowledged: false,
             _ahead: activity
                 .watching_disconnect(ahead.clone().acquire_many_owned(size))
                 .await
@@ -351,6 +363,7 @@ fn decode_header(
     });
     peer.meter.set_client_id(client_id.as_deref().unwrap_or_default());
     let body = frame.slice(body..);
+    hold.is_unacknowledged = api.key == ApiKey::Produce && produce::is_unacknowledged(api, head.version, &body);
     Ok(request(api, head.version, head.correlation, client_id, body, hold))
 }
 
@@ -364,10 +377,25 @@ struct ResponsePipeline<S> {
     pending: VecDeque<Pending>,
     running: Option<BoxFuture<'static, Pending>>,
     waiting: Option<Box<Request>>,
+    /// Whether `running` is a produce with `acks=0`.
+    is_running_unacknowledged: bool,
+    /// Whether the requests that expect a response are dropped.
+    has_stopped_responding: bool,
 }
 
 impl<S: AsyncWrite + Unpin + Send> ResponsePipeline<S> {
-    async fn run(mut self) -> Result<(), KafkaEnd> {
+    /// Drops the requests that expect a response, and runs the others to their end. The input must have ended.
+    async fn finish_unacknowledged(&mut self) -> Result<(), KafkaEnd> {
+        self.has_stopped_responding = true;
+        self.pending
+            .retain(|(_, hold)| hold.as_ref().is_some_and(|hold| hold.is_unacknowledged));
+        self.running.take_if(|_| !self.is_running_unacknowledged);
+        self.waiting.take_if(|request| !request.hold.is_unacknowledged);
+        self.activity.write_done();
+        self.run().await
+    }
+
+    async fn run(&mut self) -> Result<(), KafkaEnd> {
         let mut open = true;
         loop {
             if self.running.is_none() {
@@ -375,6 +403,7 @@ impl<S: AsyncWrite + Unpin + Send> ResponsePipeline<S> {
                 let next = self.waiting.take_if(|r| free || r.call.api.key == ApiKey::Produce);
                 self.activity
                     .set_long_poll(next.as_ref().is_some_and(|r| r.call.api.key != ApiKey::Produce));
+                self.is_running_unacknowledged = next.as_ref().is_some_and(|r| r.hold.is_unacknowledged);
                 self.running = next.map(|request| start(request).boxed());
             }
             let more =
@@ -385,17 +414,19 @@ impl<S: AsyncWrite + Unpin + Send> ResponsePipeline<S> {
                     let mut running = self.running.take();
                     let work = OptionFuture::from(running.as_mut());
                     let (written, slot) = write_alongside(self.write(response), work).await;
-                    written?;
                     match slot.flatten() {
                         Some(slot) => self.pending.push_back(slot),
                         None => self.running = running,
                     }
+                    written?;
                 }
                 Some(slot) = OptionFuture::from(self.running.as_mut()) => {
                     self.running = None;
                     self.pending.push_back(slot);
                 }
                 arrival = self.arrivals.recv(), if more => match arrival {
+                    Some(Arrival::Request(request)) if request.hold.is_unacknowledged => self.waiting = Some(request),
+                    Some(_) if self.has_stopped_responding => {}
                     Some(Arrival::Request(request)) => self.waiting = Some(request),
                     Some(Arrival::Responded(response, hold)) => {
                         self.pending.push_back((Slot::Ready(Some(response)), hold.map(|hold| *hold)));
@@ -471,9 +502,15 @@ impl<S: AsyncWrite + Unpin + Send> ResponsePipeline<S> {
 /// is written.
 fn front(pending: &mut VecDeque<Pending>) -> impl Future<Output = KafkaResponse> + '_ {
     poll_fn(|cx| match pending.front_mut() {
-        Some((Slot::Later(response), _)) => response.poll_unpin(cx),
-        Some((Slot::Ready(response), _)) => std::task::Poll::Ready(response.take().unwrap_or(KafkaResponse::Nothing)),
-        None => std::task::Poll::Pending,
+        Some((slot, _)) => {
+            let response = match slot {
+                Slot::Later(response) => Some(ready!(response.poll_unpin(cx))),
+                Slot::Ready(response) => response.take(),
+            };
+            *slot = Slot::Ready(None);
+            Poll::Ready(response.unwrap_or(KafkaResponse::Nothing))
+        }
+        None => Poll::Pending,
     })
 }
 
@@ -491,8 +528,15 @@ async fn start(request: Box<Request>) -> Pending {
     }
     // Refuse the request if its client may have given up and continued at another member. Raft proposals check this
     // too, but group requests change the coordinator's memory without a proposal.
-    if Origin::current().is_late() {
-        return (Slot::Ready(Some(KafkaResponse::Close(RequestError::Late))), Some(hold));
+    let origin = Origin::current();
+    if origin.is_late() {
+        if origin.unacknowledged().is_late() {
+            return (Slot::Ready(Some(KafkaResponse::Close(RequestError::Late))), Some(hold));
+        }
+        // The client has disconnected. Skip only this request, because produces with `acks=0` may follow it.
+        if !hold.is_unacknowledged {
+            return (Slot::Ready(None), Some(hold));
+        }
     }
     // Produce and Fetch need no memory reservation here. A produce's response only lists the partitions of its request,
     // and a fetch reserves its own memory.

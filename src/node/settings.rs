@@ -216,7 +216,7 @@ pub fn ports(config: &Config) -> PortLimits {
     let limits = &config.limits;
     let defaults = PortLimits::default();
     PortLimits {
-        // A producer with acks=0 may disconnect while its last batches wait for a paused leader.
+        // The last requests of a connection may wait for a paused leader.
         drain: defaults.drain.max(timing(config).lease()),
         unauthenticated: limits.max_unauthenticated,
         authentication: Duration::from_secs(limits.authentication_seconds),

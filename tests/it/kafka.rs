@@ -11,4 +11,5 @@ mod protocol;
 pub(crate) mod recompression;
 mod store_recreated;
 mod topic_recreated;
+mod unacknowledged;
 mod unread_responses;

@@ -20,7 +20,11 @@ tokio::task_local! {
 /// The client connection or member on whose behalf a task works. If that requester has given up, the task must change
 /// nothing. The default origin is the node itself, which never gives up. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Origin(Option<Arc<OriginState>>);
+pub struct Origin {
+    state: Option<Arc<OriginState>>,
+    /// See [`Self::unacknowledged`].
+    is_unacknowledged: bool,
+}
 
 struct OriginState {
     source: RequestSource,
@@ -47,11 +51,24 @@ impl Origin {
     }
 
     fn of(source: RequestSource) -> Self {
-        Self(Some(Arc::new(OriginState {
+        let state = OriginState {
             source,
             is_abandoned: AtomicBool::new(false),
             receivers: Mutex::default(),
-        })))
+        };
+        Self {
+            state: Some(Arc::new(state)),
+            is_unacknowledged: false,
+        }
+    }
+
+    /// The same client, for a change that gets no response. The client never repeats such a change, and may disconnect
+    /// as soon as it has sent it. So only the end of the tenure makes the change late.
+    pub fn unacknowledged(self) -> Self {
+        Self {
+            is_unacknowledged: true,
+            ..self
+        }
     }
 
     /// The requester of the calling task's work. Outside of `scope`, that is the node itself.
@@ -67,19 +84,19 @@ impl Origin {
     /// Whether the client may have given up and continued at another member. If so, its pending requests must change
     /// nothing, because they could undo its newer changes.
     pub fn is_late(&self) -> bool {
-        self.0.as_ref().is_some_and(|state| match &state.source {
-            RequestSource::Client(tenure) => state.is_abandoned.load(Relaxed) || tenure.has_ended(),
+        self.state.as_ref().is_some_and(|state| match &state.source {
+            RequestSource::Client(tenure) => tenure.has_ended() || !self.is_unacknowledged && state.is_abandoned.load(Relaxed),
             RequestSource::Member(granted, from, ticket) => granted.state_of(*from, *ticket) != TicketState::Open,
         })
     }
 
     /// Identifies the requester while this value lives. `None` for the node itself.
     pub(super) fn id(&self) -> Option<usize> {
-        self.0.as_ref().map(|state| Arc::as_ptr(state).addr())
+        self.state.as_ref().map(|state| Arc::as_ptr(state).addr())
     }
 
     fn tenure(&self) -> Option<&Tenure> {
-        match &self.0.as_ref()?.source {
+        match &self.state.as_ref()?.source {
             RequestSource::Client(tenure) => Some(tenure),
             RequestSource::Member(..) => None,
         }
@@ -101,9 +118,9 @@ impl Origin {
     /// - The client has waited for a lease's duration or longer, so it has timed out.
     /// - This node has just failed a health check, so a load balancer may have closed the connection.
     ///
-    /// Otherwise the requests still run: the client wants no response, or has only closed its sending side.
+    /// Otherwise the requests still run: the client may only have closed its sending side.
     pub fn note_disconnect(&self, waited: Duration) {
-        if let Some(state) = &self.0
+        if let Some(state) = &self.state
             && self.tenure().is_some_and(|tenure| tenure.is_failover(waited))
         {
             state.is_abandoned.store(true, Relaxed);
@@ -112,7 +129,7 @@ impl Origin {
     }
 
     pub(super) fn note_receiver(&self, lease: &Arc<AcquiredLease>, fence: Option<Fence>) {
-        let Some(state) = &self.0 else { return };
+        let Some(state) = &self.state else { return };
         let mut receivers = state.receivers.lock();
         match receivers.iter_mut().find(|(known, _)| Arc::ptr_eq(known, lease)) {
             Some((_, pending)) => *pending = fence.max(*pending),
@@ -127,7 +144,7 @@ impl Origin {
     /// Returns at once if the outcomes of all forwarded changes are known. Otherwise the wait lasts at most slightly
     /// longer than a lease. Cancel safe.
     pub async fn wait_for_fences(&self) {
-        let Some(state) = &self.0 else { return };
+        let Some(state) = &self.state else { return };
         let next = || {
             let receivers = state.receivers.lock();
             let mut pending = receivers.iter().enumerate();

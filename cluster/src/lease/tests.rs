@@ -169,6 +169,20 @@ async fn a_disconnect_after_a_failed_health_check_makes_requests_late() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_unacknowledged_change_outlives_its_client_but_not_its_tenure() {
+    let pair = Pair::new();
+    let client = pair.connect();
+    let unacknowledged = client.clone().unacknowledged();
+    let tickets = [&client, &unacknowledged].map(|origin| pair.ticket(origin).unwrap());
+    client.note_disconnect(LEASE);
+    pair.renew();
+    let states = tickets.each_ref().map(|ticket| pair.state(ticket.id()));
+    assert_eq!(states, [TicketState::Revoked, TicketState::Open]);
+    advance(2 * LEASE).await;
+    assert!(unacknowledged.is_late());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_disconnect_from_a_member_with_closed_ports_makes_requests_late() {
     let pair = Pair::new();
     let client = pair.connect();

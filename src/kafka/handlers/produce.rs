@@ -17,21 +17,22 @@ use crate::barrier;
 use crate::call::KafkaCall;
 use crate::partitions;
 use crate::response::{KafkaResponse, RequestError};
+use crate::table::Api;
 use crate::throttle;
 use admit::admit;
 use auth::Action;
-use broker::topic_encoding;
+use broker::{AppendBatch, AppendError, Appended, topic_encoding};
 use bytes::Bytes;
 use cluster::catalog::{CatalogState, Topic};
-use cluster::lease::renew_tickets_until;
+use cluster::lease::{Origin, renew_tickets_until};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
-use recompress::recompress;
+use recompress::{defer, recompress};
 use record::{BatchHeader, Encoding};
-use results::fill;
+use results::{BatchError, fill};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,6 +42,8 @@ use validate::validate;
 
 /// Minimum wait for the result, whatever `timeout_ms` says, because each write needs a disk sync.
 const MIN_WAIT: Duration = Duration::from_secs(1);
+/// The same for `acks=0`. Kafka ignores `timeout_ms` then, so a producer may send any value.
+const MIN_UNACKNOWLEDGED_WAIT: Duration = Duration::from_secs(30);
 /// From this `timeout_ms` on, the fence may take more than half of the time. It is the default of several Go clients.
 const FENCED_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -87,44 +90,30 @@ pub(crate) async fn submit(
     let is_local = leads_all(&call, &received);
     barrier::after(&call).await?;
     let mut validated = validate(&call, received).await;
+    if acks == 0 {
+        let timeout = timeout.max(MIN_UNACKNOWLEDGED_WAIT);
+        let origin = Origin::current().unacknowledged();
+        let submitting = submit_unacknowledged(call, &state, validated, response, timeout);
+        let completion = Box::pin(origin.clone().scope(submitting)).await;
+        return Ok(origin.scope(completion).boxed());
+    }
     let converted = recompress(&call, &mut validated).await;
+    let deferred = defer(&call, &mut validated[converted.count..]);
     response.throttle_time_ms = throttle::millis(call.charge_growth(converted.growth));
     let (batches, submitted) = admit(&call, &state, acks, validated, &mut response).await;
     let begun = Instant::now();
     let fence = call.broker().timing().ticket_validity();
     // Local batches need this limit too, because the leadership may move.
-    let renewed_until = match acks {
-        // Such a producer never retries, so its batches need no fence.
-        0 => begun + timeout,
-        _ => call.arrived + proposal_wait(timeout, fence, begun - call.arrived),
-    };
+    let renewed_until = call.arrived + proposal_wait(timeout, fence, begun - call.arrived);
     let deadline = if is_local { begun + timeout } else { renewed_until };
-    // Submit the batches, which returns a future for their results. `pending` is `None` if there are no batches, or if
-    // they could not be submitted before the deadline.
-    let pending = if batches.is_empty() {
-        None
-    } else {
-        // Pinned, because each wrapper would copy this large future.
-        let append = pin!(call.broker().appender.append(batches));
-        let appended = renew_tickets_until(renewed_until, append);
-        timeout_at(deadline, appended).await.ok()
-    };
+    let results = append(&call, batches, renewed_until, deadline, begun + timeout).await;
     // From here on, the batches count towards their ranges' bytes in flight.
     drop(converted.memory);
     let completion = async move {
-        if !submitted.is_empty() {
-            let results = match pending {
-                Some(pending) => timeout_at(begun + timeout, pending).await.ok(),
-                None => None,
-            };
-            fill(&call, &mut response, submitted, results);
-        }
+        fill(&call, &mut response, submitted, results.await);
         // Note these batches again: an earlier batch of their producer, once stored, has cleared the first note.
-        for batch in converted.deferred {
+        for batch in deferred {
             call.peer.refused_batches.refused(batch);
-        }
-        if acks == 0 {
-            return without_response(&response);
         }
         match call.encode(&response) {
             Ok(bytes) => KafkaResponse::Whole(bytes),
@@ -132,6 +121,68 @@ pub(crate) async fn submit(
         }
     };
     Ok(completion.boxed())
+}
+
+/// Whether the body of a produce request has `acks=0`, and no transactional id.
+pub(crate) fn is_unacknowledged(api: &Api, version: i16, body: &[u8]) -> bool {
+    // The id comes first. It may be null or empty.
+    if api.is_flexible(version) {
+        matches!(body, [0 | 1, 0, 0, ..])
+    } else {
+        matches!(body, [0xff, 0xff, 0, 0, ..] | [0, 0, 0, 0, ..])
+    }
+}
+
+/// Submits the batches of a request with `acks=0`. Its producer never retries, so no batch needs a fence, and none may
+/// be deferred. If their conversion needs too much memory, they are submitted in several rounds.
+async fn submit_unacknowledged(
+    call: KafkaCall,
+    state: &CatalogState,
+    mut validated: Vec<(ReceivedBatch, Result<AppendBatch, BatchError>)>,
+    mut response: ProduceResponse,
+    timeout: Duration,
+) -> impl Future<Output = KafkaResponse> + use<> {
+    let (submitted, results) = loop {
+        let converted = recompress(&call, &mut validated).await;
+        let rest = validated.split_off(converted.count);
+        let throttle = call.charge_growth(converted.growth);
+        let (batches, submitted) = admit(&call, state, 0, validated, &mut response).await;
+        let deadline = Instant::now() + timeout;
+        let results = append(&call, batches, deadline, deadline, deadline).await;
+        drop(converted.memory);
+        if rest.is_empty() {
+            break (submitted, results);
+        }
+        fill(&call, &mut response, submitted, results.await);
+        if !throttle.is_zero() {
+            tokio::time::sleep(throttle).await;
+        }
+        validated = rest;
+    };
+    async move {
+        fill(&call, &mut response, submitted, results.await);
+        without_response(&response)
+    }
+}
+
+/// Submits `batches` before `submitted_by`, and lets their leaders propose them until `renewed_until`. The returned
+/// future yields their results, or none if these are not ready by `finished_by`.
+async fn append(
+    call: &KafkaCall,
+    batches: Vec<AppendBatch>,
+    renewed_until: Instant,
+    submitted_by: Instant,
+    finished_by: Instant,
+) -> impl Future<Output = Option<Vec<Result<Appended, AppendError>>>> + use<> {
+    let pending = if batches.is_empty() {
+        None
+    } else {
+        // Pinned, because each wrapper would copy this large future.
+        let append = pin!(call.broker().appender.append(batches));
+        let appended = renew_tickets_until(renewed_until, append);
+        timeout_at(submitted_by, appended).await.ok()
+    };
+    async move { timeout_at(finished_by, pending?).await.ok() }
 }
 
 /// Whether this member leads the partitions of all `batches` now.

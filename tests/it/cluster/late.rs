@@ -35,6 +35,7 @@ macro_rules! in_both_outages {
 in_both_outages!(
     a_late_purge_deletes_no_later_records,
     a_late_produce_is_not_stored,
+    a_late_unacknowledged_produce_is_not_stored,
     a_late_commit_moves_no_offset_back,
     a_late_change_restores_no_old_setting,
     a_late_redis_command_is_not_executed,
@@ -64,6 +65,11 @@ fn records_stay_in_order(mut store: Store, late: &LateRequest, append: impl Fn(&
 
 fn a_late_produce_is_not_stored(store: Store) {
     records_stay_in_order(store, &LateRequest::kafka(&client::append_request(1)), client::append);
+}
+
+fn a_late_unacknowledged_produce_is_not_stored(store: Store) {
+    let late = LateRequest::kafka(&client::append_request(1).with_acks(0));
+    records_stay_in_order(store, &late, client::append);
 }
 
 fn a_late_commit_moves_no_offset_back(mut store: Store) {

@@ -51,12 +51,12 @@ pub(crate) fn codecs(wire: &mut Wire, topic: &str) -> Vec<Compression> {
     batches.map(|batch| batch.unwrap().0.compression().unwrap()).collect()
 }
 
-fn encode(value: &str, codec: Codec) -> Bytes {
+pub(super) fn encode(value: &str, codec: Codec) -> Bytes {
     Batch::of(1, &[value]).codec(codec).encode().unwrap()
 }
 
 /// Random text of four letters, in which high compression levels search long for matches.
-fn letters(len: u32) -> String {
+pub(super) fn letters(len: u32) -> String {
     let letter = |n: u32| char::from(b'a' + (crc_fast::crc32_iscsi(&n.wrapping_mul(n).to_le_bytes()) % 251 % 4) as u8);
     (0..len).map(letter).collect()
 }

@@ -20,32 +20,30 @@ pub(super) struct Converted {
     pub memory: Vec<BytePermit>,
     /// The bytes by which batches have grown.
     pub growth: usize,
-    /// The batches of idempotent producers that must be sent again, because the request had no memory left for them.
-    pub deferred: Vec<Sequenced>,
+    /// How many of the batches are done. The request had no memory left for the next one.
+    pub count: usize,
 }
 
 /// Converts each valid batch that is not in its topic's codec. A batch that grows beyond the topic's limit is refused.
 ///
-/// A small request can grow a thousandfold. Once it has used up its memory, its remaining conversions get a retriable
-/// error. The first conversion always runs, so the producer makes progress.
+/// A small request can grow a thousandfold, so this ends once the request has used up its memory. The first conversion
+/// always runs, so the producer makes progress.
 pub(super) async fn recompress(
     call: &KafkaCall,
     validated: &mut [(ReceivedBatch, Result<AppendBatch, BatchError>)],
 ) -> Converted {
-    let mut converted = Converted::default();
+    let mut converted = Converted {
+        count: validated.len(),
+        ..Converted::default()
+    };
     let mut converted_bytes = 0;
-    for (item, outcome) in validated {
+    for (index, (item, outcome)) in validated.iter_mut().enumerate() {
         let (Ok(batch), Some(target), Some(records_bytes)) = (&mut *outcome, item.encoding, item.records_bytes) else {
             continue;
         };
         if converted_bytes >= MAX_CONVERTED_BYTES || converted.memory.last().is_some_and(BytePermit::has_overdraft) {
-            if let Some(sequenced) = Sequenced::new(batch.partition, &batch.header) {
-                call.peer.refused_batches.refused(sequenced);
-                converted.deferred.push(sequenced);
-            }
-            let why = "the request's batches need too much memory in the codecs of their topics; send this one again";
-            *outcome = Err(BatchError::new(ResponseError::NotLeaderOrFollower, why));
-            continue;
+            converted.count = index;
+            break;
         }
         let job = Recompression {
             header: batch.header,
@@ -63,4 +61,21 @@ pub(super) async fn recompress(
         }
     }
     converted
+}
+
+/// Gives a retriable error to those of `rest` that need a conversion. Returns the ones of idempotent producers.
+pub(super) fn defer(call: &KafkaCall, rest: &mut [(ReceivedBatch, Result<AppendBatch, BatchError>)]) -> Vec<Sequenced> {
+    let mut deferred = Vec::new();
+    for (item, outcome) in rest {
+        let (Ok(batch), Some(_)) = (&*outcome, item.encoding) else {
+            continue;
+        };
+        if let Some(sequenced) = Sequenced::new(batch.partition, &batch.header) {
+            call.peer.refused_batches.refused(sequenced);
+            deferred.push(sequenced);
+        }
+        let why = "the request's batches need too much memory in the codecs of their topics; send this one again";
+        *outcome = Err(BatchError::new(ResponseError::NotLeaderOrFollower, why));
+    }
+    deferred
 }
