@@ -2,7 +2,8 @@
 
 use bytes::{Buf, Bytes};
 use connections::ConnectionActivity;
-use partition_log::{MAX_RELEASED_BYTES, Piece, release_buffers};
+use futures::FutureExt;
+use partition_log::{Piece, release_buffers, reload_front};
 use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -63,12 +64,22 @@ pub(crate) async fn pieces<S: AsyncWrite + Unpin>(
     let mut rest = VecDeque::from(pieces);
     while let Some(first) = rest.front() {
         if first.buffered().is_none() {
-            let reloaded = storage::threads::blocking(move || reload_front(rest)).await;
-            rest = reloaded.map_err(io::Error::other)??;
+            // Cached bytes are read on this thread, so let other connections run in between.
+            tokio::task::yield_now().await;
+            let log = |error: &io::Error| tracing::error!(%error, "can't read records again: closing their connection");
+            rest = reload_front(rest).await.inspect_err(log)?;
         }
-        match timeout(BUFFER_TIME, write_buffered(sink, &mut rest, activity)).await {
-            Ok(written) => written?,
-            Err(_) => {
+        // While the read buffers are used up, no client may keep one waiting.
+        let is_scarce = rest.iter().take(MAX_SLICES).any(Piece::is_memory_scarce);
+        let writing = write_buffered(sink, &mut rest, activity);
+        let written = if is_scarce {
+            writing.now_or_never()
+        } else {
+            timeout(BUFFER_TIME, writing).await.ok()
+        };
+        match written {
+            Some(written) => written?,
+            None => {
                 let next = rest.front().and_then(Piece::buffered).unwrap_or_default();
                 let mut kept = Bytes::copy_from_slice(&next[..next.len().min(KEPT_BYTES)]);
                 advance(&mut rest, kept.len());
@@ -78,20 +89,6 @@ pub(crate) async fn pieces<S: AsyncWrite + Unpin>(
         }
     }
     flush(sink, activity).await
-}
-
-/// Reads the first of the released pieces again. Blocks on the disk.
-fn reload_front(mut pieces: VecDeque<Piece>) -> io::Result<VecDeque<Piece>> {
-    let mut bytes = 0;
-    for piece in &mut pieces {
-        if bytes >= MAX_RELEASED_BYTES {
-            break;
-        }
-        let reloaded = piece.reload();
-        reloaded.inspect_err(|error| tracing::error!(%error, "can't read records again: closing their connection"))?;
-        bytes += piece.size();
-    }
-    Ok(pieces)
 }
 
 /// Writes and removes pieces, up to the first one that is not in memory. Cancel safe.

@@ -1,16 +1,22 @@
 //! Counts the memory that holds checked bytes of files until they are sent.
 //!
 //! No read waits for this memory. Above the limit, a read gives its buffers back at once, and its bytes are
-//! [read a second time](super::FilePiece) when they are sent. Clients that hold the memory thus delay no others.
+//! [read a second time](super::FilePiece) whenever the client can take more. Clients that hold the memory thus delay no
+//! others.
 
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use tokio::sync::Semaphore;
+
+/// How many second reads may wait for the disk at a time. Each has a buffer and a thread.
+const MAX_COLD_RELOADS: usize = 32;
 
 /// The buffers of all reads of a node.
 pub(super) struct ReadBuffers {
     used: Arc<AtomicUsize>,
     limit: usize,
+    pub cold_reloads: Semaphore,
 }
 
 struct CountedBuffer {
@@ -21,8 +27,11 @@ struct CountedBuffer {
 impl ReadBuffers {
     /// `limit` is in bytes.
     pub fn new(limit: usize) -> Self {
-        let used = Arc::default();
-        Self { used, limit }
+        Self {
+            used: Arc::default(),
+            limit,
+            cold_reloads: Semaphore::new(MAX_COLD_RELOADS),
+        }
     }
 
     /// Counts a buffer until its last slice is dropped.

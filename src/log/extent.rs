@@ -95,7 +95,8 @@ impl PartitionLog {
             digest.update(&reference.head[CHECKED_FROM..]);
             digest.update(&bytes);
             compare_crc(&reference.head, digest.finalize() as u32).map_err(io::Error::other)?;
-            let records = Piece::checked(&file, position, len, self.shared.buffers.count(bytes));
+            let buffers = &self.shared.buffers;
+            let records = Piece::checked(&file, buffers, position, len, buffers.count(bytes));
             Ok(Some([Piece::Memory(Bytes::copy_from_slice(&reference.head)), records]))
         };
         verify().map_err(|error| self.damaged_extent(reference.extent, &error))

@@ -5,6 +5,8 @@
 //! second read must match that checksum. Unlike the checksum of a batch, it also covers the offset and the leader
 //! epoch.
 
+use super::DiskAccess;
+use super::buffers::ReadBuffers;
 use bytes::{Buf, Bytes};
 use crc_fast::crc32_iscsi;
 use std::io;
@@ -13,13 +15,14 @@ use storage::fs::File;
 use storage::planted::{self, Bug};
 
 /// The most bytes of one released piece, and so the memory that reading it again takes.
-pub const MAX_RELEASED_BYTES: usize = 256 << 10;
+pub(super) const MAX_RELEASED_BYTES: usize = 256 << 10;
 
 /// Consecutive bytes of a file that a read has checked.
 #[derive(Clone)]
 pub struct FilePiece {
     /// The file stays readable while this handle is held, even after retention has deleted it.
     file: Arc<dyn File>,
+    pub(super) buffers: Arc<ReadBuffers>,
     position: u64,
     len: usize,
     content: Content,
@@ -36,11 +39,12 @@ enum Content {
 
 impl FilePiece {
     /// `buffer` has the bytes of `file` from `position` on, of which the first `len` were checked.
-    pub(super) fn new(file: Arc<dyn File>, position: u64, len: usize, buffer: Bytes) -> Self {
+    pub(super) fn new(file: Arc<dyn File>, buffers: Arc<ReadBuffers>, position: u64, len: usize, buffer: Bytes) -> Self {
         debug_assert!(len <= buffer.len());
         let content = Content::Buffered(buffer);
         Self {
             file,
+            buffers,
             position,
             len,
             content,
@@ -88,6 +92,7 @@ impl FilePiece {
         let positions = (self.position..).step_by(MAX_RELEASED_BYTES);
         let release = |(part, position): (&[u8], u64)| Self {
             file: self.file.clone(),
+            buffers: self.buffers.clone(),
             position,
             len: part.len(),
             content: Content::Released { crc: crc32_iscsi(part) },
@@ -97,23 +102,31 @@ impl FilePiece {
 
     /// Returns the bytes. If the piece was released, reads and checks them again, which blocks on the disk.
     pub(super) fn load(&self) -> io::Result<Bytes> {
-        let crc = match &self.content {
-            Content::Buffered(buffer) => return Ok(buffer.slice(..self.len)),
-            Content::Released { crc } => *crc,
+        let mut piece = self.clone();
+        piece.reload(DiskAccess::Wait)?;
+        Ok(match piece.content {
+            Content::Buffered(buffer) => buffer.slice(..self.len),
+            Content::Released { .. } => unreachable!("a read that may wait has a result"),
+        })
+    }
+
+    /// Gives a released piece a buffer again, unless that needs the disk and `disk` forbids blocking.
+    pub(super) fn reload(&mut self, disk: DiskAccess) -> io::Result<()> {
+        let Content::Released { crc } = self.content else {
+            return Ok(());
         };
         let mut bytes = vec![0; self.len];
-        self.file.read_exact_at(&mut bytes, self.position)?;
+        if disk != DiskAccess::Avoid {
+            self.file.read_exact_at(&mut bytes, self.position)?;
+        } else if !self.file.read_cached_at(&mut bytes, self.position)? {
+            return Ok(());
+        }
         if crc32_iscsi(&bytes) != crc && !planted::has(Bug::TrustsDisk) {
             let Self { len, position, .. } = self;
             let why = format!("{len} stored bytes at position {position} have changed since they were checked");
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
         }
-        Ok(bytes.into())
-    }
-
-    /// Gives a released piece a buffer again. See [`Self::load`].
-    pub(super) fn reload(&mut self) -> io::Result<()> {
-        self.content = Content::Buffered(self.load()?);
+        self.content = Content::Buffered(self.buffers.count(bytes));
         Ok(())
     }
 }

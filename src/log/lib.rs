@@ -51,11 +51,11 @@ mod tests;
 
 pub use append_clock::AppendClock;
 pub use compaction::Compaction;
-pub use file_piece::{FilePiece, MAX_RELEASED_BYTES};
+pub use file_piece::FilePiece;
 pub use hold::LogHold;
 pub use logs::{COMPACTED_SEGMENT_BYTES, Logs};
 pub use partition::{ClientTraffic, PartitionLog};
-pub use piece::{DiskAccess, Piece, ReadLimit, Slice, release_buffers};
+pub use piece::{DiskAccess, Piece, ReadLimit, Slice, release_buffers, reload_front};
 pub use prefetch::PlannedRead;
 pub use record::Offset;
 pub use repair::{Repair, RepairStart};

@@ -1,7 +1,10 @@
 //! The results of reading a partition's log.
 
+use super::buffers::ReadBuffers;
+use super::file_piece::MAX_RELEASED_BYTES;
 use super::{FilePiece, Offset, StampedBatch, UNKNOWN_TIME};
 use bytes::{Buf, Bytes};
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use storage::fs::{DescriptorBudget, File};
@@ -22,11 +25,11 @@ pub enum Piece {
 impl Piece {
     /// The `len` checked bytes at the start of `buffer`, which has the bytes of `file` from `position` on. The piece
     /// keeps the file open, unless the node is short of descriptors.
-    pub(super) fn checked(file: &Arc<dyn File>, position: u64, len: usize, buffer: Bytes) -> Self {
+    pub(super) fn checked(file: &Arc<dyn File>, buffers: &Arc<ReadBuffers>, position: u64, len: usize, buffer: Bytes) -> Self {
         if DescriptorBudget::get().are_files_exhausted() {
             Self::Memory(Bytes::copy_from_slice(&buffer[..len]))
         } else {
-            Self::File(FilePiece::new(file.clone(), position, len, buffer))
+            Self::File(FilePiece::new(file.clone(), buffers.clone(), position, len, buffer))
         }
     }
 
@@ -76,13 +79,41 @@ impl Piece {
         }
     }
 
-    /// Like [`Self::load`], but keeps the bytes in the piece.
-    pub fn reload(&mut self) -> io::Result<()> {
-        match self {
-            Self::Memory(_) => Ok(()),
-            Self::File(piece) => piece.reload(),
-        }
+    /// Whether the piece is from a file, and the node's read buffers are used up.
+    pub fn is_memory_scarce(&self) -> bool {
+        matches!(self, Self::File(piece) if piece.buffers.is_above_limit())
     }
+}
+
+/// Gives buffers to the first of `pieces`: to at least one, and to at most `MAX_RELEASED_BYTES`.
+///
+/// # Errors
+/// See [`Piece::load`].
+pub async fn reload_front(mut pieces: VecDeque<Piece>) -> io::Result<VecDeque<Piece>> {
+    let reload = |pieces: &mut VecDeque<Piece>, disk| {
+        let mut bytes = 0;
+        for piece in pieces {
+            bytes += piece.size();
+            match piece {
+                _ if bytes > MAX_RELEASED_BYTES => break,
+                Piece::File(piece) => piece.reload(disk)?,
+                Piece::Memory(_) => {}
+            }
+            if piece.buffered().is_none() {
+                break;
+            }
+        }
+        io::Result::Ok(())
+    };
+    reload(&mut pieces, DiskAccess::Avoid)?;
+    let buffers = match pieces.front() {
+        Some(Piece::File(first)) if first.buffered().is_none() => first.buffers.clone(),
+        _ => return Ok(pieces),
+    };
+    // Acquiring can't fail, because the semaphore is never closed.
+    let _permit = buffers.cold_reloads.acquire().await;
+    let reloading = storage::threads::blocking(move || reload(&mut pieces, DiskAccess::Wait).map(|()| pieces));
+    reloading.await.map_err(io::Error::other)?
 }
 
 /// Returns the same bytes as `pieces`, but without the buffers that can be read from a file again.

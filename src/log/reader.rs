@@ -320,7 +320,7 @@ impl PartitionLog {
         slice.push(if is_scattered {
             Piece::Memory(Bytes::copy_from_slice(&buffer[..batch.size]))
         } else {
-            Piece::checked(file, batch.position, batch.size, buffer)
+            Piece::checked(file, &self.shared.buffers, batch.position, batch.size, buffer)
         });
         Ok(true)
     }

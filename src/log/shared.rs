@@ -52,7 +52,7 @@ pub(super) struct LogContext {
     pub config: LogConfig,
     pub files: FileCache,
     pub disk: DiskQueue,
-    pub buffers: ReadBuffers,
+    pub buffers: Arc<ReadBuffers>,
     pub health: watch::Sender<LogHealth>,
     /// Known damage: the first unreadable offset of each damaged segment, by partition and the segment's base offset.
     pub damaged: Mutex<BTreeMap<(PartitionId, Offset), Offset>>,
@@ -118,7 +118,7 @@ impl LogContext {
     pub fn new(config: LogConfig, files: FileCache) -> Self {
         Self {
             round_bytes: AtomicUsize::new(round_bytes(0, &config)),
-            buffers: ReadBuffers::new(config.read_buffer_bytes),
+            buffers: Arc::new(ReadBuffers::new(config.read_buffer_bytes)),
             config,
             files,
             disk: DiskQueue::default(),

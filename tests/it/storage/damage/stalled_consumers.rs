@@ -29,15 +29,19 @@ struct StalledConsumer {
 impl StalledConsumer {
     fn start(node: &Process, has_tls: bool) -> Self {
         if has_tls {
-            return Self::over(node.certificates().connect(node.kafka).expect("a handshake"));
+            return Self::over(node.certificates().connect(node.kafka).expect("a handshake"), 50 << 20);
         }
-        let stream = TcpStream::connect(node.bootstrap()).expect("the node listens");
-        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
-        Self::over(stream)
+        Self::asking_for(node, 50 << 20)
     }
 
-    fn over(mut stream: impl Read + Write + 'static) -> Self {
-        let request = fetch_request(vec![fetch_topic("t", vec![fetch_partition(0, 0, 50 << 20)])]);
+    fn asking_for(node: &Process, bytes: i32) -> Self {
+        let stream = TcpStream::connect(node.bootstrap()).expect("the node listens");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+        Self::over(stream, bytes)
+    }
+
+    fn over(mut stream: impl Read + Write + 'static, bytes: i32) -> Self {
+        let request = fetch_request(vec![fetch_topic("t", vec![fetch_partition(0, 0, bytes)])]);
         let frame = request_frame(ApiKey::Fetch, 11, 1, &request).expect("a request");
         stream.write_all(&frame).expect("the request is sent");
         let mut length = [0; 4];
@@ -59,8 +63,12 @@ impl StalledConsumer {
 
 /// A node whose topic `t` is only in files.
 fn node_with_backlog(batch_bytes: usize, has_tls: bool) -> Process {
+    node_with_flags(batch_bytes, has_tls, &[])
+}
+
+fn node_with_flags(batch_bytes: usize, has_tls: bool, flags: &[&str]) -> Process {
     let start = if has_tls { Process::start_tls } else { Process::start };
-    let node = start(&["--kafka-database", "shop.orders"]);
+    let node = start(&[&["--kafka-database", "shop.orders"], flags].concat());
     node.script("DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders;");
     let mut wire = match has_tls {
         true => Wire::over(node.certificates().connect(node.kafka).expect("a handshake")),
@@ -137,4 +145,26 @@ fn hundreds_of_stalled_consumers_shorten_no_response_and_keep_their_connections(
     for consumer in stalled.into_iter().step_by(40) {
         assert_eq!(consumer.resume(), whole_log);
     }
+}
+
+#[test]
+#[ignore = "slow"]
+fn slow_consumers_of_a_backlog_stay_within_the_read_buffers_and_delay_no_other() {
+    const LIMIT: u64 = 4 << 20;
+    const STEP: usize = 200_000;
+    let node = node_with_flags(COPIED_BATCH, false, &["--max-inflight-bytes", &(4 * LIMIT).to_string()]);
+    let mut slow = Vec::from_iter((0..500).map(|_| StalledConsumer::asking_for(&node, 2 << 20)));
+    let before_mib = node.peak_memory_kib() >> 10;
+    let mut most_buffered = 0;
+    for _ in 0..4 {
+        for consumer in &mut slow {
+            consumer.stream.read_exact(&mut vec![0; STEP]).expect("records");
+        }
+        most_buffered = most_buffered.max(node.metric(BUFFERS));
+    }
+    assert!((1..4 * LIMIT).contains(&most_buffered), "{most_buffered} bytes");
+    let grown_mib = (node.peak_memory_kib() >> 10) - before_mib;
+    assert!(grown_mib < 40, "{grown_mib} MiB more than {before_mib}");
+    let whole_log = Some(LOG_BYTES / COPIED_BATCH);
+    assert_eq!(StalledConsumer::start(&node, false).resume(), whole_log);
 }
