@@ -55,7 +55,7 @@ const TYPES_TO_JSON: usize = 8;
 /// The stored form of a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Document {
-    /// The value as compact JSON, with fields sorted by name.
+    /// The value as compact JSON, with fields sorted by name, or in the order of their `XADD`.
     pub json: Vec<u8>,
     /// Lists the values whose TessariQL type JSON can't express; `None` if there is nothing to list. This is a JSON
     /// object that maps each type (`decimal`, `bytes`, `duration`, `datetime`, `uuid`, `none`) to the paths of its
@@ -70,10 +70,22 @@ impl Document {
     /// Returns `None` if the JSON exceeds `limit` bytes. Also returns `None` if the field paths in `Document::types`
     /// together exceed `TYPES_TO_JSON` times `limit`, which can happen if many paths repeat the same long field name.
     pub fn encode(value: &Object, byte_names: &[String], limit: usize) -> Option<Self> {
+        Self::encode_in_order(value, value.keys(), byte_names, limit)
+    }
+
+    /// Like [`Self::encode`], with the top-level fields in the order of `names`, which must list each of them once.
+    pub fn encode_in_order<'n>(
+        value: &Object,
+        names: impl Iterator<Item = &'n String>,
+        byte_names: &[String],
+        limit: usize,
+    ) -> Option<Self> {
         Self::paths_bytes(value, limit)?;
+        let fields = names.filter_map(|name| value.get_key_value(name));
+        let fields = fields.filter(|(_, value)| **value != Value::None);
         let mut json = Vec::new().limit(limit).writer();
         // Serializing fails only if the JSON exceeds `limit` bytes.
-        serialize_object(value, &mut serde_json::Serializer::new(&mut json)).ok()?;
+        serde_json::Serializer::new(&mut json).collect_map(fields).ok()?;
         let mut types = TypePaths {
             kinds: Kinds::new(),
             path: String::new(),

@@ -169,11 +169,21 @@ pub(crate) async fn xinfo(call: &RespCall<'_>, command: &Command) -> Result<Repl
     let shown = |entry: EncodedEntries| entry.first().map(<[u8]>::to_vec).map_or(Reply::Null, Reply::Written);
     let facts = [
         ("length", Reply::Int(end - start)),
+        // These describe Redis's memory layout, but clients expect them.
+        ("radix-tree-keys", Reply::Int(0)),
+        ("radix-tree-nodes", Reply::Int(0)),
         ("last-generated-id", last_id.into()),
         // `max-deleted-entry-id` is always `0-0`: in Redis only XDEL changes it, and XDEL is not supported here.
         ("max-deleted-entry-id", id::MIN.into()),
         ("entries-added", Reply::Int(end.0)),
         ("recorded-first-entry-id", first.first_id.unwrap_or(id::MIN).into()),
+        // Redis's idempotent XADD is not supported.
+        ("idmp-duration", Reply::Int(0)),
+        ("idmp-maxsize", Reply::Int(0)),
+        ("pids-tracked", Reply::Int(0)),
+        ("iids-tracked", Reply::Int(0)),
+        ("iids-added", Reply::Int(0)),
+        ("iids-duplicates", Reply::Int(0)),
         ("groups", Reply::Int(groups::groups_of(call, &stream)?.len() as i64)),
         ("first-entry", shown(first)),
         ("last-entry", shown(last)),

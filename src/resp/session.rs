@@ -190,9 +190,14 @@ pub(crate) fn client(call: &RespCall<'_>, session: &mut RespSession, command: &C
                 Subject::Anonymous | Subject::LocalShell => "default".to_owned(),
             };
             let version = session.protocol as u8;
+            // Clients parse the line into a fixed structure, so it also has the fields that mean nothing here.
             Ok(Reply::text(format!(
-                "id={} addr={} name={} db=0 user={user} resp={version}\n",
-                session.number, call.peer.remote, session.name
+                "id={} addr={} laddr= fd=-1 name={} age=0 idle=0 flags=N db=0 sub=0 psub=0 ssub=0 multi=-1 watch=0 \
+                 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 omem-shared=0 \
+                 omem-unshared=0 tot-mem=0 events=r cmd=client|info user={user} redir=-1 resp={version} lib-name={} \
+                 lib-ver={} io-thread=0 tot-net-in=0 tot-net-out=0 tot-cmds=0 read-events=0 avg-pipeline-len-sum=0 \
+                 avg-pipeline-len-cnt=0\n",
+                session.number, call.peer.remote, session.name, session.library_name, session.library_version
             )))
         }
         _ => Err(unknown_subcommand("CLIENT", subcommand)),
@@ -262,5 +267,10 @@ fn described(row: &CommandRow) -> Reply {
         Reply::Int(first),
         Reply::Int(last),
         Reply::Int(step),
+        // The ACL categories, tips, key specifications and subcommands.
+        Reply::Array(Vec::new()),
+        Reply::Array(Vec::new()),
+        Reply::Array(Vec::new()),
+        Reply::Array(Vec::new()),
     ])
 }

@@ -105,9 +105,9 @@ async fn prepare(call: &RespCall<'_>, command: &Command) -> Result<Option<Prepar
     if min_json_bytes(command.from(at + 1)) > limit {
         return Err(too_large(&topic, limit).into());
     }
-    let (value, byte_names) = object(fields)?;
+    let (value, names, byte_names) = object(fields)?;
     let writer = &call.shared.writer;
-    let batch = writer.prepare(&topic, partition, value, byte_names).await?;
+    let batch = writer.prepare(&topic, partition, value, names, byte_names).await?;
     let index = batch.partition.index;
     let stream = StreamPartition { topic, index };
     let event = |trim: &Trim| (peer.subject().user_id(), stream.partition(), trim.max_length());
@@ -210,9 +210,10 @@ fn min_json_bytes<'a>(fields: impl ExactSizeIterator<Item = &'a [u8]>) -> usize 
 }
 
 /// Builds an object from `fields`, in which names and values alternate. A value becomes a string, or bytes if it is not
-/// UTF-8. A name that is not UTF-8 is encoded as text by `byte_name`. These encoded names are also returned as a list.
-fn object<'a>(mut fields: impl Iterator<Item = &'a [u8]>) -> Result<(Object, Vec<String>), RespError> {
+/// UTF-8. A name that is not UTF-8 is encoded as text by `byte_name`. Also returns all names in order, and the encoded ones.
+fn object<'a>(mut fields: impl Iterator<Item = &'a [u8]>) -> Result<(Object, Vec<String>, Vec<String>), RespError> {
     let mut object = Object::new();
+    let mut names = Vec::new();
     let mut byte_names = Vec::new();
     while let (Some(name), Some(value)) = (fields.next(), fields.next()) {
         let name = match std::str::from_utf8(name) {
@@ -226,13 +227,14 @@ fn object<'a>(mut fields: impl Iterator<Item = &'a [u8]>) -> Result<(Object, Vec
             Ok(text) => Value::from(text),
             Err(_) => Value::Bytes(value.to_vec().into()),
         };
+        names.push(name.clone());
         if object.insert(name, value).is_some() {
             return Err(RespError::invalid(
                 "duplicate field: an entry is stored as a JSON object",
             ));
         }
     }
-    Ok((object, byte_names))
+    Ok((object, names, byte_names))
 }
 
 /// Handles XTRIM, whose arguments are a key and a [`Trim`]. Advances the start of the stream. The trim is exact, even
@@ -269,13 +271,13 @@ pub(crate) async fn xtrim(call: &RespCall<'_>, command: &Command) -> Result<Repl
 mod tests {
     use super::*;
 
-    fn of(fields: &[&[u8]]) -> Result<(Object, Vec<String>), RespError> {
+    fn of(fields: &[&[u8]]) -> Result<(Object, Vec<String>, Vec<String>), RespError> {
         object(fields.iter().copied())
     }
 
     #[test]
     fn an_entry_is_an_object_of_strings() {
-        let (object, _) = of(&[b"total", b"120.00", b"customer", b"c-17"]).unwrap();
+        let (object, ..) = of(&[b"total", b"120.00", b"customer", b"c-17"]).unwrap();
         assert_eq!(object.get("total"), Some(&Value::from("120.00")));
         assert_eq!(object.len(), 2);
         let fields = [&b"total"[..], b"120.00", b"customer", b"c-17"];
@@ -286,7 +288,7 @@ mod tests {
 
     #[test]
     fn what_is_no_text_is_kept_as_bytes() {
-        let (object, byte_names) = of(&[b"a", b"\xff\0", b"\xfe", b"text"]).unwrap();
+        let (object, _, byte_names) = of(&[b"a", b"\xff\0", b"\xfe", b"text"]).unwrap();
         let bytes = Value::Bytes(vec![0xff, 0].into());
         let expected = [("a".to_owned(), bytes), ("0xfe".to_owned(), Value::from("text"))];
         assert_eq!(object, Object::from(expected));

@@ -8,7 +8,7 @@
 mod messages;
 mod permissions;
 pub(crate) mod ports;
-mod redis;
+pub(crate) mod redis;
 pub mod share;
 mod workers;
 

@@ -2,11 +2,12 @@
 //! other ports.
 //!
 //! * [`streams`]: appends and reads; [`users`]: permissions; [`tls`]: the port with TLS;
-//! * [`ids`]: ids as times; [`libraries`]: FastStream and Watermill;
+//! * [`fields`]: the fields of entries and replies; [`ids`]: ids as times; [`libraries`]: FastStream and Watermill;
 //! * [`greedy`]: clients that request too much, or read too little; [`ending`]: shutdown and kill -9;
 //! * [`python`] and [`wire`]: the clients.
 
 mod ending;
+mod fields;
 mod greedy;
 mod ids;
 mod libraries;

@@ -74,7 +74,7 @@ impl MessageWriter {
         let mut locations = Vec::with_capacity(values.len());
         for value in &mut values {
             prune(value);
-            let document = document(topic, limit, value, &[])?;
+            let document = Document::encode(value, &[], limit).ok_or_else(|| too_large(topic, limit))?;
             let key = message_key(topic, value)?;
             let key = key.as_deref();
             let partition = self.placement.partition(topic, key, value);
@@ -121,9 +121,9 @@ impl MessageWriter {
         topic.max_bytes.unwrap_or(self.max_message_bytes) as usize
     }
 
-    /// Encodes a message as CREATE does. If `partition` is `None`, the message's value determines the partition. The
-    /// caller must have checked the permission to append. `byte_names` lists the fields whose original names are not
-    /// text, and were converted to hex by [`byte_name`].
+    /// Encodes a message as CREATE does, but with its fields in the order of `names`. If `partition` is `None`, the
+    /// message's value determines the partition. The caller must have checked the permission to append. `byte_names`
+    /// lists the fields whose original names are not text, and were converted to hex by [`byte_name`].
     ///
     /// [`byte_name`]: crate::json::byte_name
     ///
@@ -134,6 +134,7 @@ impl MessageWriter {
         topic: &Arc<Topic>,
         partition: Option<u32>,
         mut value: Object,
+        names: Vec<String>,
         byte_names: Vec<String>,
     ) -> Result<AppendBatch, ErrorKind> {
         check_writable(&self.broker)?;
@@ -145,7 +146,8 @@ impl MessageWriter {
         let topic = topic.clone();
         let encode = move || {
             let mut builder = document_batch();
-            let document = document(&topic, limit, &value, &byte_names)?;
+            let document = Document::encode_in_order(&value, names.iter(), &byte_names, limit);
+            let document = document.ok_or_else(|| too_large(&topic, limit))?;
             push(&mut builder, key.as_deref(), &document)?;
             batch(&topic, partition, builder)
         };
@@ -206,11 +208,6 @@ fn failure(partitions: &[u32], results: &[Result<Appended, AppendError>]) -> Opt
         all.len() - failed.len(),
         all.len()
     )))
-}
-
-/// Encodes a message in its stored form. Fails if the message exceeds `limit` bytes.
-fn document(topic: &Topic, limit: usize, value: &Object, byte_names: &[String]) -> Result<Document, ErrorKind> {
-    Document::encode(value, byte_names, limit).ok_or_else(|| too_large(topic, limit))
 }
 
 /// The error for a message that exceeds its topic's limit.

@@ -10,20 +10,27 @@ use harness::wait::until;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
+/// Starts a real Redis, and returns it with its port.
+pub(crate) fn start_redis() -> (Program, u16) {
+    let port = free_port();
+    let server = install::conda_package("redis", "redis-server=8.8.0").join("redis-server");
+    let arguments = ["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""];
+    let mut redis = Program::start(Command::new(server).args(arguments));
+    redis.until("Ready to accept connections");
+    (redis, port)
+}
+
 /// `TESSARIDB_SEQUENCES` sets their number.
 #[test]
 #[ignore = "needs Python, micromamba"]
 fn generated_sequences_get_the_responses_of_redis() {
-    let port = free_port().to_string();
-    let server = install::conda_package("redis", "redis-server=8.8.0").join("redis-server");
-    let mut redis = Program::start(Command::new(server).args(["--port", &port, "--bind", "127.0.0.1", "--save", ""]));
-    redis.until("Ready to accept connections");
+    let (_redis, port) = start_redis();
     let node = node();
     let count = std::env::var("TESSARIDB_SEQUENCES").unwrap_or_else(|_| "30".into());
     piped(
         Command::new(install::python())
             .arg(install::program("redis_groups.py"))
-            .args([port, node.resp.to_string(), count]),
+            .args([port.to_string(), node.resp.to_string(), count]),
         b"",
     );
 }
