@@ -3,7 +3,6 @@
 //! A write with an unknown outcome never gets UNKNOWN_SERVER_ERROR (-1): the Java client would drop the batch and shift
 //! its sequences (KAFKA-14034). It gets REQUEST_TIMED_OUT (7), which every producer retries.
 
-use crate::guard::MAX_TEXT;
 use auth::topic_names::NameError;
 use broker::queues::QueueError;
 use broker::{AccessError, AppendError, DeleteError};
@@ -20,6 +19,9 @@ pub(crate) fn name(error: NameError) -> ResponseError {
     }
 }
 
+/// A longer message keeps half as many bytes of its start, and of its end.
+const MAX_MESSAGE_BYTES: usize = 1200;
+
 /// Why an administrative request is refused: an error code, and a message for the user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AdminError {
@@ -28,10 +30,14 @@ pub(crate) struct AdminError {
 }
 
 impl AdminError {
-    /// Truncates `message` to fit into a string field, because it may quote a value of that length.
+    /// Leaves out the middle of a long `message`, because it may quote a huge name or value.
     pub(crate) fn new(code: ResponseError, message: impl Into<String>) -> Self {
         let mut message: String = message.into();
-        message.truncate(message.floor_char_boundary(MAX_TEXT));
+        if message.len() > MAX_MESSAGE_BYTES {
+            let kept = MAX_MESSAGE_BYTES / 2;
+            let middle = message.floor_char_boundary(kept)..message.ceil_char_boundary(message.len() - kept);
+            message.replace_range(middle, "..");
+        }
         Self { code, message }
     }
 

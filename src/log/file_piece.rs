@@ -39,7 +39,13 @@ enum Content {
 
 impl FilePiece {
     /// `buffer` has the bytes of `file` from `position` on, of which the first `len` were checked.
-    pub(super) fn new(file: Arc<dyn File>, buffers: Arc<ReadBuffers>, position: u64, len: usize, buffer: Bytes) -> Self {
+    pub(super) fn new(
+        file: Arc<dyn File>,
+        buffers: Arc<ReadBuffers>,
+        position: u64,
+        len: usize,
+        buffer: Bytes,
+    ) -> Self {
         debug_assert!(len <= buffer.len());
         let content = Content::Buffered(buffer);
         Self {

@@ -25,7 +25,13 @@ pub enum Piece {
 impl Piece {
     /// The `len` checked bytes at the start of `buffer`, which has the bytes of `file` from `position` on. The piece
     /// keeps the file open, unless the node is short of descriptors.
-    pub(super) fn checked(file: &Arc<dyn File>, buffers: &Arc<ReadBuffers>, position: u64, len: usize, buffer: Bytes) -> Self {
+    pub(super) fn checked(
+        file: &Arc<dyn File>,
+        buffers: &Arc<ReadBuffers>,
+        position: u64,
+        len: usize,
+        buffer: Bytes,
+    ) -> Self {
         if DescriptorBudget::get().are_files_exhausted() {
             Self::Memory(Bytes::copy_from_slice(&buffer[..len]))
         } else {

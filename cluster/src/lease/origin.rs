@@ -85,7 +85,9 @@ impl Origin {
     /// nothing, because they could undo its newer changes.
     pub fn is_late(&self) -> bool {
         self.state.as_ref().is_some_and(|state| match &state.source {
-            RequestSource::Client(tenure) => tenure.has_ended() || !self.is_unacknowledged && state.is_abandoned.load(Relaxed),
+            RequestSource::Client(tenure) => {
+                tenure.has_ended() || !self.is_unacknowledged && state.is_abandoned.load(Relaxed)
+            }
             RequestSource::Member(granted, from, ticket) => granted.state_of(*from, *ticket) != TicketState::Open,
         })
     }

@@ -86,9 +86,9 @@ impl Compactor {
         for (_, log) in &logs {
             self.find_expired(log, replica).await;
         }
-        let expired = logs
-            .iter()
-            .filter(|(id, log)| (self.compacted_topic(*id)).is_some_and(|topic| log.has_expired_tombstones(self.expiry_ms(&topic))));
+        let expired = logs.iter().filter(|(id, log)| {
+            (self.compacted_topic(*id)).is_some_and(|topic| log.has_expired_tombstones(self.expiry_ms(&topic)))
+        });
         let expired = expired.map(|(id, _)| *id).collect();
         let everywhere = self.compacted_everywhere(replica, expired).await;
         // On a full disk, compact more aggressively: include the active segment, and run a pass however little it

@@ -22,7 +22,9 @@ fn node_with_topic(flags: &[&str], configs: &[(&str, &str)]) -> (Process, Wire) 
 
 fn until_stored(node: &Process, records: i64) {
     let mut wire = Wire::connect(node.kafka);
-    until("all records are stored", || list_offset(&mut wire, TOPIC, -1).1 >= records);
+    until("all records are stored", || {
+        list_offset(&mut wire, TOPIC, -1).1 >= records
+    });
     assert_eq!(list_offset(&mut wire, TOPIC, -1).1, records);
 }
 

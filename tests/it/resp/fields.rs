@@ -16,7 +16,10 @@ fn an_entry_keeps_the_order_of_its_fields() {
 fn names(reply: &str) -> Vec<String> {
     let names = reply.trim_start_matches('[').split(' ').step_by(2);
     let mut names = Vec::from_iter(names.map(str::to_owned));
-    if let Some(last) = ["first-entry", "modules"].iter().find_map(|last| names.iter().position(|name| name == last)) {
+    if let Some(last) = ["first-entry", "modules"]
+        .iter()
+        .find_map(|last| names.iter().position(|name| name == last))
+    {
         names.truncate(last + 1);
     }
     names
@@ -29,7 +32,11 @@ fn replies_have_all_the_fields_of_redis() {
     let (_redis, port) = start_redis();
     let [ours, theirs] = [node.resp, port].map(|port| {
         let mut wire = Wire::connect(port);
-        for command in ["XADD t * n 1", "XGROUP CREATE t g 0", "XREADGROUP GROUP g c STREAMS t >"] {
+        for command in [
+            "XADD t * n 1",
+            "XGROUP CREATE t g 0",
+            "XREADGROUP GROUP g c STREAMS t >",
+        ] {
             wire.run(command);
         }
         let maps = ["XINFO STREAM t", "XINFO GROUPS t", "XINFO CONSUMERS t g", "HELLO 2"];

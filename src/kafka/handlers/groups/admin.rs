@@ -89,7 +89,7 @@ async fn describe(call: &KafkaCall, access: &Access<'_>, address: &GroupAddress)
             match call.version {
                 6.. => response
                     .with_error_code(ResponseError::GroupIdNotFound.code())
-                    .with_error_message(Some(string(&format!("Group {} {problem}.", address.name)))),
+                    .with_error_message(Some(string(&format!("Group {:.200} {problem}.", address.name)))),
                 _ => response,
             }
         }
