@@ -3,6 +3,7 @@
 pub(super) mod batch_run;
 pub(super) mod changes;
 mod confirm;
+mod count;
 pub(super) mod fetch;
 pub(super) mod follower;
 pub(super) mod local;

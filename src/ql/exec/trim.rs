@@ -18,7 +18,7 @@ use storage::ids::{PartitionId, TopicId};
 /// The number of partitions that are trimmed at the same time.
 const CONCURRENT_TRIMS: usize = 256;
 
-/// Runs TRIM TOPIC. Returns, for each partition, the number of deleted positions and the first remaining position.
+/// Runs TRIM TOPIC. Returns, for each partition, the number of deleted messages and the first remaining position.
 pub(super) async fn trim(
     broker: &Broker,
     trim: &TrimTopic,
@@ -36,13 +36,19 @@ pub(super) async fn trim(
     // The offsets are fixed here, so that a retry never deletes messages that were written meanwhile.
     let resolve = || resolve_target(broker, topic, trim.partition, trim.to, permissions);
     let targets = retry_in_topic(broker, topic.id, resolve).await?;
+    let mut counts = Vec::with_capacity(targets.len());
+    for target in &targets {
+        let offsets = target.offsets.log_start..target.to;
+        let count = || async { Ok(broker.queries.count_records(topic, target.index, offsets.clone()).await?) };
+        counts.push(retry_in_topic(broker, topic.id, count).await?);
+    }
     if !trim.preview {
         check_writable(broker)?;
         trim_partitions(broker, topic.id, &targets).await?;
     }
-    let rows = targets.into_iter().map(|target| {
+    let rows = targets.into_iter().zip(counts).map(|(target, count)| {
         Value::object([
-            ("deleted", (target.to - target.offsets.log_start).into()),
+            ("deleted", count.into()),
             ("first", MessagePosition::of(target.to).into()),
             ("partition", target.index.into()),
         ])

@@ -281,7 +281,7 @@ pub(super) fn trim(out: &mut String, partitions: &Value, layout: Layout) {
     let rows = partitions.items().iter().map(|partition| {
         row([
             ("partition", field(partition, "partition")),
-            ("deleted offsets", field(partition, "deleted")),
+            ("deleted records", field(partition, "deleted")),
             ("start offset", field(partition, "start_offset")),
         ])
     });
