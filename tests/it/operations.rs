@@ -8,6 +8,7 @@ pub(crate) mod console;
 mod deploy;
 mod docs;
 mod jobs;
+mod linters;
 mod metrics;
 mod migration_route;
 mod node;
