@@ -200,6 +200,14 @@ mod tests {
     }
 
     #[test]
+    fn a_message_shortens_a_huge_name_and_keeps_its_reason() {
+        let message = format!("topic {} already exists", "é".repeat(16_000));
+        let message = AdminError::new(ResponseError::TopicAlreadyExists, message).message;
+        assert!(message.len() <= MAX_MESSAGE_BYTES + 2, "{} bytes", message.len());
+        assert!(message.starts_with("topic é") && message.ends_with("é already exists"));
+    }
+
+    #[test]
     fn proposals_to_partitions() {
         assert!(!propose(&ProposeError::TooLarge(usize::MAX)).is_retriable());
         for (error, code) in proposals() {

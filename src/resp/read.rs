@@ -41,8 +41,8 @@ fn key_exists(call: &RespCall<'_>, raw: &[u8]) -> Result<bool, RespError> {
     Ok(topic.is_some_and(|topic| key.partition_of(&topic).is_ok()))
 }
 
-/// `XLEN key`: the number of entries, including those that compaction removed. If the key names a topic without a
-/// partition, returns the sum over all partitions.
+/// `XLEN key`: the number of entries. If the key names a topic without a partition, returns the sum over all
+/// partitions.
 pub(crate) async fn xlen(call: &RespCall<'_>, command: &Command) -> Result<Reply, RespError> {
     let raw = command.argument(1);
     let key = Key::parse(raw);
@@ -54,14 +54,16 @@ pub(crate) async fn xlen(call: &RespCall<'_>, command: &Command) -> Result<Reply
         None => 0..topic.partitions.len() as u32,
     };
     let mut queries = Vec::with_capacity(indexes.len());
-    for index in indexes {
+    for index in indexes.clone() {
         wait_for_leader(&call.shared.broker, &topic, index).await?;
         queries.push(PartitionQuery::new(&topic, index, OffsetQuery::Offsets));
     }
     let mut length = 0;
-    for result in call.shared.broker.queries.query_offsets(queries).await {
+    for (index, result) in indexes.zip(call.shared.broker.queries.query_offsets(queries).await) {
         let offsets = result?.offsets;
-        length += offsets.high_watermark - offsets.log_start;
+        let topic = topic.clone();
+        let stream = StreamPartition { topic, index };
+        length += stream.count(call, offsets.log_start..offsets.high_watermark).await?;
     }
     Ok(Reply::Int(length))
 }
@@ -153,6 +155,7 @@ pub(crate) async fn xinfo(call: &RespCall<'_>, command: &Command) -> Result<Repl
     let (last_id, now) = stream.id_before(call, Offset::MAX).await?;
     let start = now.log_start;
     let end = now.high_watermark;
+    let length = stream.count(call, start..end).await?;
     let one = EntryRange {
         from: start,
         to: end,
@@ -168,7 +171,7 @@ pub(crate) async fn xinfo(call: &RespCall<'_>, command: &Command) -> Result<Repl
         .await?;
     let shown = |entry: EncodedEntries| entry.first().map(<[u8]>::to_vec).map_or(Reply::Null, Reply::Written);
     let facts = [
-        ("length", Reply::Int(end - start)),
+        ("length", Reply::Int(length)),
         // These describe Redis's memory layout, but clients expect them.
         ("radix-tree-keys", Reply::Int(0)),
         ("radix-tree-nodes", Reply::Int(0)),

@@ -13,6 +13,7 @@ use cluster::catalog::Topic;
 use connections::SMALL_RESPONSE_BYTES;
 use partition_log::Offset;
 use record::{BatchLimits, RecordReader};
+use std::ops::Range;
 use std::sync::Arc;
 use storage::ids::PartitionId;
 
@@ -137,6 +138,16 @@ impl StreamPartition {
     /// The partition's offsets, according to its leader.
     pub(crate) async fn offsets(&self, call: &RespCall<'_>) -> Result<PartitionOffsets, RespError> {
         Ok(self.query(&call.shared.broker, OffsetQuery::Offsets).await?.offsets)
+    }
+
+    /// The number of entries at `offsets`. Where compaction may have left gaps, this reads the batches.
+    pub(crate) async fn count(&self, call: &RespCall<'_>, offsets: Range<Offset>) -> Result<i64, RespError> {
+        let queries = &call.shared.broker.queries;
+        if queries.may_have_gaps(&self.topic, self.index) {
+            call.peer.check_load()?;
+            call.reserve(self.load_bytes(call, RUN_BYTES)).await;
+        }
+        Ok(queries.count_records(&self.topic, self.index, offsets).await?)
     }
 
     /// The first offset whose id is at least `id`, or the end. Also returns the partition's offsets.

@@ -4,6 +4,7 @@
 //!   MAXLEN|MINID [=|~] threshold [LIMIT count]
 //! ```
 
+use super::call::RespCall;
 use super::decode::Command;
 use super::errors::RespError;
 use super::id;
@@ -77,9 +78,10 @@ impl Trim {
     pub(crate) fn check(&self, topic: &Topic) -> Result<(), RespError> {
         let advice = match (topic.cleanup.policy, self.keep) {
             (CleanupPolicy::Compact, _) => "it cannot be trimmed; remove a key with a tombstone, or set RETAIN first",
-            // MAXLEN counts offsets. In a compacted topic some offsets have no entry, so the trim would keep too few
-            // entries.
-            (CleanupPolicy::CompactDelete, TrimThreshold::Newest(_)) => "its length is not known; trim it with MINID",
+            // Each trim would have to read all the entries that it keeps.
+            (CleanupPolicy::CompactDelete, TrimThreshold::Newest(_)) => {
+                "its length is costly to find; trim it with MINID"
+            }
             _ => return Ok(()),
         };
         Err(RespError::invalid(format!("{} is compacted, so {advice}", topic.name)))
@@ -99,6 +101,29 @@ impl Trim {
             TrimThreshold::Newest(count) => Some(count),
             TrimThreshold::From(_) => None,
         }
+    }
+
+    /// The same trim, with MAXLEN raised by the gaps that compaction has left among the entries to keep.
+    pub(crate) async fn with_gaps(
+        self,
+        call: &RespCall<'_>,
+        stream: &StreamPartition,
+        stored: Range<Offset>,
+    ) -> Result<Self, RespError> {
+        let may_have_gaps = call.shared.broker.queries.may_have_gaps(&stream.topic, stream.index);
+        let Some(count) = self.max_length().filter(|_| may_have_gaps) else {
+            return Ok(self);
+        };
+        let start = stream.start_of_last(call, stored.clone(), count as usize).await?;
+        let keep = TrimThreshold::Newest(stored.end - start);
+        Ok(Self { keep, ..self })
+    }
+
+    /// Whether the offsets `kept` have as many entries as MAXLEN asks for. Gaps can make them fewer.
+    pub(crate) async fn keeps_enough(&self, broker: &Broker, stream: &StreamPartition, kept: Range<Offset>) -> bool {
+        let Some(wanted) = self.max_length() else { return true };
+        let counted = broker.queries.count_records(&stream.topic, stream.index, kept).await;
+        counted.is_ok_and(|count| count >= wanted)
     }
 
     /// Returns the log start offset after this trim, for a stream that now has the offsets `stored`. `None` if nothing

@@ -174,6 +174,9 @@ async fn trim_after_append(broker: &Broker, trims: Vec<(StreamPartition, Trim, A
             .await
         {
             Ok(Some(to)) if to - appended.log_start >= trim.min_entries() => {
+                if !trim.keeps_enough(broker, &stream, to..appended.base_offset + 1).await {
+                    continue;
+                }
                 let (_, start) = starts.entry(stream.partition()).or_insert((stream, to));
                 *start = to.max(*start);
             }
@@ -254,17 +257,19 @@ pub(crate) async fn xtrim(call: &RespCall<'_>, command: &Command) -> Result<Repl
     let stream = StreamPartition::new(&key, topic)?;
     let offsets = stream.offsets(call).await?;
     let stored = offsets.log_start..offsets.high_watermark;
-    let Some(to) = trim.start(&call.shared.broker, &stream, stored).await? else {
+    let with_gaps = trim.with_gaps(call, &stream, stored.clone()).await?;
+    let Some(to) = with_gaps.start(&call.shared.broker, &stream, stored).await? else {
         return Ok(Reply::Int(0));
     };
+    let count = stream.count(call, offsets.log_start..to).await?;
     let deleter = &call.shared.broker.deleter;
     let entry = call.begin_audit(audit_line("xtrim", &stream, &trim))?;
     let deleted = deleter.delete_below(stream.partition(), to).await;
     entry.finish(&deleted, |error| {
         matches!(error, DeleteError::Propose(ProposeError::Unknown(_)))
     });
-    let now = deleted?;
-    Ok(Reply::Int((now - offsets.log_start).max(0)))
+    deleted?;
+    Ok(Reply::Int(count))
 }
 
 #[cfg(test)]

@@ -29,7 +29,12 @@ impl Queries {
     }
 
     /// The number of records at `offsets`, which must lie within the log. Reads only the batches that may have gaps.
-    pub async fn count_records(&self, topic: &Arc<Topic>, index: u32, offsets: Range<Offset>) -> Result<i64, AccessError> {
+    pub async fn count_records(
+        &self,
+        topic: &Arc<Topic>,
+        index: u32,
+        offsets: Range<Offset>,
+    ) -> Result<i64, AccessError> {
         let dense_start = self.gaps_end(topic, index).min(offsets.end).max(offsets.start);
         let mut count = (offsets.end - dense_start).max(0);
         let mut at = offsets.start;

@@ -39,7 +39,12 @@ pub(super) async fn trim(
     let mut counts = Vec::with_capacity(targets.len());
     for target in &targets {
         let offsets = target.offsets.log_start..target.to;
-        let count = || async { Ok(broker.queries.count_records(topic, target.index, offsets.clone()).await?) };
+        let count = || async {
+            Ok(broker
+                .queries
+                .count_records(topic, target.index, offsets.clone())
+                .await?)
+        };
         counts.push(retry_in_topic(broker, topic.id, count).await?);
     }
     if !trim.preview {

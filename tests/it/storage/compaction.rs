@@ -118,6 +118,23 @@ fn tessariql_and_redis_write_the_same_keys_and_a_tombstone_removes_one() {
 }
 
 #[test]
+fn redis_counts_the_entries_that_compaction_has_left() {
+    let node = node();
+    run(&node, &format!("DEFINE TOPIC t PARTITIONS 1 BY id {EAGER}"));
+    let mut redis = Wire::connect(node.resp);
+    for id in "a x x b c x x x".split(' ') {
+        redis.run(&format!("XADD t * id {id}"));
+    }
+    until_left(&node, "t", &[1, 4, 5, 8]);
+    assert_eq!(redis.run("XLEN t"), ":4");
+    assert!(redis.run("XINFO STREAM t").starts_with("[length :4 "));
+    run(&node, "ALTER TOPIC t COMPACT NONE");
+    redis.run("XADD t MAXLEN 4 * id d");
+    assert_eq!(redis.run("XTRIM t MAXLEN 3"), ":2");
+    assert_eq!(positions(&node, "t"), [5, 8, 9]);
+}
+
+#[test]
 fn redis_refuses_entries_without_a_key_and_trims_that_the_policy_forbids() {
     let node = node();
     run(
