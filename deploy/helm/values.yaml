@@ -22,8 +22,10 @@ hold: []
 # The members' certificates come from one of the next three values.
 # A Secret with ca.pem and each member's certificate and key, from `tessaridb certs`. The default is RELEASE-peers.
 peersSecret: ""
-# A Secret with tls.crt, tls.key and ca.crt, which all members share.
+# A Secret with tls.crt, tls.key and ca.crt, which all members share. It needs peersCaSecret.
 peersTlsSecret: ""
+# A Secret whose ca.crt has only this store's own CA, not a root above it. Its certificates give access to all data.
+peersCaSecret: ""
 certManager:
   # Asks cert-manager for a CA for this store, and for the members' certificate.
   enabled: false

@@ -49,6 +49,7 @@ def invalid_values():
         ("tls.secret=mine", "set tls.enabled"),
         ("hold={3}", "there is no pod db-3"),
         ("peersTlsSecret=mine,certManager.enabled=true", "set only one of"),
+        ("peersTlsSecret=mine", "needs peersCaSecret"),
         ("certManager.caSecret=mine", "set certManager.enabled"),
         ("backup.enabled=true", "needs backup.bucket"),
         ("backup.keep=1d; DROP TOPIC t", "/backup/keep"),
@@ -64,6 +65,19 @@ def invalid_values():
         ("connectors.fraud.config.deliver.timeout=00:01:30", "write it like 90s"),
     ]:
         assert advice in refused(f"{TEMPLATE} {examples} --set '{settings}'"), settings
+
+
+def members_trust_only_the_named_ca():
+    for settings, key in [
+        ("peersTlsSecret=issued,peersCaSecret=own", "ca.crt"),
+        ("certManager.enabled=true,certManager.caSecret=own", "tls.crt"),
+    ]:
+        pod = render(f"--set {settings}")["StatefulSet db"]["spec"]["template"]["spec"]
+        (container,) = pod["containers"]
+        (mount,) = [mount for mount in container["volumeMounts"] if mount["name"] == "peers-ca"]
+        assert f"--cluster-authority={mount['mountPath']}/ca.pem" in container["args"]
+        secret = {"secretName": "own", "items": [{"key": key, "path": "ca.pem"}]}
+        assert {"name": "peers-ca", "secret": secret} in pod["volumes"]
 
 
 def grace_period():

@@ -227,7 +227,7 @@ def certificates_by_hand_and_then_from_cert_manager():
     run("tessaridb certs other --node all")
     files = "tls.crt=other/all.pem,tls.key=other/all.key,ca.crt=other/ca.pem"
     run(f"kubectl create secret generic other --from-file={files}")
-    assert "keep the CA" in refused(f"{UPGRADE} --set peersTlsSecret=other")
+    assert "keep the CA" in refused(f"{UPGRADE} --set peersTlsSecret=other,peersCaSecret=other")
     follow("Hand an existing CA to cert-manager")
     until_voting(3)
     assert "keep certManager.caSecret" in refused(f"{UPGRADE} --set certManager.caSecret=")

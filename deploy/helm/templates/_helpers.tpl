@@ -41,6 +41,18 @@ labels:
 {{- end }}
 {{- end }}
 
+{{/*
+The Secret and key of the CA that the operator has named for the members, if any. They must not trust the ca.crt beside
+their certificate: below an intermediate CA, cert-manager puts the root there.
+*/}}
+{{- define "tessaridb.peersCa" -}}
+{{- if .Values.peersCaSecret -}}
+{ name: {{ quote .Values.peersCaSecret }}, key: ca.crt }
+{{- else if (.Values.certManager).caSecret -}}
+{ name: {{ quote .Values.certManager.caSecret }}, key: tls.crt }
+{{- end }}
+{{- end }}
+
 {{- define "tessaridb.ownerSecret" -}}
 {{ .Values.auth.secret | default (print .Release.Name "-owner") }}
 {{- end }}
@@ -128,7 +140,11 @@ securityContext:
 - --cluster-address=0.0.0.0:9180
 - --cluster-credential=/etc/tessaridb/pki/{{ $files.certificate }}
 - --cluster-key=/etc/tessaridb/pki/{{ $files.key }}
+{{- if include "tessaridb.peersCa" . }}
+- --cluster-authority=/etc/tessaridb/peers-ca/ca.pem
+{{- else }}
 - --cluster-authority=/etc/tessaridb/pki/{{ $files.ca }}
+{{- end }}
 - --cluster-members={{ join "," $seeds }}
 # As a variable, it would make each command of `kubectl exec` ask for the other cluster flags.
 - --rack=$(POD_ZONE)

@@ -18,6 +18,10 @@
 {{- if gt (len (compact (list .Values.peersSecret .Values.peersTlsSecret (.Values.certManager).enabled))) 1 }}
   {{- include "tessaridb.refuse" (list "set only one of peersSecret, peersTlsSecret and certManager.enabled") }}
 {{- end }}
+{{- if and .Values.peersTlsSecret (not .Values.peersCaSecret) }}
+  {{- include "tessaridb.refuse" (list "peersTlsSecret needs peersCaSecret: a Secret whose ca.crt has only the CA "
+    "that signs this store's members and nothing else") }}
+{{- end }}
 {{- if and (.Values.certManager).caSecret (not (.Values.certManager).enabled) }}
   {{- include "tessaridb.refuse" (list "certManager.caSecret is set, but not used: set certManager.enabled") }}
 {{- end }}
@@ -57,6 +61,14 @@
   {{- end }}
   {{- with (.Values.certManager).caSecret }}
     {{- $needs = append $needs (list . (list "tls.crt" "tls.key") "create it from the store's CA") }}
+    {{- $chain := lookup "v1" "Secret" $namespace . | dig "data" "tls.crt" "" | b64dec }}
+    {{- if and (gt (len (regexFindAll "BEGIN CERTIFICATE" $chain -1)) 1) (not $.Values.peersCaSecret) }}
+      {{- include "tessaridb.refuse" (list "tls.crt of the Secret " . " has several CAs, and the members would trust "
+        "them all: put the store's own into ca.crt of another Secret, and name that in peersCaSecret") }}
+    {{- end }}
+  {{- end }}
+  {{- with .Values.peersCaSecret }}
+    {{- $needs = append $needs (list . (list "ca.crt") "create it from the store's CA") }}
   {{- end }}
   {{- if .Values.auth.enabled }}
     {{- $needs = append $needs (list (include "tessaridb.ownerSecret" .) (list "password") "create it") }}
@@ -111,6 +123,9 @@
       {{- $new := lookup "v1" "Secret" $namespace $secret | dig "data" dict }}
       {{- $oldCa := coalesce (get $old "ca.pem") (get $old "ca.crt") "" | default "" | b64dec | nospace }}
       {{- $newCas := print (get $new "ca.pem" | b64dec) (get $new "ca.crt" | b64dec) (get $new "tls.crt" | b64dec) }}
+      {{- with $.Values.peersCaSecret }}
+        {{- $newCas = print $newCas (lookup "v1" "Secret" $namespace . | dig "data" "ca.crt" "" | b64dec) }}
+      {{- end }}
       {{- if not (contains $oldCa (nospace $newCas)) }}
         {{- include "tessaridb.refuse" (list "the running members trust the CA in the Secret " .secret.secretName
           ", which the Secret " $secret " lacks: keep the CA") }}

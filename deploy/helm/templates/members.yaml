@@ -162,6 +162,9 @@ spec:
             - { name: data, mountPath: /var/lib/tessaridb }
             - { name: held, mountPath: /etc/tessaridb/held, readOnly: true }
             - { name: pki, mountPath: /etc/tessaridb/pki, readOnly: true }
+            {{- if include "tessaridb.peersCa" . }}
+            - { name: peers-ca, mountPath: /etc/tessaridb/peers-ca, readOnly: true }
+            {{- end }}
             {{- if .Values.tls.secret }}
             - { name: tls, mountPath: /etc/tessaridb/tls, readOnly: true }
             {{- end }}
@@ -173,6 +176,10 @@ spec:
           configMap: { name: {{ .Release.Name }}-held }
         - name: pki
           secret: { secretName: {{ include "tessaridb.peersSecret" . | quote }}, defaultMode: 0440 }
+        {{- with include "tessaridb.peersCa" . | fromYaml }}
+        - name: peers-ca
+          secret: { secretName: {{ quote .name }}, items: [{ key: {{ .key }}, path: ca.pem }] }
+        {{- end }}
         {{- with .Values.tls.secret }}
         - name: tls
           secret: { secretName: {{ quote . }}, defaultMode: 0440 }

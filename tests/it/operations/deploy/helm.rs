@@ -37,6 +37,12 @@ fn invalid_values_are_refused_with_advice() {
 
 #[test]
 #[ignore = "needs Python, micromamba, user namespaces"]
+fn members_trust_only_the_ca_that_the_operator_names() {
+    run("chart.py", "members_trust_only_the_named_ca", &[installed()]);
+}
+
+#[test]
+#[ignore = "needs Python, micromamba, user namespaces"]
 fn the_grace_period_of_a_connector_follows_its_timeout() {
     run("chart.py", "grace_period", &[installed()]);
 }
