@@ -289,9 +289,9 @@ pub struct Cluster {
     #[arg(long, value_name = "FILE", env = "TESSARIDB_CLUSTER_AUTHORITY")]
     pub cluster_authority: Option<PathBuf>,
 
-    /// Cluster addresses of all members of the store, including this one. A node with an empty data directory contacts
-    /// them first: if they already have a store, it waits to join that store instead of creating one. A member also
-    /// uses these addresses to find members that have moved.
+    /// Cluster addresses of all members of the store, including this one. A node with an empty data directory needs
+    /// them: if they already have a store, it waits to join that store instead of creating one. A member also uses
+    /// these addresses to find members that have moved.
     #[arg(long, value_name = "HOST:PORT,..", env = "TESSARIDB_CLUSTER_MEMBERS", value_parser = address,
           value_delimiter = ',')]
     pub cluster_members: Vec<String>,

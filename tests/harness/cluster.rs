@@ -88,8 +88,8 @@ pub enum ClusterFlags {
     IdAndMembers,
     /// The flags list all members. A member that lost its data directory rejoins by itself.
     Members,
-    /// No flags. A member that lost its data directory still rejoins, because the other members know it.
-    Nothing,
+    /// Each node lists only itself, so it starts without the others.
+    Itself,
 }
 
 impl Cluster {
@@ -140,8 +140,9 @@ impl Cluster {
             if let ClusterFlags::IdAndMembers = flags {
                 arguments.extend(["--node-id", &id]);
             }
-            if let ClusterFlags::IdAndMembers | ClusterFlags::Members = flags {
-                arguments.extend(["--cluster-members", &members]);
+            match flags {
+                ClusterFlags::IdAndMembers | ClusterFlags::Members => arguments.extend(["--cluster-members", &members]),
+                ClusterFlags::Itself => arguments.extend(["--cluster-members", address]),
             }
             arguments.extend(extra);
             Process::stopped(&arguments)

@@ -7,7 +7,7 @@
 //!   --cluster-members: a listed node has declarations or damaged data --> wait to join its store
 //!                      a listed node does not respond                 --> ask again
 //!                      all listed nodes are empty, too                --> create a store, as they do
-//!   without the flag:  no member calls this node for a while          --> create a store
+//!   without the flag                                                  --> refuse to start
 //! ```
 
 use crate::data_dir::adoption;
@@ -23,10 +23,6 @@ use tokio::time::sleep;
 /// How often a node with an empty data directory repeats its requests to the other members, while it decides whether to
 /// create a store.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a new node without `--cluster-members` waits before it creates a store, in case the members of an existing
-/// store try to connect to it. The time is enough for one connection attempt: members reconnect within 300 ms, and
-/// abandon an attempt after 2 s.
-const CLAIM_WAIT: Duration = Duration::from_millis(2500);
 /// Ends the reason why a node without its data is not ready. Only the members that have the catalog know more.
 pub(super) const WHERE_TO_ASK: &str = "`tessaridb status` at a member that has its data says what prevents it. If most \
                                        members have lost their data, that needs `tessaridb unsafe-recover`";
@@ -45,6 +41,12 @@ pub(crate) async fn settle(
     if adoption::adopted(files, dir)?.is_some() || (port.claimed.is_none() && adoption::has_begun(files, dir)?) {
         return Ok(());
     }
+    anyhow::ensure!(
+        port.claimed.is_some() || !port.seeds.is_empty(),
+        "{} is empty, so this node must ask the other members whether it belongs to their store: add \
+         --cluster-members with the cluster addresses of all members, including this one",
+        dir.display()
+    );
     let id = identify(files, dir, node_id)?;
     let waiting = port.serve_unjoined(id, DataDirState::Empty, |server| server)?;
     let claim = async {
@@ -55,7 +57,7 @@ pub(crate) async fn settle(
     };
     let empty = async {
         match &port.seeds[..] {
-            [] => sleep(CLAIM_WAIT).await,
+            [] => std::future::pending().await,
             members => contact(&waiting.peers, members, reason).await,
         }
     };

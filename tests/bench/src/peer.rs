@@ -116,6 +116,7 @@ pub fn start_nodes_with(
         let mut command = tessaridb_command(binary, &own, kafka + n, http + n);
         if nodes > 1 {
             command.args(member_arguments(&peer_address(http, n), dir, "node"));
+            command.args(["--cluster-members", &peer_address(http, n)]);
             command.args(["--node-id", &node_id(n.into())]);
         }
         configure(&mut command);

@@ -135,6 +135,7 @@ impl Member {
         );
         command
             .args(member_arguments(&self.peer(), pki, address))
+            .args(["--cluster-members", &self.peer()])
             .args(["--node-id", &node_id(self.number)])
             .args(["--lease-ms", &self.settings.lease_ms.to_string()])
             // Small sizes, so that faults also hit checkpoints and segment rolls.

@@ -187,8 +187,8 @@ fn one_statement_turns_two_fresh_nodes_into_a_cluster() {
     let pki = certificates.path().display();
     let flags = |port: u16| {
         format!(
-            "--cluster-address 0.0.0.0:{port} --cluster-credential {pki}/localhost.pem \
-             --cluster-key {pki}/localhost.key --cluster-authority {pki}/ca.pem"
+            "--cluster-address 0.0.0.0:{port} --cluster-members localhost:{port} --cluster-authority {pki}/ca.pem \
+             --cluster-credential {pki}/localhost.pem --cluster-key {pki}/localhost.key"
         )
     };
     let peer = free_port();

@@ -64,6 +64,8 @@ impl Members {
                     "--lease-ms=1200",
                     "--cluster-address",
                     &address,
+                    "--cluster-members",
+                    &address,
                     "--cluster-credential",
                     &credential,
                     "--cluster-key",

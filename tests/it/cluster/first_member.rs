@@ -12,13 +12,17 @@ use std::{io, thread};
 #[test]
 #[ignore = "slow"]
 fn a_single_node_grows_to_three_members_and_gets_its_name_later() {
-    let mut cluster = Cluster::stopped(vec![free_port(), free_port(), free_port()], ClusterFlags::Nothing, &[]);
-    cluster.start_all();
+    let mut cluster = Cluster::stopped(vec![free_port(), free_port(), free_port()], ClusterFlags::Members, &[]);
+    let members = Vec::from_iter(cluster.peers.iter().map(|port| format!("127.0.0.1:{port}")));
+    cluster.nodes[0].set_argument("--cluster-members", &members[0]);
+    cluster.nodes[0].restart();
     cluster.nodes[0].script(
         "DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE orders; USE DATABASE orders; DEFINE TOPIC t; \
          CREATE t = { id: 'early' }",
     );
     for number in [1, 2] {
+        cluster.nodes[number].begin();
+        cluster.nodes[number].until_refuses("waits to join the store");
         cluster.anywhere(&[0], &cluster.row(number));
     }
     cluster.until_members("all vote", &[0, 1, 2], |info| info.voting() == 3);
@@ -39,10 +43,14 @@ fn a_single_node_grows_to_three_members_and_gets_its_name_later() {
 #[test]
 #[ignore = "slow"]
 fn no_node_joins_while_the_first_members_address_is_unknown() {
-    let mut cluster = Cluster::stopped(vec![free_port(), free_port()], ClusterFlags::Nothing, &[]);
+    let mut cluster = Cluster::stopped(vec![free_port(), free_port()], ClusterFlags::Itself, &[]);
+    // Only a node with data starts without the list of members.
+    cluster.nodes[0].add_argument(&format!("--node-id={}", node_id(0)));
+    cluster.nodes[0].restart();
+    cluster.nodes[0].terminate();
+    cluster.nodes[0].remove_flags("--cluster-members");
     // The certificate is not valid for this address.
     cluster.nodes[0].set_argument("--cluster-address", &format!("127.0.0.2:{}", cluster.peers[0]));
-    cluster.nodes[0].add_argument(&format!("--node-id={}", node_id(0)));
     cluster.start_all();
     cluster.anywhere(&[0], &cluster.row(1));
     until_says(
@@ -88,7 +96,7 @@ fn health_reports_a_member_that_a_node_without_a_cluster_port_cannot_add() {
 #[test]
 #[ignore = "slow"]
 fn a_declared_member_joins_once_the_first_node_has_the_cluster_flags() {
-    let mut cluster = Cluster::stopped(vec![free_port(), free_port()], ClusterFlags::Nothing, &[]);
+    let mut cluster = Cluster::stopped(vec![free_port(), free_port()], ClusterFlags::Itself, &[]);
     let command = cluster.nodes[0].command();
     let flags = command.get_args().map(|flag| flag.to_str().expect("text"));
     let flags = flags.skip_while(|flag| *flag != "--cluster-address");

@@ -102,19 +102,15 @@ fn a_member_that_lost_its_data_dir_opens_no_port_while_the_others_are_down() {
 }
 
 #[test]
-#[ignore = "slow"]
-fn a_member_without_flags_still_detects_its_lost_data_dir() {
-    let mut cluster = Cluster::form_with(MEMBERS, ClusterFlags::Nothing);
-    cluster.anywhere(&[0], "DEFINE NAMESPACE shop");
-    // The first member is the one that created the store.
-    cluster.nodes[0].wipe();
-    cluster.nodes[0].restart();
-    assert!(cluster.nodes[0].script("INFO FOR STORE").contains("'shop'"));
-    assert!(
-        !cluster.nodes[0].log().contains("own empty store to join another"),
-        "it had no store of its own"
-    );
-    cluster.until_members("all vote", &[0, 1, 2], |info| info.voting() == MEMBERS);
+fn only_a_node_with_data_starts_without_the_list_of_members() {
+    let mut node = Cluster::start(1).nodes.remove(0);
+    node.terminate();
+    node.remove_flags("--cluster-members");
+    node.restart();
+    node.wipe();
+    node.begin();
+    assert_eq!(node.ended().code(), Some(2));
+    node.until_logged("add --cluster-members");
 }
 
 #[test]
