@@ -26,7 +26,7 @@ mod tests;
 mod write_timer;
 
 pub use descriptors::DescriptorBudget;
-pub use disk::Disk;
+pub use disk::{Disk, create_private_dir};
 #[cfg(any(test, feature = "testing"))]
 pub use memory::MemoryFs;
 pub use overlay::Overlay;

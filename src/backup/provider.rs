@@ -138,7 +138,11 @@ impl ObjectStorage for Provider {
             WriteMode::Create => PutMode::Create,
             WriteMode::Overwrite => PutMode::Overwrite,
         };
+        let directory = self.directory.clone();
         self.run(&self.writes, async move {
+            if let Some(root) = directory {
+                on_files(move || storage::fs::create_private_dir(&root)).await?;
+            }
             match store
                 .put_opts(&name.into(), parts.into_iter().collect(), mode.into())
                 .await

@@ -63,9 +63,7 @@ impl DataDir {
         node_file::check_version(dir)?;
         let dir = dir.to_path_buf();
         let files: Arc<dyn FileSystem> = Arc::new(Disk);
-        files
-            .create_dir(&dir)
-            .with_context(|| format!("can't create {}", dir.display()))?;
+        storage::fs::create_private_dir(&dir).with_context(|| format!("can't create {}", dir.display()))?;
         match files.lock(&dir.join("lock")) {
             Ok(lock) => Ok(Self { files, dir, lock }),
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => {

@@ -9,7 +9,7 @@ use std::fs;
 use std::io::{self, IoSlice};
 #[cfg(target_os = "linux")]
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 #[cfg(target_os = "linux")]
@@ -17,6 +17,26 @@ use std::sync::OnceLock;
 
 /// Most buffers per `pwritev` (`IOV_MAX` on Linux).
 const MAX_SLICES: usize = 1024;
+
+/// Creates a missing directory for this user alone. Its group keeps access if the parent passes a group on to new
+/// files, by its setgid bit or a default ACL. An existing directory stays as it is.
+///
+/// # Errors
+/// The directory or one of its missing ancestors can't be created.
+pub fn create_private_dir(path: &Path) -> io::Result<()> {
+    const SETGID: u32 = 0o2000;
+    if path.exists() {
+        return Ok(());
+    }
+    let path = std::path::absolute(path)?;
+    let parent = path.parent().unwrap_or(&path);
+    Disk.create_dir(parent)?;
+    let has_acl = rustix::fs::getxattr(parent, "system.posix_acl_default", &mut [0u8; 0]).is_ok();
+    let is_shared = has_acl || fs::metadata(parent)?.mode() & SETGID != 0;
+    let mode = if is_shared { 0o770 } else { 0o700 };
+    fs::DirBuilder::new().recursive(true).mode(mode).create(&path)?;
+    Disk.sync_dir(parent)
+}
 
 /// Linux shortens a prefetch to the device's largest request or to the read-ahead size, whichever is more. So the call
 /// is repeated in steps of the default read-ahead size.

@@ -110,3 +110,27 @@ fn ready_never_asks_the_member_that_the_environment_names() {
         "{output:?}"
     );
 }
+
+#[test]
+fn only_a_missing_data_or_bucket_directory_becomes_private() {
+    use std::os::unix::fs::PermissionsExt;
+    let root = tempfile::tempdir().unwrap();
+    let mode = |name: &str| std::fs::metadata(root.path().join(name)).unwrap().permissions().mode() & 0o777;
+    for (name, mode) in [("existing", 0o755), ("shared", 0o2775)] {
+        std::fs::create_dir(root.path().join(name)).unwrap();
+        std::fs::set_permissions(root.path().join(name), PermissionsExt::from_mode(mode)).unwrap();
+    }
+    for name in ["new/data", "existing", "shared/data"] {
+        let (status, _, error) = run(&[name, "--create", "-e", "INFO FOR STORE"], root.path());
+        assert_eq!(status, Some(0), "{error}");
+    }
+    assert_eq!((mode("new/data"), mode("existing")), (0o700, 0o755));
+    assert_eq!(
+        mode("shared/data"),
+        mode("new") & 0o770,
+        "only the umask limits the group"
+    );
+    let node = Process::start(&["--bucket", &format!("file://{}/bucket", root.path().display())]);
+    node.script("ALTER STORE BACKUP EVERY 1h; BACKUP STORE");
+    assert_eq!(mode("bucket"), 0o700);
+}
