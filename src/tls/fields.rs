@@ -47,6 +47,13 @@ pub fn certified_hosts(path: &Path) -> Vec<String> {
 }
 
 fn hosts(der: &[u8]) -> Option<Vec<String>> {
+    let exact = names(der)?.into_iter().filter(|name| !name.contains('*'));
+    let bracketed = |name: String| if name.contains(':') { format!("[{name}]") } else { name };
+    Some(exact.map(bracketed).collect())
+}
+
+/// The host names and IP addresses for which a certificate is valid.
+pub(super) fn names(der: &[u8]) -> Option<Vec<String>> {
     let certificate = parse(der)?;
     let names = certificate.subject_alternative_name().ok()??;
     Some(names.value.general_names.iter().filter_map(host).collect())
@@ -54,10 +61,10 @@ fn hosts(der: &[u8]) -> Option<Vec<String>> {
 
 fn host(name: &GeneralName<'_>) -> Option<String> {
     match *name {
-        GeneralName::DNSName(name) if !name.contains('*') => Some(name.to_owned()),
+        GeneralName::DNSName(name) => Some(name.to_owned()),
         GeneralName::IPAddress(bytes) => Some(match <[u8; 4]>::try_from(bytes) {
             Ok(v4) => IpAddr::from(v4).to_string(),
-            Err(_) => format!("[{}]", IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?)),
+            Err(_) => IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?).to_string(),
         }),
         _ => None,
     }

@@ -41,7 +41,7 @@ pub enum IssueError {
     /// The node has a key or certificate already, which may be in use.
     #[error("{} already exists: use --renew to replace a node's key and certificate", .0.display())]
     Exists(PathBuf),
-    /// The CA can't be read.
+    /// The CA, or a certificate to renew, can't be read.
     #[error(transparent)]
     CertificateAuthority(#[from] CertificateError),
     /// A certificate that was signed with the CA's key fails verification against the CA's certificate.
@@ -63,7 +63,7 @@ pub enum IssueError {
 /// Writes nothing if a node already has a key or certificate and `renew` is false.
 ///
 /// A certificate is valid for the node's name, the names in `also`, `localhost`, 127.0.0.1 and ::1, as server and as
-/// client. Keys are readable by their owner only.
+/// client. A renewed one also keeps its former names. Keys are readable by their owner only.
 ///
 /// # Errors
 /// Files written before the error remain.
@@ -84,7 +84,8 @@ pub fn issue(directory: &Path, nodes: &[String], also: &[String], renew: bool) -
     let ca = CertificateAuthority::load_or_create(directory, &mut written)?;
     for node in nodes {
         let key = KeyPair::generate()?;
-        let certificate = node_params(node, also)?.signed_by(&key, &ca.issuer)?;
+        let also = [also, &former_names(&directory.join(format!("{node}.pem")))?].concat();
+        let certificate = node_params(node, &also)?.signed_by(&key, &ca.issuer)?;
         ca.verify(certificate.der(), node)?;
         // The key and the certificate are replaced one after the other. A running node that reads them in between sees
         // that they don't match, and reads them again later.
@@ -100,6 +101,14 @@ pub fn issue(directory: &Path, nodes: &[String], also: &[String], renew: bool) -
         )?);
     }
     Ok(written)
+}
+
+/// The names of the certificate at `path`, if there is one.
+fn former_names(path: &Path) -> Result<Vec<String>, IssueError> {
+    if !path.exists() {
+        return Ok(Vec::new());
+    }
+    Ok(super::fields::names(&chain(path, &read_file(path)?)?[0]).unwrap_or_default())
 }
 
 struct CertificateAuthority {
@@ -184,7 +193,11 @@ fn node_params(node: &str, also: &[String]) -> Result<CertificateParams, IssueEr
     if !names.iter().any(|name| name == node) {
         names.insert(0, node.to_owned());
     }
-    names.extend_from_slice(also);
+    for name in also {
+        if !names.contains(name) {
+            names.push(name.clone());
+        }
+    }
     let mut params = CertificateParams::new(names)?;
     set_validity(&mut params, NODE_YEARS);
     params.distinguished_name = rcgen::DistinguishedName::new();

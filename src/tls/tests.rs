@@ -206,6 +206,23 @@ fn a_ca_that_is_there_is_used_again_and_keys_are_private() {
     }
 }
 
+#[test]
+fn a_renewal_keeps_the_names_and_adds_new_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    let issue = |also: &[&str]| {
+        let also = Vec::from_iter(also.iter().map(|name| name.to_string()));
+        issue::issue(dir.path(), &["n".to_owned()], &also, true).unwrap();
+        fields::names(&read_certificates(&dir.path().join("n.pem")).unwrap()[0]).unwrap()
+    };
+    let first = issue(&["lb", "*.internal", "fd00::1"]);
+    assert_eq!(
+        first,
+        ["n", "localhost", "127.0.0.1", "::1", "lb", "*.internal", "fd00::1"]
+    );
+    assert_eq!(issue(&[]), first);
+    assert_eq!(issue(&["lb", "new"]).len(), first.len() + 1);
+}
+
 /// Regression: a second run with one more name replaced the keys of running nodes.
 #[test]
 fn existing_keys_are_kept_without_renew() {
