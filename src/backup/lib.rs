@@ -31,6 +31,7 @@ mod object;
 mod pack;
 mod peers;
 mod provider;
+mod proxy;
 mod repair;
 mod restore;
 mod restore_point;

@@ -5,6 +5,7 @@
 
 use crate::bucket::{NamePage, ObjectStorage, StoredObject, WriteMode};
 use crate::error::{BackupError, Result};
+use crate::proxy::{ProxyBypass, log_proxies};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
@@ -68,6 +69,9 @@ pub fn open_bucket(url: &str) -> Result<Arc<dyn ObjectStorage>> {
         _ => return Err(malformed()),
     };
     let prefix = Path::from_url_path(url.path()).map_err(|_| malformed())?;
+    if directory.is_none() {
+        log_proxies();
+    }
     let open = |timeout| connect(&url, timeout).map_err(|error| invalid(&describe(&error)));
     Ok(Arc::new(Provider {
         store: Arc::new(PrefixStore::new(open(TRANSFER_TIMEOUT)?, prefix.clone())),
@@ -91,6 +95,7 @@ fn connect(url: &Url, timeout: &str) -> object_store::Result<Box<dyn ObjectStore
             AmazonS3Builder::from_env()
                 .with_config(AmazonS3ConfigKey::Client(ClientConfigKey::Timeout), timeout)
                 .with_url(url.as_str())
+                .with_http_connector(ProxyBypass)
                 .with_retry(retry)
                 .build()?,
         ),
@@ -100,6 +105,7 @@ fn connect(url: &Url, timeout: &str) -> object_store::Result<Box<dyn ObjectStore
                 // Objects are deleted one at a time, and not every compatible server has the batch endpoint.
                 .with_disable_bulk_delete(true)
                 .with_url(url.as_str())
+                .with_http_connector(ProxyBypass)
                 .with_retry(retry)
                 .build()?,
         ),
@@ -107,6 +113,7 @@ fn connect(url: &Url, timeout: &str) -> object_store::Result<Box<dyn ObjectStore
             MicrosoftAzureBuilder::from_env()
                 .with_config(AzureConfigKey::Client(ClientConfigKey::Timeout), timeout)
                 .with_url(url.as_str())
+                .with_http_connector(ProxyBypass)
                 .with_retry(retry)
                 .build()?,
         ),

@@ -16,6 +16,7 @@ mod panics;
 mod paused_log;
 mod pipe;
 mod proto_formats;
+mod proxies;
 mod shell;
 mod slow;
 mod store_settings;
