@@ -75,7 +75,11 @@ fn main() -> ExitCode {
 
 /// Runs the subcommand, the node or the shell that `config` selects. Returns the process's exit status.
 fn run(config: &Config) -> anyhow::Result<u8> {
-    for warning in config::misspelled_variables() {
+    let misspelled = config::misspelled_variables();
+    if config.task.is_none() && config.is_node() && !misspelled.is_empty() {
+        anyhow::bail!(misspelled.join(" "));
+    }
+    for warning in misspelled {
         tracing::warn!("{warning}");
     }
     match &config.task {

@@ -134,3 +134,13 @@ fn only_a_missing_data_or_bucket_directory_becomes_private() {
     node.script("ALTER STORE BACKUP EVERY 1h; BACKUP STORE");
     assert_eq!(mode("bucket"), 0o700);
 }
+
+#[test]
+fn a_misspelt_variable_stops_a_node_and_those_of_kubernetes_do_not() {
+    let mut node = Process::start_in(&[], &[("TESSARIDB_PORT", "tcp"), ("TESSARIDB_KAFKA_SERVICE_HOST", "h")]);
+    node.terminate();
+    node.add_variable("TESSARIDB_TLS_CERTIFICATE", "node.pem");
+    node.begin();
+    assert_eq!(node.ended().code(), Some(2));
+    node.until_logged("TESSARIDB_TLS_CERTIFICATE is unknown; did you mean TESSARIDB_TLS_CERT?");
+}
