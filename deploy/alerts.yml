@@ -178,8 +178,8 @@ groups:
     rules:
       - alert: TessaridbConsumerLagGrows
         expr: |
-          sum by (job, group, topic) (deriv(tessaridb_group_lag_records[15m])) > 0
-          and sum by (job, group, topic) (tessaridb_group_lag_records) > 1000
+          sum by (job, scope, group, topic) (deriv(tessaridb_group_lag_records[15m])) > 0
+          and sum by (job, scope, group, topic) (tessaridb_group_lag_records) > 1000
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -266,7 +266,7 @@ groups:
           runbook: docs/operate/operations.md#respond-to-an-alert
 
       - alert: TessaridbAuthenticationsFail
-        expr: sum by (job, instance, outcome) (rate(tessaridb_authentications_total{outcome!~"good|old_password"}[5m])) > 0.2
+        expr: sum by (job, instance, outcome) (rate(tessaridb_authentications_total{outcome=~"refused|throttled|busy"}[5m])) > 0.2
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -104,6 +104,7 @@ tests:
       - {series: 'tessaridb_kafka_request_seconds_bucket{job="tessaridb", instance="a", api="Produce", le="+Inf"}', values: 0+100x500}
       - {series: 'tessaridb_kafka_connections_closed_total{job="tessaridb", instance="a", reason="idle"}', values: 0+60x500}
       - {series: 'tessaridb_authentications_total{job="tessaridb", instance="a", outcome="good"}', values: 0+600x500}
+      - {series: 'tessaridb_authentications_total{job="tessaridb", instance="a", outcome="certificate"}', values: 0+600x500}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 472m, exp_samples: []}
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 8h, exp_samples: []}

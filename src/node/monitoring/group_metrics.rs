@@ -47,6 +47,7 @@ pub struct LagMonitor {
 /// A group's committed offsets in all partitions of the topics in which it has committed. An offset of `None` means
 /// that the group has no commit in that partition, so all the partition's records count as lag.
 struct CommittedOffsets {
+    scope: Scope,
     group: Arc<str>,
     offsets: Vec<(PartitionId, Option<Offset>)>,
 }
@@ -183,14 +184,22 @@ async fn measure(broker: &Arc<Broker>, config: SeriesConfig) -> (GroupMetrics, V
                 continue;
             };
             let mut names = vec![("group", group.group.clone()), ("topic", topic.full_name().into())];
+            names.extend(scope_label(&catalog, group.scope, topic));
             if let Some(index) = partition {
                 names.push(("partition", index.to_string().into()));
             }
-            // Add to the gauge instead of setting it, because another database may have a group of the same name.
-            metrics.group_lag_records.get_or_create(&names).inc_by(lag);
+            metrics.group_lag_records.get_or_create(&names).set(lag);
         }
     }
     (metrics, left_out)
+}
+
+/// The label that tells a group of `scope` from one of the same name in the database of `topic`.
+pub(super) fn scope_label(catalog: &CatalogState, scope: Scope, topic: &Topic) -> Option<(&'static str, Arc<str>)> {
+    (scope != Scope::Database(topic.database)).then(|| {
+        let name = auth::group_names::full_name(catalog, scope, "");
+        ("scope", escape(name.trim_end_matches(':')))
+    })
 }
 
 /// The groups with committed offsets that this node coordinates, the most recently active first.
@@ -237,6 +246,7 @@ fn committed(broker: &Broker, config: SeriesConfig) -> (Vec<CommittedOffsets>, V
             .iter()
             .flat_map(|topic| (0..topic.partitions.len() as u32).map(|index| PartitionId { topic: topic.id, index }));
         Some(CommittedOffsets {
+            scope: group.scope.scope(),
             group: escape(name),
             offsets: ids.map(|id| (id, commits.get(&id).copied())).collect(),
         })
@@ -351,6 +361,23 @@ mod tests {
                 .unwrap();
             assert_eq!(lags(broker, false).await, [""; 0]);
         }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn groups_of_one_name_in_different_scopes_have_their_own_series() {
+        let store = Store::new().await;
+        let topic = store.topic("paid", partitions(1)).await;
+        for scope in [Scope::Database(topic.database), Scope::Namespace(topic.namespace)] {
+            let change = ReaderChange::Set(PartitionId::new(topic.id.0, 0), CommittedOffset::default());
+            let offsets = &store.broker.committed_offsets;
+            offsets
+                .change(scope.key(), "kafka:billing", vec![change])
+                .await
+                .unwrap();
+        }
+        let labels = r#"group="billing",topic="shop.orders.paid""#;
+        let expected = [format!("{{{labels},scope=\"@shop\"}} 0"), format!("{{{labels}}} 0")];
+        assert_eq!(lags(&store.broker, false).await, expected);
     }
 
     #[tokio::test(flavor = "multi_thread")]

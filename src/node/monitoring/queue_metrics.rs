@@ -2,6 +2,7 @@
 //! the whole store.
 
 use crate::monitoring::fair_order::account_path;
+use crate::monitoring::group_metrics::scope_label;
 use crate::monitoring::series::{SeriesConfig, SeriesDemand};
 use broker::Broker;
 use cluster::catalog::Account;
@@ -40,11 +41,16 @@ pub(super) async fn measure(broker: &Broker, config: SeriesConfig, metrics: &Gro
     let own: Vec<_> = selected.iter().map(|(topic, queue)| (topic, queue)).collect();
     for ((topic, queue), status) in own.iter().zip(broker.queue_statuses(&own).await) {
         let Some(status) = status else { continue };
-        let names = vec![
+        let mut names = vec![
             ("group", escape(&queue.group)),
             ("topic", topic.full_name().into()),
             ("type", queue.type_name().into()),
         ];
+        names.extend(
+            queue
+                .share_group_scope()
+                .and_then(|scope| scope_label(&catalog, scope, topic)),
+        );
         // Several queues can have the same labels, so sum their values. This happens with Redis groups: each covers one
         // partition, and groups on different partitions of a topic may have the same name.
         metrics
