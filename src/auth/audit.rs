@@ -3,7 +3,8 @@
 //! They go to the node's log. `--log-format json` writes each as an object. `--log`
 //! filters them by target, as in `info,audit=off`.
 
-use super::principal::{Origin, Subject};
+use super::principal::{Origin, Subject, Surface};
+use connections::RepeatFilter;
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
@@ -29,6 +30,8 @@ pub fn check_audit_capacity() -> Result<(), AuditLogFull> {
 #[derive(Default)]
 pub struct Audit {
     refusals: Mutex<RateLimit>,
+    /// The users and addresses whose authentication for the metrics is already in the log.
+    scrapers: RepeatFilter,
 }
 
 #[derive(Default)]
@@ -139,7 +142,8 @@ impl Drop for AuditEntry {
 impl Audit {
     pub(super) fn authentication(&self, user: &str, origin: &Origin, outcome: &'static str, is_good: bool) {
         let passed_over = if is_good {
-            Some(0)
+            let scraper = (user, origin.remote.map(|remote| remote.ip()), outcome);
+            (origin.surface != Surface::Metrics || self.scrapers.is_new(scraper)).then_some(0)
         } else {
             self.refusals.lock().take(Instant::now())
         };

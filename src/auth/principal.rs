@@ -53,6 +53,8 @@ impl Principal {
 pub enum Surface {
     Kafka,
     Http,
+    /// `GET /metrics` on the HTTP port, which Prometheus repeats for ever.
+    Metrics,
     Resp,
     Shell,
     /// The node itself, at startup.

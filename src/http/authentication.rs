@@ -74,7 +74,10 @@ pub(super) async fn caller(shared: &HttpContext, request: &Parts) -> Result<Call
     if let Err(lags) = shared.auth.wait_for_permissions().await {
         return Err(response::refusal(Code::Unavailable, &lags.to_string()));
     }
-    let origin = origin(request);
+    let mut origin = origin(request);
+    if request.uri.path() == "/metrics" {
+        origin.surface = Surface::Metrics;
+    }
     let view = shared.auth.view();
     if view.is_open() {
         if let Some(name) = rebinding::foreign_name(&request.headers, &shared.names, &view) {

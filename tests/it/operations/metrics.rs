@@ -204,3 +204,18 @@ impl Drop for Prometheus {
         }
     }
 }
+
+#[test]
+fn the_audit_log_has_only_the_first_scrape_and_every_refused_one() {
+    let node = Process::start(&[]);
+    node.script("DEFINE USER root ROLE owner PASSWORD 'a long password'");
+    let scrape = |user| {
+        let mut api = node.api();
+        api.user = Some(user);
+        api.get("/metrics").expect("a response").0
+    };
+    assert_eq!([("root", "a long password"); 3].map(scrape), [200; 3]);
+    assert_eq!([("nobody", "wrong"), ("last", "wrong")].map(scrape), [401; 2]);
+    node.until_logged("user=\"last\"");
+    assert_eq!(node.log().matches("sign-in").count(), 3, "{}", node.log());
+}
