@@ -66,9 +66,15 @@ pub fn check_subject(subject: &str) -> Result<(), CatalogError> {
     if subject.len() <= MAX_SUBJECT && attributes.all(is_attribute) {
         return Ok(());
     }
+    let has_hex_escape = |after: &str| after.starts_with(|first: char| first.is_ascii_hexdigit());
+    let rule = if subject.split('\\').skip(1).any(has_hex_escape) {
+        "letters such as ü are not escaped. OpenSSL prints them with -nameopt RFC2253,-esc_msb"
+    } else {
+        "no space follows a comma"
+    };
     Err(CatalogError::InvalidValue(format!(
         "a subject has at most {MAX_SUBJECT} bytes, and the form of Kafka's principals without `User:`, such as \
-         'CN=billing,O=Shop': no space follows a comma. The node logs the subject of each undeclared certificate"
+         'CN=billing,O=Shop': {rule}. The node logs the subject of each undeclared certificate"
     )))
 }
 
@@ -136,5 +142,8 @@ mod tests {
         for subject in forms.into_iter().chain(values) {
             assert!(check_subject(subject).is_err(), "{subject}");
         }
+        let refusal = check_subject(r"CN=a,O=M\C3\BCller GmbH").unwrap_err().to_string();
+        assert!(refusal.contains("-esc_msb"), "{refusal}");
+        check_subject("CN=a,O=Müller GmbH").unwrap();
     }
 }

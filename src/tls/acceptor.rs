@@ -1,6 +1,7 @@
 //! Opens the accepted connections of a port: plain, or with a TLS handshake.
 
 use crate::certificates::Certificates;
+use crate::noting_verifier::NotingVerifier;
 use crate::{ClientCa, ClientRoots, ClientStream, NodeCertificate};
 use futures::FutureExt;
 use rustls::crypto::ring::Ticketer;
@@ -8,7 +9,7 @@ use rustls::server::NoServerSessionStorage;
 use rustls::sign::CertifiedKey;
 use rustls::{ConfigBuilder, ServerConfig, WantsVerifier, version};
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
@@ -46,7 +47,18 @@ struct MutualTls {
 
 impl MutualTls {
     async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-        let verifier = self.client_ca.current.load().verifier.clone();
+        let verifier = Arc::new(NotingVerifier {
+            verifier: self.client_ca.current.load().verifier.clone(),
+            subject: OnceLock::new(),
+        });
+        let accepted = self.accept_with(verifier.clone(), stream).await;
+        accepted.map_err(|error| match verifier.subject.get() {
+            Some(subject) => io::Error::new(error.kind(), format!("{error}; its subject is {subject:.1024}")),
+            None => error,
+        })
+    }
+
+    async fn accept_with(&self, verifier: Arc<NotingVerifier>, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let builder = self.builder.clone().with_client_cert_verifier(verifier);
         let mut config = builder.with_cert_resolver(self.own.clone());
         // A resumed session would skip the check of a certificate that has expired, or whose CA was removed.

@@ -15,6 +15,7 @@ mod client_ca;
 mod expiry;
 mod fields;
 pub mod issue;
+mod noting_verifier;
 mod stream;
 
 #[cfg(test)]

@@ -191,6 +191,7 @@ fn an_expired_or_wrongly_signed_certificate_is_refused() {
     expired.not_after = rcgen::date_time_ymd(2020, 1, 1);
     assert!(store.connect(Some(&ca.issue(&expired))).is_none());
     store.node.until_logged("certificate expired");
+    store.node.until_logged("its subject is CN=billing");
     for other in [&Ca::root("clients"), &store.members_ca] {
         assert!(store.connect(Some(&other.issue(&named("billing")))).is_none());
     }
