@@ -40,11 +40,5 @@ services:
     volumes:
       - pki:/etc/tessaridb/pki:ro
 
-  haproxy:
-    environment:
-      MEMBERS_HAVE_TLS: "true"
-    healthcheck:
-      test: ["CMD", "nc", "-z", "127.0.0.1", "9092"]
-
 volumes:
   pki:

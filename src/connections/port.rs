@@ -8,6 +8,7 @@ use super::proxy::{ProxyError, ProxyReader};
 use super::registry::ConnectionRegistry;
 use super::stream::send_last;
 use cluster::lease::{Origin, Tenure};
+use futures::FutureExt;
 use futures::future::join_all;
 use metrics::{CloseReason, Collector};
 use prometheus_client::registry::Registry;
@@ -62,6 +63,8 @@ pub struct LocalEnd {
     pub address: SocketAddr,
     /// The index of the accepting listener among the port's listeners.
     pub listener: usize,
+    /// Whether the listener has TLS. A connection without it is then a [probe](Protocol::PLAIN_PROBE).
+    pub has_tls: bool,
 }
 
 /// The protocol of a port and the state that its connections share.
@@ -73,6 +76,8 @@ pub trait Protocol: Send + Sync + 'static {
     const FULL: &'static [u8] = b"";
     /// Response to a client without TLS on a port with TLS; empty if the protocol has none.
     const NEEDS_TLS: &'static [u8] = b"";
+    /// The start of the one request that is served without TLS on a port with TLS. The connection must close after it.
+    const PLAIN_PROBE: Option<&'static [u8]> = None;
 
     /// Why a connection has ended.
     type ConnectionEnd: Display + Send;
@@ -328,6 +333,7 @@ impl<P: Protocol> Listener<P> {
         let local = LocalEnd {
             address: local,
             listener: self.index,
+            has_tls: self.acceptor.is_tls(),
         };
         let port = self.clone();
         let serving = async move {
@@ -355,6 +361,9 @@ impl<P: Protocol> Listener<P> {
         });
         let mut stream = match close.run_until_cancelled(opening).await.flatten() {
             Some(Ok(stream)) => stream,
+            Some(Err(AcceptError::PlainText(plain))) if P::PLAIN_PROBE.is_some_and(|probe| has_sent(&plain, probe)) => {
+                ClientStream::Plain(plain)
+            }
             Some(Err(error)) => {
                 let reason = match &error {
                     AcceptError::Closed => None,
@@ -404,6 +413,13 @@ impl<P: Protocol> Listener<P> {
             .log
             .log_limited(|more| tracing::warn!(%remote, more, "{} closed: {what}", P::CONNECTION));
     }
+}
+
+/// Whether the bytes that have arrived begin with `start`. They stay in the socket.
+fn has_sent(stream: &TcpStream, start: &[u8]) -> bool {
+    let mut arrived = vec![0; start.len()];
+    let count = stream.peek(&mut arrived).now_or_never();
+    count.is_some_and(|count| count.is_ok_and(|count| arrived[..count] == *start))
 }
 
 /// Closes idle and stalled connections, for ever.

@@ -158,6 +158,8 @@ impl Protocol for HttpPort {
         b"HTTP/1.1 400 Bad Request\r\nContent-Type: application/json\r\nConnection: close\r\n\
         Content-Length: 123\r\n\r\n{\"error\":\"this port needs TLS: use https\",\"code\":\"invalid\",\
         \"reason\":\"needs_tls\",\"message\":\"this port needs TLS: use https\"}";
+    /// A load balancer that passes TLS through need not know whether the members have it.
+    const PLAIN_PROBE: Option<&'static [u8]> = Some(b"GET /ready ");
 
     type ConnectionEnd = HttpEnd;
 
@@ -174,9 +176,10 @@ impl Protocol for HttpPort {
         self: Arc<Self>,
         stream: &mut ClientStream,
         remote: SocketAddr,
-        _local: LocalEnd,
+        local: LocalEnd,
         activity: Arc<ConnectionActivity>,
     ) -> HttpEnd {
+        let is_probe = local.has_tls && matches!(stream, ClientStream::Plain(_));
         if let ClientStream::Plain(plain) = stream {
             let first = timeout(HEAD_TIMEOUT, tls::speaks_tls(plain));
             match self.stopping.run_until_cancelled(first).await {
@@ -197,6 +200,7 @@ impl Protocol for HttpPort {
         };
         let router = router.layer((Extension(Arc::new(client)), map_response(closing_if_unavailable)));
         let connection = http1::Builder::new()
+            .keep_alive(!is_probe)
             .timer(TokioTimer::new())
             .header_read_timeout(HEAD_TIMEOUT)
             .serve_connection(

@@ -62,7 +62,7 @@ fn clients_with_only_a_certificate_have_the_grants_of_their_user() {
          CREATE {SALARIES} = {{ id: 1 }}"
     );
     owner.script_as("root", PASSWORD, &declare);
-    let _balancer = Balancer::start_tls(outside, balanced, &files);
+    let _balancer = Balancer::start(haproxy::command(), outside, balanced);
 
     let direct = [(owner.kafka, ["a", "b", "c"]), (balanced, ["d", "e", "f"])];
     for (port, [first, second, third]) in direct {

@@ -300,3 +300,16 @@ fn certs_needs_no_store_and_says_what_it_wrote() {
     let (status, _, error) = run(&["certs", "pki", "--node", "a/b"], directory.path());
     assert_eq!(status, Some(2), "{error}");
 }
+
+#[test]
+fn a_port_with_tls_serves_one_health_check_without_it_and_nothing_else() {
+    let node = Process::start_tls(&[]);
+    let requests =
+        "GET /ready HTTP/1.1\r\nHost: h\r\n\r\nGET /metrics HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n";
+    let response = harness::http::http(node.http, requests).expect("a response");
+    assert_eq!(response, (200, r#"{"status":"ready"}"#.to_owned()));
+    assert_eq!(
+        harness::http::http_get(node.http, "/metrics").expect("a response").0,
+        400
+    );
+}

@@ -1,6 +1,5 @@
 //! Debian's haproxy, unpacked in target/. Nothing is installed on the machine.
 
-use harness::certificates::Certificates;
 use harness::daemon::{Daemon, free_port};
 use harness::http::http_get;
 use harness::install::unpacked;
@@ -61,24 +60,7 @@ impl Balancer {
     }
 
     /// Starts haproxy on port `kafka` and waits until a member is available.
-    pub fn start(command: Command, members: [MemberPorts; 3], kafka: u16) -> Self {
-        let is_ready = |http| http_get(http, "/ready").is_some_and(|(status, _)| status == 200);
-        Self::start_until(command, members, kafka, is_ready)
-    }
-
-    /// Like [`Self::start`], for members with TLS.
-    pub fn start_tls(members: [MemberPorts; 3], kafka: u16, certificates: &Certificates) -> Self {
-        let mut command = command();
-        command.env("MEMBERS_HAVE_TLS", "1");
-        Self::start_until(command, members, kafka, |http| certificates.connect(http).is_some())
-    }
-
-    fn start_until(
-        mut command: Command,
-        members: [MemberPorts; 3],
-        kafka: u16,
-        is_ready: impl Fn(u16) -> bool,
-    ) -> Self {
+    pub fn start(mut command: Command, members: [MemberPorts; 3], kafka: u16) -> Self {
         let http = free_port();
         let dir = tempfile::tempdir().expect("a temporary directory");
         command
@@ -88,7 +70,8 @@ impl Balancer {
             .arg(configuration())
             .envs(Self::environment(members, kafka, http));
         let mut process = Daemon::spawn(&mut command, &dir.path().join("log")).expect("haproxy starts");
-        process.until_ready(|| is_ready(http)).expect("a member is reached");
+        let is_ready = || http_get(http, "/ready").is_some_and(|(status, _)| status == 200);
+        process.until_ready(is_ready).expect("a member is reached");
         Self { process, dir, http }
     }
 
