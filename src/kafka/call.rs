@@ -60,6 +60,8 @@ pub(crate) struct KafkaContext {
     pub store_version_log: RateLimitedLog,
     /// Rate-limited log of client certificates for which no user is declared.
     pub undeclared_subjects_log: RateLimitedLog,
+    /// Rate-limited log of batches that are refused for good.
+    pub refused_batches_log: RateLimitedLog,
     pub old_clients: OldClientLog,
     /// Remembers the connections that have committed offsets for a group without being a member, so that only the first
     /// such commit is audited.

@@ -57,6 +57,7 @@ impl KafkaServer {
             invalid_names_log: RateLimitedLog::every(NAME_LOG_INTERVAL),
             store_version_log: RateLimitedLog::default(),
             undeclared_subjects_log: RateLimitedLog::default(),
+            refused_batches_log: RateLimitedLog::default(),
             old_clients: OldClientLog::default(),
             committers: RepeatFilter::default(),
             buffers: Pool::new(POOL_BYTES.min(limits.budget.arriving.budget())),

@@ -343,3 +343,22 @@ fn an_open_store_accepts_any_credentials_or_none() {
     assert_eq!(handshake(&mut wire, 1, "SCRAM-SHA-256").0, 33);
     assert!(wire.is_closed());
 }
+
+#[test]
+fn the_log_names_the_user_topic_and_reason_of_a_refused_batch() {
+    use crate::support::requests::{create, large, node, produce_one};
+    let (node, mut wire) = node();
+    create(&mut wire, "t", 1, &[("cleanup.policy", "compact")]);
+    node.script("DEFINE USER billing ROLE owner PASSWORD 'a long password'");
+    let mut wire = Wire::authenticated(node.kafka, "billing", "a long password");
+    assert_eq!(produce_one(&mut wire, "shop.orders.t", large(10)).0, 87);
+    node.until_logged("a batch is refused");
+    let log = node.log();
+    let line = log.lines().find(|line| line.contains("a batch is refused")).unwrap();
+    assert!(
+        ["billing", "shop.orders.t", "key"]
+            .iter()
+            .all(|part| line.contains(part)),
+        "{line}"
+    );
+}

@@ -7,6 +7,7 @@ use crate::client_library::ClientLibrary;
 use crate::endpoints::Endpoint;
 use crate::errors;
 use crate::partitions::LeaderLookup;
+use auth::Subject;
 use broker::{AppendError, Appended};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_response::{BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint};
@@ -74,6 +75,19 @@ impl From<RecordBatchError> for BatchError {
 }
 
 pub(super) fn refuse(call: &KafkaCall, response: &mut ProduceResponse, target: &Target, error: BatchError) {
+    // A wrong checksum counts as retriable, although a retry rarely helps.
+    if !error.code.is_retriable() || error.invalid.is_some() {
+        call.shared.refused_batches_log.log_limited(|more| {
+            let user = match &call.subject {
+                Subject::User(user) => &*user.name,
+                Subject::Anonymous | Subject::LocalShell => "",
+            };
+            let topic = target.topic.full_name();
+            let partition = target.partition.index;
+            let reason = error.message.clone().unwrap_or_else(|| error.code.to_string());
+            tracing::warn!(user, topic, partition, reason, more, "a batch is refused");
+        });
+    }
     let batches = response.responses.len() * response.responses[target.entry.0].partition_responses.len();
     let partition = target.partition_response(response);
     partition.error_code = error.code.code();
