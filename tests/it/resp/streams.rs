@@ -387,6 +387,6 @@ fn what_kafka_writes_resp_reads_and_the_reverse() {
     consumer.assign(&partitions).expect("assigned");
     let message = consumer.poll(TIMEOUT).expect("a message in time").expect("a message");
     assert_eq!((message.offset(), message.key()), (4, None));
-    assert_eq!(message.payload(), Some(&br#"{"customer":"c-17","total":"33.10"}"#[..]));
+    assert_eq!(message.payload(), Some(&br#"{"total":"33.10","customer":"c-17"}"#[..]));
     assert!(message.timestamp().to_millis().is_some_and(|at| at > 1_600_000_000_000));
 }
