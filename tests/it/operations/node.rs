@@ -110,3 +110,37 @@ fn ready_never_asks_the_member_that_the_environment_names() {
         "{output:?}"
     );
 }
+
+#[test]
+fn only_a_missing_data_or_bucket_directory_becomes_private() {
+    use std::os::unix::fs::PermissionsExt;
+    let root = tempfile::tempdir().unwrap();
+    let mode = |name: &str| std::fs::metadata(root.path().join(name)).unwrap().permissions().mode() & 0o777;
+    for (name, mode) in [("existing", 0o755), ("shared", 0o2775)] {
+        std::fs::create_dir(root.path().join(name)).unwrap();
+        std::fs::set_permissions(root.path().join(name), PermissionsExt::from_mode(mode)).unwrap();
+    }
+    for name in ["new/data", "existing", "shared/data"] {
+        let (status, _, error) = run(&[name, "--create", "-e", "INFO FOR STORE"], root.path());
+        assert_eq!(status, Some(0), "{error}");
+    }
+    assert_eq!((mode("new/data"), mode("existing")), (0o700, 0o755));
+    assert_eq!(
+        mode("shared/data"),
+        mode("new") & 0o770,
+        "only the umask limits the group"
+    );
+    let node = Process::start(&["--bucket", &format!("file://{}/bucket", root.path().display())]);
+    node.script("ALTER STORE BACKUP EVERY 1h; BACKUP STORE");
+    assert_eq!(mode("bucket"), 0o700);
+}
+
+#[test]
+fn a_misspelt_variable_stops_a_node_and_those_of_kubernetes_do_not() {
+    let mut node = Process::start_in(&[], &[("TESSARIDB_PORT", "tcp"), ("TESSARIDB_KAFKA_SERVICE_HOST", "h")]);
+    node.terminate();
+    node.add_variable("TESSARIDB_TLS_CERTIFICATE", "node.pem");
+    node.begin();
+    assert_eq!(node.ended().code(), Some(2));
+    node.until_logged("TESSARIDB_TLS_CERTIFICATE is unknown; did you mean TESSARIDB_TLS_CERT?");
+}
