@@ -35,6 +35,18 @@ pub(super) fn announced(config: &Config, http: Option<SocketAddr>, kafka: &[Sock
     announced
 }
 
+/// What INFO FOR STORE says about a listener that is bound to `bound`.
+pub(super) fn described(listener: &kafka::Listener, bound: SocketAddr) -> ql::exec::KafkaListener {
+    let ip = Some(bound.ip().to_canonical()).filter(|ip| !ip.is_unspecified());
+    let (host, port) = listener.advertise.clone().unzip();
+    ql::exec::KafkaListener {
+        name: listener.name.clone(),
+        host: host.or_else(|| ip.map(|ip| ip.to_string())),
+        port: port.unwrap_or(listener.port),
+        is_tls: listener.is_tls,
+    }
+}
+
 /// Warns if the other members know no address for this node's Kafka `listener`, because it is neither in `announced`
 /// nor in the catalog. Waits until the store has other members, so run it in its own task.
 pub(super) async fn warn(catalog: Catalog, node: NodeId, announced: ReportedAddresses, listener: Option<String>) {

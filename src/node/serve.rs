@@ -223,8 +223,15 @@ impl ClientPorts {
         let mut collectors = vec![node.collector(&self.shared.budget)];
         let mut ports = Vec::new();
         if !self.kafka.is_empty() {
+            let listeners = kafka_listeners(config, std::mem::take(&mut self.kafka), tls)?;
+            let all = listeners.iter().zip(&self.kafka_addresses);
+            if let Some((one, bound)) = all.min_by_key(|(one, _)| one.listener.name.is_some()) {
+                engine
+                    .kafka_listener
+                    .get_or_init(|| advertise::described(&one.listener, *bound));
+            }
             let server = KafkaServer::start(
-                kafka_listeners(config, std::mem::take(&mut self.kafka), tls)?,
+                listeners,
                 settings::kafka(config, node, &self.shared),
                 node.store.id,
                 broker.clone(),

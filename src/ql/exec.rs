@@ -50,6 +50,7 @@ mod tests;
 
 pub use append::{MessageWriter, too_large};
 pub use diagnostics::DiagnosticsReport;
+pub use info::KafkaListener;
 pub use leader_retry::{retry_without_leader, with_commit_timeout};
 pub use load::{CpuLoad, DiskLoad, LinkLoad, LoadReport};
 pub use message::{memory as record_memory, record_value};
@@ -208,6 +209,8 @@ pub struct Engine {
     pub writer: Arc<MessageWriter>,
     /// Collects reports from all members. The node registers the kinds that it serves.
     pub reports: Arc<Reports>,
+    /// The listener that INFO FOR STORE names. The node sets it if it serves Kafka clients.
+    pub kafka_listener: std::sync::OnceLock<KafkaListener>,
     reader: MessageReader,
     groups: GroupDirectory,
     members: MemberDirectory,
@@ -258,6 +261,7 @@ impl Engine {
         Self {
             writer: Arc::new(MessageWriter::new(broker.clone(), settings.max_message_bytes)),
             reports,
+            kafka_listener: std::sync::OnceLock::new(),
             reader: MessageReader::new(broker.clone(), groups.clone(), settings.max_message_bytes),
             members: MemberDirectory {
                 node: settings.node,

@@ -20,8 +20,33 @@ use super::{Engine, ScriptSession};
 use auth::{AccessTarget, Action};
 use cluster::catalog::ResourceKind;
 use cluster::catalog::identifier::Identifier;
-use cluster::catalog::{Acknowledge, CatalogState, User};
+use cluster::catalog::{Acknowledge, CatalogState, KafkaAddress, User};
 use std::time::Duration;
+
+/// Where Kafka clients connect to this node.
+pub struct KafkaListener {
+    pub name: Option<String>,
+    /// `None` if the node listens on all its addresses, and advertises none.
+    pub host: Option<String>,
+    pub port: u16,
+    pub is_tls: bool,
+}
+
+/// An address in the catalog overrides the node's own, as it does for Kafka clients.
+fn describe_listener(engine: &Engine, state: &CatalogState) -> Option<Value> {
+    let listener = engine.kafka_listener.get()?;
+    let member = state.member(engine.settings.node);
+    let (host, port) = match member.map(|member| member.declared_kafka(listener.name.as_deref())) {
+        Some(KafkaAddress::At((host, port))) => (Some(host.as_str()), *port),
+        _ => (listener.host.as_deref(), listener.port),
+    };
+    Some(Value::object([
+        ("host", host.into()),
+        ("name", listener.name.as_deref().into()),
+        ("port", u32::from(port).into()),
+        ("tls", Value::Bool(listener.is_tls)),
+    ]))
+}
 
 fn names<'a>(names: impl Iterator<Item = &'a String>) -> Value {
     Value::Array(names.map(|name| Value::String(name.clone())).collect())
@@ -110,6 +135,7 @@ pub(super) async fn info(
             let seen = namespaces.filter(|one| permissions.sees(AccessTarget::Namespace(one)));
             Value::object([
                 ("default_retain", duration(permissions.state.default_retain_ms())),
+                ("kafka_listener", describe_listener(engine, permissions.state).into()),
                 ("kafka_plain_names", plain.into()),
                 ("namespaces", names(seen.map(|namespace| &namespace.name))),
                 ("node", settings.node.to_string().into()),
