@@ -171,10 +171,11 @@ struct Commit {
 /// Converts a committed offset to a `Commit`, and detects whether a connector committed it. The detection uses only the
 /// offset's metadata string, so it works even after the connector has left the group.
 ///
-/// A connector's metadata is an optional `t2:<progress>`, followed by `@` and 16 hexadecimal digits.
+/// A connector's metadata is an optional `t2:<progress>` or `t3:<progress>`, followed by `@` and 16 hexadecimal digits.
 fn commit(partition: PartitionId, committed: &CommittedOffset) -> Commit {
     let is_of_connector = committed.metadata.rsplit_once('@').is_some_and(|(progress, tag)| {
-        (progress.is_empty() || progress.starts_with("t2:")) && tag.len() == 16 && u64::from_str_radix(tag, 16).is_ok()
+        let is_progress = progress.is_empty() || progress.starts_with("t2:") || progress.starts_with("t3:");
+        is_progress && tag.len() == 16 && u64::from_str_radix(tag, 16).is_ok()
     });
     let committed = PartitionOffset {
         topic: partition.topic.0,

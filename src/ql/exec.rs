@@ -9,6 +9,7 @@ mod barrier;
 mod batches;
 mod clients;
 mod compaction;
+mod connectors;
 mod consume;
 mod contract;
 mod copy_group;

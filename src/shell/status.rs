@@ -96,6 +96,7 @@ impl Shell {
         }
         let problems = health.field("problems").items();
         let (status, state) = match state.as_str() {
+            "ok" if *health.field("not_checked") != Value::None => (0, "not everything could be checked"),
             "ok" => (0, "all is well"),
             "degraded" => (1, "something needs attention"),
             _ => (EXIT_DOWN, "the store is down"),

@@ -5,6 +5,7 @@ use super::super::nearest::MAX_CANDIDATES;
 use super::super::value::Value;
 use super::OBJECT_BYTES;
 use super::RESPONSE_BYTES;
+use super::connectors::ConnectorState;
 use super::leader_retry::retry_without_leader;
 use super::permissions::StatementPermissions;
 use crate::MessagePosition;
@@ -43,8 +44,8 @@ pub(super) struct GroupRow {
     /// The group's rebalance protocol: `classic` or `consumer` (KIP-848).
     pub(super) group_type: String,
     pub(super) members: u32,
-    /// Whether one of the group's offsets was committed by the connector, `tessaridb connect`.
-    pub(super) is_connector: bool,
+    /// `None` unless the connector, `tessaridb connect`, has committed one of the group's offsets.
+    pub(super) connector: Option<ConnectorState>,
     /// The names of the group's topics, as the caller's Kafka clients name them.
     pub(super) topics: Vec<String>,
     /// The number of unread messages, in the partitions whose leaders respond.
@@ -173,9 +174,9 @@ impl GroupDirectory {
         let rows = retry_without_leader(&self.broker, || self.group_rows(permissions)).await?;
         let rows = rows.into_iter().map(|row| {
             let topics = row.topics.into_iter().map(Value::String);
-            Value::object([
+            let connector = row.connector.into_iter().flat_map(ConnectorState::fields);
+            let fields = [
                 ("behind_since", row.behind_since.map(Value::from_millis).into()),
-                ("connector", row.is_connector.then_some(Value::Bool(true)).into()),
                 ("lag", row.lag.into()),
                 (
                     "lag_incomplete",
@@ -187,7 +188,8 @@ impl GroupDirectory {
                 ("state", row.state.into()),
                 ("topics", Value::Array(topics.collect())),
                 ("type", row.group_type.into()),
-            ])
+            ];
+            Value::object(fields.into_iter().chain(connector))
         });
         Ok(Value::Array(rows.collect()))
     }
@@ -221,7 +223,7 @@ impl GroupDirectory {
                 self.measure(backlogs.iter_mut().flatten().collect()).await;
                 permissions.memory.release(partitions * BACKLOG_BYTES);
                 for (group, parts) in rest.iter().zip(&backlogs) {
-                    let row = row(group, parts, permissions);
+                    let row = row(group, self.connector_state(group).await?, parts, permissions);
                     bytes += MIN_GROUP_BYTES + row.name.len() + row.topics.iter().map(String::len).sum::<usize>();
                     rows.push(row);
                 }
@@ -235,6 +237,18 @@ impl GroupDirectory {
                 .try_resize(reserved + rows.len() * OBJECT_BYTES + 4 * bytes)?;
         }
         Ok(rows)
+    }
+
+    async fn connector_state(&self, group: &GroupSummary) -> Result<Option<ConnectorState>, ErrorKind> {
+        if !group.is_connector {
+            return Ok(None);
+        }
+        let reader = reader_name(&group.group);
+        let store = &self.broker.committed_offsets;
+        let commits = store.of_reader(group_scope_of(group).key(), &reader).await?;
+        let commits = Vec::from_iter(commits.into_iter().map(|(_, commit)| commit.metadata));
+        let metadata = commits.iter().map(|metadata| &**metadata);
+        Ok(Some(ConnectorState::new(metadata, group.members, self.broker.now_ms())))
     }
 
     /// The names of the groups that the caller may see. The list is incomplete if a coordinator does not respond.
@@ -423,7 +437,12 @@ fn backlogs<'s>(group: &GroupSummary, permissions: &StatementPermissions<'s>) ->
     partitions.map(backlog).collect()
 }
 
-fn row(group: &GroupSummary, parts: &[Backlog<'_>], permissions: &StatementPermissions<'_>) -> GroupRow {
+fn row(
+    group: &GroupSummary,
+    connector: Option<ConnectorState>,
+    parts: &[Backlog<'_>],
+    permissions: &StatementPermissions<'_>,
+) -> GroupRow {
     let topics = parts.chunk_by(|a, b| a.topic.id == b.topic.id);
     let name = |topic| {
         permissions
@@ -437,7 +456,7 @@ fn row(group: &GroupSummary, parts: &[Backlog<'_>], permissions: &StatementPermi
         state: group.state.clone(),
         group_type: group.group_type.clone(),
         members: group.members,
-        is_connector: group.is_connector,
+        connector,
         topics: topics.map(|parts| name(parts[0].topic)).collect(),
         lag: parts.iter().filter_map(|part| part.lag).sum(),
         is_lag_incomplete: parts.iter().any(|part| part.lag.is_none()),

@@ -5,26 +5,27 @@ mod contents;
 mod disks;
 mod factors;
 mod failures;
+mod groups;
 mod limits;
 mod links;
 mod lost_ranges;
 mod placement;
+mod problem;
 mod queues;
 mod readiness;
 mod stuck;
 
 use super::super::value::Value;
 use super::Engine;
-use super::groups::{GroupDirectory, GroupRow};
 use super::members::ObservedMember;
 use super::permissions::StatementPermissions;
 use super::topics::RangeReplicas;
 use auth::AccessTarget;
 use broker::Broker;
-use cluster::catalog::CatalogState;
 use cluster::membership::{MemberState, recovery_advice};
 use cluster::routes::MemberStatus;
-use contents::{contents, partitions, with_contents};
+use contents::{contents, partitions, range_name};
+use problem::{Problem, ProblemCode, Subject};
 use proto::MemberLoad;
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -33,38 +34,10 @@ use std::time::Duration;
 const SLOW_APPEND_TIME: Duration = Duration::from_millis(500);
 /// A certificate needs attention this long before it expires.
 const EXPIRY_WARNING_TIME: Duration = Duration::from_secs(14 * 24 * 60 * 60);
-/// A group is reported as far behind if its oldest unread message is older than this.
-const MAX_BACKLOG_AGE: Duration = Duration::from_secs(60 * 60);
-/// The maximum number of groups in each kind of warning: stopped connectors, and groups that are far behind.
+/// The maximum number of groups or queues in each kind of warning.
 const MAX_GROUPS: usize = 10;
 /// Maximum time to collect the state of groups or queues.
 const GROUPS_TIMEOUT: Duration = Duration::from_secs(2);
-
-const ALL_GROUPS_ADVICE: &str = "INFO FOR GROUPS lists them.";
-
-const CRITICAL: &str = "critical";
-const WARNING: &str = "warning";
-
-/// One problem that INFO FOR HEALTH reports.
-struct Problem {
-    severity: &'static str,
-    /// What the problem is about: `member two`, `group billing`, `queue mailers`, `range 7`, `partitions`, `backup` or
-    /// `store`.
-    subject: String,
-    what: String,
-    advice: String,
-}
-
-impl Problem {
-    fn new(severity: &'static str, subject: &str, what: String, advice: &str) -> Self {
-        Self {
-            severity,
-            subject: subject.to_owned(),
-            what,
-            advice: advice.to_owned(),
-        }
-    }
-}
 
 /// Runs INFO FOR HEALTH. The result covers only the members, topics and groups that the caller may see.
 pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissions<'_>) -> Value {
@@ -93,7 +66,7 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
     members.extend(readiness::readiness_problems(&observed, &broker.routes().members()));
     members.extend(flag_problems(&observed));
     members.extend(limits::eviction_problem(&observed));
-    members.extend(observed_problems(permissions.state, &broker.routes().members()));
+    members.extend(observed_problems(permissions, &broker.routes().members()));
     members.extend(placement::placement_problems(permissions, &broker.routes().members()));
     members.extend(placement::space_problem(
         permissions,
@@ -105,12 +78,12 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
     // A range of other tenants does not degrade the caller's part of the store.
     if permissions.sees(AccessTarget::Store) {
         let routes = broker.routes().table();
-        members.extend(lost_ranges::range_problems(permissions.state, &routes, recovery));
+        members.extend(lost_ranges::range_problems(permissions, &routes, recovery));
         members.extend(lost_ranges::catalog_problem(&routes));
     }
-    members.extend(stuck::stuck_problems(&broker.routes().members()));
+    members.extend(stuck::stuck_problems(permissions, &broker.routes().members()));
     let backup = if no_majority.is_none() {
-        backups::status(engine, permissions.state).await
+        backups::status(engine, permissions.state, &mut not_checked).await
     } else {
         None
     };
@@ -129,39 +102,35 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
         backup_scrub_age = scheduled
             .and_then(|status| backups::scrub_age(status, broker.now_ms()))
             .into();
-        problems.extend(members.into_iter().map(|problem| Problem {
-            what: with_contents(permissions, &problem.what),
-            ..problem
-        }));
+        problems.extend(members);
     } else if state == "degraded" && problems.is_empty() {
         let what = "a member or the backup needs attention; only users of the whole store may see why";
         let advice = "Your partitions are not affected so far. Tell the store's operator.";
-        problems.push(Problem::new(WARNING, "store", what.to_owned(), advice));
+        problems.push(Problem::new(
+            ProblemCode::Hidden,
+            Subject::Store,
+            what.to_owned(),
+            advice,
+        ));
     }
     match no_majority {
         Some(missing) => {
             let what = format!("there is no majority, so nothing can be stored: {missing}");
             let advice = "Start the missing members, or repair the network between them. If their data is lost, \
                           continue without them with `tessaridb unsafe-recover`.";
-            problems.push(Problem::new(CRITICAL, "store", what, recovery.unwrap_or(advice)));
+            problems.push(Problem::new(
+                ProblemCode::NoMajority,
+                Subject::Store,
+                what,
+                recovery.unwrap_or(advice),
+            ));
         }
         // Problems of consumer groups are added only after the store's overall state (ok, degraded or down) is decided,
         // because a lagging consumer does not degrade the store.
-        None => match group_problems(broker, groups, permissions).await {
-            Some(found) => problems.extend(found),
-            None => not_checked.push("groups".into()),
-        },
+        None => problems.extend(groups::group_problems(groups, permissions, broker.now_ms(), &mut not_checked).await),
     }
-    // Critical problems come first.
-    problems.sort_by_key(|problem| problem.severity != CRITICAL);
-    let problems = problems.into_iter().map(|problem| {
-        Value::object([
-            ("advice", problem.advice.into()),
-            ("severity", problem.severity.into()),
-            ("subject", problem.subject.into()),
-            ("what", problem.what.into()),
-        ])
-    });
+    problems.sort_by_key(|problem| problem.code.severity());
+    let problems = problems.into_iter().map(Value::from);
     Value::object([
         ("backup_lag", backup_lag),
         ("backup_scrub_age", backup_scrub_age),
@@ -194,12 +163,22 @@ fn partition_problems(broker: &Broker, permissions: &StatementPermissions<'_>, r
         let advice = "Start the members that do not respond. If their data is lost, continue with the remaining \
                       replicas: `tessaridb unsafe-recover`. If no replica remains, an owner of the store can give up \
                       their ranges.";
-        problems.push(Problem::new(CRITICAL, "partitions", what, recovery.unwrap_or(advice)));
+        problems.push(Problem::new(
+            ProblemCode::PartitionsWithoutLeader,
+            Subject::Partitions,
+            what,
+            recovery.unwrap_or(advice),
+        ));
     }
     if let Some(partitions) = partitions(permissions, &incomplete) {
         let what = format!("{partitions} with a replica that is unreachable or behind");
         let advice = "Do not stop another member until the replicas are complete again.";
-        problems.push(Problem::new(WARNING, "partitions", what, advice));
+        problems.push(Problem::new(
+            ProblemCode::PartitionsUnderReplicated,
+            Subject::Partitions,
+            what,
+            advice,
+        ));
     }
     problems
 }
@@ -214,8 +193,8 @@ fn at_most(most: usize, mut problems: impl Iterator<Item = Problem>, noun: &str,
     let mut listed: Vec<Problem> = problems.by_ref().take(most).collect();
     if let Some(more) = counted(problems.count(), &format!("more {noun}")) {
         listed.push(Problem::new(
-            WARNING,
-            "store",
+            ProblemCode::LeftOut,
+            Subject::Store,
             format!("this list leaves out {more}"),
             advice,
         ));
@@ -223,71 +202,18 @@ fn at_most(most: usize, mut problems: impl Iterator<Item = Problem>, noun: &str,
     listed
 }
 
-/// Reports stopped connectors, and groups that are far behind. Returns `None` if the groups are unavailable.
-async fn group_problems(
-    broker: &Broker,
-    groups: &GroupDirectory,
-    permissions: &StatementPermissions<'_>,
-) -> Option<Vec<Problem>> {
-    let rows = tokio::time::timeout(GROUPS_TIMEOUT, groups.group_rows(permissions)).await;
-    let rows = rows.ok()?.ok()?;
-    let is_stopped = |row: &GroupRow| row.is_connector && row.members == 0 && row.lag > 0;
-    let (stopped, others): (Vec<_>, _) = rows.into_iter().partition(is_stopped);
-    let stopped = stopped.into_iter().map(stopped_connector);
-    let mut problems = at_most(MAX_GROUPS, stopped, "stopped connector", ALL_GROUPS_ADVICE);
-    problems.extend(late_groups(others, broker.now_ms()));
-    Some(problems)
-}
-
-fn stopped_connector(GroupRow { name, lag, .. }: GroupRow) -> Problem {
-    let waiting = if lag == 1 {
-        "message is waiting"
-    } else {
-        "messages are waiting"
-    };
-    let what = format!("the connector {name} has stopped, and {lag} {waiting} for it");
-    let advice = "Read the end of its log, then start it. If it is no longer needed, delete its group.";
-    Problem::new(WARNING, &format!("group {name}"), what, advice)
-}
-
-/// Warnings about groups whose oldest unread message is older than `MAX_BACKLOG_AGE`. Only the `MAX_GROUPS` groups that
-/// are furthest behind are reported.
-fn late_groups(rows: Vec<GroupRow>, now_ms: i64) -> Vec<Problem> {
-    let late = rows.into_iter().filter_map(|row| {
-        let age_ms = now_ms.saturating_sub(row.behind_since?);
-        let age = Duration::from_millis(u64::try_from(age_ms).ok()?);
-        (age > MAX_BACKLOG_AGE).then_some((age, row))
-    });
-    let mut late: Vec<(Duration, GroupRow)> = late.collect();
-    late.sort_by_key(|(age, _)| Reverse(*age));
-    let problem = |(age, row): (Duration, GroupRow)| {
-        let name = row.name;
-        let lag = row.lag;
-        let hours = Value::Duration(Duration::from_secs(age.as_secs() / 3600 * 3600));
-        let what = format!("{name} has {lag} messages to read, the oldest for {hours}");
-        let advice = "INFO FOR GROUP shows whether its consumers are running, and which partitions they don't read.";
-        Problem::new(WARNING, &format!("group {name}"), what, advice)
-    };
-    at_most(
-        MAX_GROUPS,
-        late.into_iter().map(problem),
-        "lagging group",
-        ALL_GROUPS_ADVICE,
-    )
-}
-
 fn member_problems(ObservedMember { member, observed, load }: &ObservedMember, no_majority: bool) -> Vec<Problem> {
     // If the store has no declared members, its only node has no name.
     let name = member.label().unwrap_or("this node");
-    let subject = format!("{}{name}", if member.label().is_some() { "member " } else { "" });
+    let subject = Subject::member(member.label());
     let mut problems = Vec::new();
-    let mut report = |severity, what, advice| problems.push(Problem::new(severity, &subject, what, advice));
+    let mut report = |code, what, advice| problems.push(Problem::new(code, subject.clone(), what, advice));
     match observed.as_ref().map(|observed| &observed.state) {
         Some(MemberState::Joining(reason)) => {
             let what = format!("{name} has not joined the store{}", because(reason.as_deref()));
             let advice = "Start it. If it is running, check its address, and the certificates between members. If it \
                           is not needed, run DROP REPLICA.";
-            report(WARNING, what, advice);
+            report(ProblemCode::MemberJoining, what, advice);
         }
         // Without a majority there are no leaders, and only leaders know how far a member is behind. So do not report
         // this member as catching up. The missing majority is reported separately.
@@ -297,7 +223,11 @@ fn member_problems(ObservedMember { member, observed, load }: &ObservedMember, n
                 0 => format!("{name} is catching up"),
                 bytes => format!("{name} is catching up, with {} left", megabytes(bytes)),
             };
-            report(WARNING, what, "Do not stop another member until it has finished.");
+            report(
+                ProblemCode::MemberCatchingUp,
+                what,
+                "Do not stop another member until it has finished.",
+            );
         }
         // An operator has requested a drain, and `silence_problem` reports the members that do not respond.
         Some(MemberState::Voting | MemberState::Following | MemberState::Draining | MemberState::Unreachable(_))
@@ -354,7 +284,8 @@ fn silence_problem(
         [] => what,
         ranges => format!("{what}. It {verb} replicas of {}", contents(permissions, ranges)),
     };
-    Some(Problem::new(CRITICAL, &format!("member {name}"), what, advice))
+    let code = missing.map_or(ProblemCode::MemberUnreachable, |_| ProblemCode::MemberWithoutData);
+    Some(Problem::new(code, Subject::Member(name.to_owned()), what, advice).with_ranges(&observed.ranges))
 }
 
 fn because(reason: Option<&str>) -> String {
@@ -379,63 +310,67 @@ fn flag_problems(members: &[ObservedMember]) -> Vec<Problem> {
     let problem = |&(name, own): &(&str, &str)| {
         let what = format!("{name} runs with {}, but {example} with {}", shown(own), shown(usual));
         let advice = "Start all members with the same flags.";
-        Problem::new(WARNING, &format!("member {name}"), what, advice)
+        Problem::new(ProblemCode::FlagsDiffer, Subject::Member(name.to_owned()), what, advice)
     };
     flags.iter().filter(|(_, own)| *own != usual).map(problem).collect()
 }
 
 /// Reports each member whose replica of a range differs from the other replicas, and each member that responds at an
 /// address other than the one in the catalog.
-fn observed_problems(state: &CatalogState, members: &MemberStatus) -> Vec<Problem> {
+fn observed_problems(permissions: &StatementPermissions<'_>, members: &MemberStatus) -> Vec<Problem> {
+    let state = permissions.state;
     let diverged = members.diverged.iter().map(|(node, range)| {
         let name = state.member_name(*node);
-        let what = format!("{name} has a different state of range {range} than the other members");
+        let described = range_name(permissions, *range);
+        let what = format!("{name} has a different state of {described} than the other members");
         let advice =
             "Keep a copy of its data directory, and report this. If the other members agree, start it with an empty \
              data directory and without --node-id.";
-        Problem::new(CRITICAL, &format!("member {name}"), what, advice)
+        Problem::new(ProblemCode::ReplicaDiverged, Subject::Member(name), what, advice).with_ranges(&[*range])
     });
     let moved = members.moved.iter().map(|(node, at)| {
         let name = state.member_name(*node);
         let what = format!("{name} responds at {at}, and not at its declared address");
         let advice = "Declare the new address with ALTER REPLICA .. AT.";
-        Problem::new(WARNING, &format!("member {name}"), what, advice)
+        Problem::new(ProblemCode::MemberMoved, Subject::Member(name), what, advice)
     });
     diverged.chain(moved).collect()
 }
 
-/// Finds problems, such as a full disk, in the statistics that a member reports. Calls `report` with the severity, the
+/// Finds problems, such as a full disk, in the statistics that a member reports. Calls `report` with the code, the
 /// description and the advice for each problem.
-fn check_load(name: &str, load: &MemberLoad, mut report: impl FnMut(&'static str, String, &'static str)) {
+fn check_load(name: &str, load: &MemberLoad, mut report: impl FnMut(ProblemCode, String, &'static str)) {
     disks::check_space(name, load, &mut report);
     if load.damaged_segments > 0 {
         let what = format!("{name} has damaged segments: {}", load.damaged_segments);
         let advice = "A member repairs them from other replicas. If they remain, its log names the files and the \
                       reason. Check its disk.";
-        report(CRITICAL, what, advice);
+        report(ProblemCode::DamagedSegments, what, advice);
     }
     if !load.damaged_data_dir.is_empty() {
         let what = format!("{name} could not start from its files: {}", load.damaged_data_dir);
         let advice = "A member replaces its data directory as soon as the others have all its data. Do not stop a \
                       node that has the last replica: first copy its topics with a Kafka client.";
-        report(CRITICAL, what, advice);
+        report(ProblemCode::DamagedDataDir, what, advice);
     }
     if load.disk_slow {
         let what = format!("the disk of {name} hangs, or is very slow");
         let advice = "Check the disk, and what else uses it. Members with healthy disks take over its leaderships.";
-        report(CRITICAL, what, advice);
+        report(ProblemCode::DiskSlow, what, advice);
     }
     if load.catalog_lags {
         let what = format!("the catalog of {name} lags behind");
         let advice = "Check its disk, and the network between members. It is not ready until it has caught up.";
-        report(WARNING, what, advice);
+        report(ProblemCode::CatalogLags, what, advice);
     }
     if let Some(Ok(expiry)) = load.certificate_expiry.map(jiff::Timestamp::from_second) {
         let what = |tense| format!("a certificate of {name} {tense} at {expiry}");
         let advice = "Replace its files. The node reloads them automatically.";
         match expiry.as_second() - jiff::Timestamp::now().as_second() {
-            ..=0 => report(CRITICAL, what("expired"), advice),
-            left if left <= EXPIRY_WARNING_TIME.as_secs() as i64 => report(WARNING, what("expires"), advice),
+            ..=0 => report(ProblemCode::CertificateExpired, what("expired"), advice),
+            left if left <= EXPIRY_WARNING_TIME.as_secs() as i64 => {
+                report(ProblemCode::CertificateExpires, what("expires"), advice);
+            }
             _ => {}
         }
     }
@@ -443,13 +378,13 @@ fn check_load(name: &str, load: &MemberLoad, mut report: impl FnMut(&'static str
     if append > SLOW_APPEND_TIME {
         let what = format!("writes through {name} take {} ms on average", append.as_millis());
         let advice = "INFO FOR LOAD and `tessaridb status` say whether a disk, the CPU or a link is the cause.";
-        report(WARNING, what, advice);
+        report(ProblemCode::WritesSlow, what, advice);
     }
     if load.clock_off {
         let what = format!("the clock of {name} differs from those of the other members");
         let advice = "Correct the clock, and check the time synchronisation. Until then, the clocks of the other \
                       members are used.";
-        report(WARNING, what, advice);
+        report(ProblemCode::ClockOff, what, advice);
     }
 }
 
@@ -489,11 +424,11 @@ mod tests {
         for (state, found) in [
             (
                 MemberState::Joining(Some("no route".into())),
-                Some((WARNING, "two has not joined the store: no route")),
+                Some((ProblemCode::MemberJoining, "two has not joined the store: no route")),
             ),
             (
                 MemberState::CatchingUp(1_500_000),
-                Some((WARNING, "two is catching up, with 2 MB left")),
+                Some((ProblemCode::MemberCatchingUp, "two is catching up, with 2 MB left")),
             ),
             (MemberState::Voting, None),
             (MemberState::Draining, None),
@@ -518,8 +453,8 @@ mod tests {
             };
             let problems = member_problems(&observed, false);
             let problem = problems.first();
-            assert_eq!(problem.map(|problem| (problem.severity, &*problem.what)), found);
-            assert!(problem.is_none_or(|problem| problem.subject == "member two"));
+            assert_eq!(problem.map(|problem| (problem.code, &*problem.what)), found);
+            assert!(problem.is_none_or(|problem| problem.subject == Subject::member(Some("two"))));
             let is_silent = matches!(state, MemberState::CatchingUp(_)) || found.is_none();
             assert_eq!(member_problems(&observed, true).is_empty(), is_silent, "{state:?}");
         }
@@ -533,40 +468,23 @@ mod tests {
             recent_append_micros: 1000,
             ..MemberLoad::default()
         };
-        let severities = |load: &MemberLoad| {
-            let mut severities = Vec::new();
-            check_load("two", load, |severity, _, _| severities.push(severity));
-            severities
+        let codes = |load: &MemberLoad| {
+            let mut codes = Vec::new();
+            check_load("two", load, |code, _, _| codes.push(code));
+            codes
         };
-        assert!(severities(&well).is_empty());
+        assert!(codes(&well).is_empty());
         let disk_free = |disk_free| MemberLoad {
             disk_free,
             ..well.clone()
         };
-        assert_eq!(severities(&disk_free(2559)), [WARNING]);
-        assert_eq!(severities(&disk_free(255)), [CRITICAL]);
+        assert_eq!(codes(&disk_free(2559)), [ProblemCode::DiskNearlyFull]);
+        assert_eq!(codes(&disk_free(255)), [ProblemCode::DiskFull]);
         let slow = MemberLoad {
             recent_append_micros: 500_001,
             clock_off: true,
             ..well.clone()
         };
-        assert_eq!(severities(&slow), [WARNING, WARNING]);
-    }
-
-    #[test]
-    fn the_groups_that_are_furthest_behind_are_named() {
-        const HOUR_MS: i64 = 3_600_000;
-        let group = |hours: i64| GroupRow {
-            name: format!("g{hours}"),
-            lag: 7,
-            behind_since: Some((100 - hours) * HOUR_MS),
-            ..GroupRow::default()
-        };
-        let rows = (0..15).map(group).chain([GroupRow::default()]).collect();
-        let late = late_groups(rows, 100 * HOUR_MS);
-        assert_eq!((late.len(), &*late[0].subject), (MAX_GROUPS + 1, "group g14"));
-        assert_eq!(late[MAX_GROUPS].what, "this list leaves out 3 more lagging groups");
-        assert_eq!(late[0].what, "g14 has 7 messages to read, the oldest for 14h");
-        assert!(late_groups(vec![group(1)], 100 * HOUR_MS).is_empty());
+        assert_eq!(codes(&slow), [ProblemCode::WritesSlow, ProblemCode::ClockOff]);
     }
 }

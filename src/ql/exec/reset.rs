@@ -5,6 +5,7 @@ use super::super::error::ErrorKind;
 use super::super::value::Value;
 use super::OBJECT_BYTES;
 use super::check_writable;
+use super::connectors::metadata_after_reset;
 use super::groups::{GroupDirectory, group_name, resolve};
 use super::leader_retry::{retry_in_topic, wait_for_leaders, with_commit_timeout};
 use super::permissions::StatementPermissions;
@@ -17,6 +18,7 @@ use cluster::catalog::{MAX_GROUP_ID, Scope, Topic};
 use consumer_groups::GroupSummary;
 use consumer_groups::reader_name;
 use partition_log::Offset;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage::ids::PartitionId;
 
@@ -60,6 +62,11 @@ async fn reset_once(
     }
     let targets = resolve_target(broker, topic, reset.partition, reset.to, permissions).await?;
 
+    let reader = reader_name(&group.group);
+    let mut connector_commits = BTreeMap::new();
+    if group.is_connector {
+        connector_commits.extend(broker.committed_offsets.of_reader(group_scope.key(), &reader).await?);
+    }
     let commit_ms = broker.now_ms();
     let mut rows = Vec::new();
     let mut changes = Vec::new();
@@ -75,11 +82,17 @@ async fn reset_once(
             ("to", MessagePosition::before(to).into()),
         ]));
         let id = PartitionId { topic: topic.id, index };
-        changes.push(ReaderChange::Set(id, committed_offset_at(to, commit_ms)));
+        let mut commit = committed_offset_at(to, commit_ms);
+        if let Some(metadata) = connector_commits
+            .get(&id)
+            .and_then(|old| metadata_after_reset(&old.metadata))
+        {
+            commit.metadata = metadata.into();
+        }
+        changes.push(ReaderChange::Set(id, commit));
     }
     if !reset.preview {
         changes.push(ReaderChange::ChargeTo(permissions.access.account()));
-        let reader = reader_name(&group.group);
         with_commit_timeout(
             broker,
             broker.committed_offsets.change(group_scope.key(), &reader, changes),

@@ -1,6 +1,6 @@
 //! Reports a backup that is missing, late or damaged, and a restore that makes no progress.
 
-use super::{Problem, WARNING};
+use super::{Problem, ProblemCode, Subject};
 use crate::exec::Engine;
 use crate::exec::backups::lag;
 use crate::value::Value;
@@ -9,12 +9,13 @@ use cluster::catalog::{CatalogState, RestoreState};
 use std::time::Duration;
 
 /// The status of the backup. `None` if neither the backup nor a restore runs, or if the catalog's leader does not
-/// respond. An unreachable leader is reported as a separate problem.
-pub(super) async fn status(engine: &Engine, catalog: &CatalogState) -> Option<Status> {
+/// respond. In that case, adds `backup` to `not_checked`.
+pub(super) async fn status(engine: &Engine, catalog: &CatalogState, not_checked: &mut Vec<Value>) -> Option<Status> {
     if catalog.backup_schedule().is_none() && catalog.running_bucket_restores().next().is_none() {
         return None;
     }
-    engine.backup.as_ref()?.status().await.ok()
+    let status = engine.backup.as_ref()?.status().await;
+    status.inspect_err(|_| not_checked.push("backup".into())).ok()
 }
 
 /// Reports a store that was restored from a backup, and now has no backup running. A restore does not turn the backup
@@ -27,7 +28,7 @@ pub(super) fn missing(catalog: &CatalogState) -> Option<Problem> {
     (is_restored && catalog.backup_schedule().is_none()).then(|| {
         let what = "this store was restored, and has no backup".to_owned();
         let advice = "Restart the members with an unused prefix in --bucket, and run ALTER STORE BACKUP.";
-        Problem::new(WARNING, "backup", what, advice)
+        Problem::new(ProblemCode::BackupMissing, Subject::Backup, what, advice)
     })
 }
 
@@ -42,32 +43,47 @@ pub(super) fn problems(status: &Status) -> Vec<Problem> {
     if status.is_stopped() {
         let what = "the backup has stopped".to_owned();
         let advice = "INFO FOR BACKUP says why, and what to do. Clients are not affected.";
-        problems.push(Problem::new(WARNING, "backup", what, advice));
+        problems.push(Problem::new(ProblemCode::BackupStopped, Subject::Backup, what, advice));
     }
     if status.is_late {
         let what = format!("the backup is {} behind", lag(status));
         let advice = "INFO FOR BACKUP says why. Clients are not affected.";
-        problems.push(Problem::new(WARNING, "backup", what, advice));
+        problems.push(Problem::new(ProblemCode::BackupLate, Subject::Backup, what, advice));
     }
     if let Some(object) = &status.damaged {
         let what = format!("the object {object} of the backup is lost or damaged");
         let advice = "The members upload its records again. Find out what else changes the bucket.";
-        problems.push(Problem::new(WARNING, "backup", what, advice));
+        problems.push(Problem::new(ProblemCode::BackupDamaged, Subject::Backup, what, advice));
     }
     if let Some(object) = &status.unrepaired {
         let what = format!("the object {object} of the backup is lost or damaged, and could not be repaired");
         let advice = "Some earlier restore points need SKIP DAMAGED until they expire. CHECK BACKUP lists the damage.";
-        problems.push(Problem::new(WARNING, "backup", what, advice));
+        problems.push(Problem::new(
+            ProblemCode::BackupUnrepaired,
+            Subject::Backup,
+            what,
+            advice,
+        ));
     }
     if status.is_scrub_stuck() {
         let what = "the scrub can't read the backup".to_owned();
         let advice = "CHECK BACKUP says why. Check the bucket's permissions and lifecycle rules.";
-        problems.push(Problem::new(WARNING, "backup", what, advice));
+        problems.push(Problem::new(
+            ProblemCode::BackupUnreadable,
+            Subject::Backup,
+            what,
+            advice,
+        ));
     }
     if status.restore.why.is_some() {
         let what = "a restore is retrying a step that has failed".to_owned();
         let advice = "INFO FOR BACKUP says why. The restore continues once that is fixed, and CANCEL RESTORE ends it.";
-        problems.push(Problem::new(WARNING, "backup", what, advice));
+        problems.push(Problem::new(
+            ProblemCode::RestoreRetrying,
+            Subject::Backup,
+            what,
+            advice,
+        ));
     }
     problems
 }

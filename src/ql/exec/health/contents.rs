@@ -49,21 +49,9 @@ pub(super) fn partitions(permissions: &StatementPermissions<'_>, ranges: &[Range
     Some(format!("{} ({})", counted(count, "partition")?, listed(names)))
 }
 
-/// Adds its contents to each `range N` in `text`. This works on text, because other members send their reasons as text,
-/// and only this member knows what the caller may see.
-pub(super) fn with_contents(permissions: &StatementPermissions<'_>, text: &str) -> String {
-    let describe = |part: &str| {
-        let (number, rest) = part.split_at(part.bytes().take_while(u8::is_ascii_digit).count());
-        match number.parse() {
-            Ok(range) => format!("{number} [{}]{rest}", contents(permissions, &[RangeId(range)])),
-            Err(_) => part.to_owned(),
-        }
-    };
-    let Some((start, rest)) = text.split_once("range ") else {
-        return text.to_owned();
-    };
-    let parts = rest.split("range ").map(describe);
-    parts.fold(start.to_owned(), |text, part| format!("{text}range {part}"))
+/// Names a range with its contents, such as `range 7 [1 partition (shop.orders.paid)]`.
+pub(super) fn range_name(permissions: &StatementPermissions<'_>, range: RangeId) -> String {
+    format!("range {range} [{}]", contents(permissions, &[range]))
 }
 
 fn listed(mut names: Vec<String>) -> String {

@@ -1,6 +1,6 @@
 //! Problems with the replication factor: namespaces that have too few replicas, and drops that wait for a successor.
 
-use super::{Problem, WARNING, at_most};
+use super::{Problem, ProblemCode, Subject, at_most};
 use cluster::catalog::{CatalogState, Namespace};
 use cluster::routes::MemberStatus;
 use std::collections::BTreeMap;
@@ -30,9 +30,14 @@ pub(super) fn factor_problems(state: &CatalogState, members: &MemberStatus) -> V
         let factor = usize::from(namespace.replication?);
         let counts = [fewest.get(&namespace.id), voters.get(&namespace.coordinator)];
         let replicas = counts.into_iter().flatten().min().filter(|count| **count < factor)?;
-        let subject = format!("namespace {}", namespace.name);
+        let subject = Subject::Namespace(namespace.name.clone());
         let what = format!("{subject} has only {replicas} of the {factor} replicas that were declared for it");
-        Some(Problem::new(WARNING, &subject, what, FACTOR_ADVICE))
+        Some(Problem::new(
+            ProblemCode::NamespaceUnderReplicated,
+            subject,
+            what,
+            FACTOR_ADVICE,
+        ))
     };
     let namespaces = state.namespaces().filter_map(|namespace| problem(namespace));
     let mut problems = at_most(MAX_NAMESPACES, namespaces, "under-replicated namespace", FACTOR_ADVICE);
@@ -41,7 +46,12 @@ pub(super) fn factor_problems(state: &CatalogState, members: &MemberStatus) -> V
     });
     problems.extend(waiting.filter_map(|member| member.label()).map(|name| {
         let what = format!("{name} was dropped, but keeps its replicas because it has no successor");
-        Problem::new(WARNING, &format!("member {name}"), what, SUCCESSOR_ADVICE)
+        Problem::new(
+            ProblemCode::NoSuccessor,
+            Subject::Member(name.to_owned()),
+            what,
+            SUCCESSOR_ADVICE,
+        )
     }));
     problems
 }

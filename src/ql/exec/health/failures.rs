@@ -1,6 +1,6 @@
 //! Background transfers, repairs and moves that keep failing for the same reason.
 
-use super::{Problem, WARNING};
+use super::{Problem, ProblemCode, Subject};
 use crate::exec::members::ObservedMember;
 use cluster::liveness::Liveness;
 
@@ -18,8 +18,8 @@ pub(super) fn failure_problems(members: &[ObservedMember], names: &Liveness) -> 
                 failure.count, failure.work, failure.reason
             );
             problems.push(Problem::new(
-                WARNING,
-                &format!("member {name}"),
+                ProblemCode::RepeatedFailure,
+                Subject::member(member.member.label()),
                 names.with_names(what),
                 ADVICE,
             ));

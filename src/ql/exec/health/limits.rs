@@ -1,6 +1,6 @@
 //! Reports the tenants that are close to a limit. The members measure the usage, and send it in their status reports.
 
-use super::{Problem, WARNING, counted};
+use super::{Problem, ProblemCode, Subject, counted};
 use crate::exec::members::ObservedMember;
 use crate::exec::permissions::StatementPermissions;
 use auth::AccessTarget;
@@ -35,7 +35,7 @@ pub(super) fn limit_problems(members: &[ObservedMember], permissions: &Statement
         let subject = subject(state, account);
         let user = user_suffix(permissions, account);
         let what = format!("the {subject}{user} uses {percent} % of its limit on {noun}{place}");
-        Some(Problem::new(WARNING, &subject, what, advice))
+        Some(Problem::new(ProblemCode::LimitNearlyReached, subject, what, advice))
     };
     fullest.into_iter().filter_map(problem).collect()
 }
@@ -47,7 +47,7 @@ pub(super) fn eviction_problem(members: &[ObservedMember]) -> Option<Problem> {
         let what = "idempotent producers were evicted within five minutes of their last write, so their retries may \
                     be stored as duplicates";
         let advice = "Raise --max-producer-pairs on all members, or let applications reuse their producers.";
-        Problem::new(WARNING, "store", what.to_owned(), advice)
+        Problem::new(ProblemCode::ProducersEvicted, Subject::Store, what.to_owned(), advice)
     })
 }
 
@@ -75,7 +75,7 @@ pub(super) fn series_problems(members: &[ObservedMember], permissions: &Statemen
         let user = user_suffix(permissions, account);
         let what = format!("the metrics leave out {missing} of the {subject}{user}");
         let advice = "Delete unused topics and groups, or raise --metrics-max-series on all members.";
-        Problem::new(WARNING, &subject, what, advice)
+        Problem::new(ProblemCode::MetricsLeftOut, subject, what, advice)
     };
     counts.into_iter().map(problem).collect()
 }
@@ -84,7 +84,7 @@ pub(super) fn series_problems(members: &[ObservedMember], permissions: &Statemen
 pub(super) fn retention_problems(members: &[ObservedMember], permissions: &StatementPermissions<'_>) -> Vec<Problem> {
     let problem = |delay: &DelayedRetention| {
         let topic = permissions.state.topic_by_id(TopicId(delay.topic))?;
-        let subject = format!("topic {}", topic.full_name());
+        let subject = Subject::Topic(topic.full_name());
         let what = format!(
             "records that are dated in the future delay retention in the {subject} (partition {}, before offset {})",
             delay.partition, delay.end
@@ -92,7 +92,7 @@ pub(super) fn retention_problems(members: &[ObservedMember], permissions: &State
         let advice = "Check the clocks. The records expire once their leader has run for the whole retention time \
                       without a restart. To free the space sooner, delete them, or set RETAIN BYTES.";
         let is_visible = permissions.sees(AccessTarget::Topic(topic));
-        is_visible.then(|| Problem::new(WARNING, &subject, what, advice))
+        is_visible.then(|| Problem::new(ProblemCode::RetentionDelayed, subject, what, advice))
     };
     members
         .iter()
@@ -103,13 +103,13 @@ pub(super) fn retention_problems(members: &[ObservedMember], permissions: &State
 }
 
 /// The scope of an account, such as `database shop.orders`.
-fn subject(state: &CatalogState, account: Account) -> String {
+fn subject(state: &CatalogState, account: Account) -> Subject {
     let prefix = state.name_prefix(account.scope());
-    let name = prefix.trim_end_matches('.');
+    let name = prefix.trim_end_matches('.').to_owned();
     match account.scope() {
-        Scope::Store => "store".to_owned(),
-        Scope::Namespace(_) => format!("namespace {name}"),
-        Scope::Database(_) => format!("database {name}"),
+        Scope::Store => Subject::Store,
+        Scope::Namespace(_) => Subject::Namespace(name),
+        Scope::Database(_) => Subject::Database(name),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Reports broken and slow network connections between members.
 
-use super::{Problem, WARNING};
+use super::{Problem, ProblemCode, Subject};
 use cluster::catalog::CatalogState;
 use cluster::routes::{BrokenLink, MemberStatus};
 
@@ -20,7 +20,7 @@ pub(super) fn link_problems(state: &CatalogState, members: &MemberStatus) -> Vec
             true => format!("the link between {from} and {to} is broken, so {relay} relays their calls"),
             false => format!("the link from {from} to {to} is broken, so {relay} relays its calls"),
         };
-        Some(Problem::new(WARNING, &format!("member {from}"), what, ADVICE))
+        Some(Problem::new(ProblemCode::LinkBroken, Subject::Member(from), what, ADVICE).with_members([to]))
     };
     let slow = members.slow_links.iter().map(|(node, rate)| {
         let name = state.member_name(*node);
@@ -29,7 +29,7 @@ pub(super) fn link_problems(state: &CatalogState, members: &MemberStatus) -> Vec
             |rate| format!("at most {} kB/s", rate / 1000),
         );
         let what = format!("the link from {name} to the other members is slow: it sends {speed}, so others lead");
-        Problem::new(WARNING, &format!("member {name}"), what, SLOW_ADVICE)
+        Problem::new(ProblemCode::LinkSlow, Subject::Member(name), what, SLOW_ADVICE)
     });
     links.iter().filter_map(problem).chain(slow).collect()
 }

@@ -1,7 +1,8 @@
 //! Ranges without a leader, and the statement that gives them up.
 
-use super::{CRITICAL, Problem, at_most};
-use cluster::catalog::{CatalogState, RangeRow};
+use super::{Problem, ProblemCode, Subject, at_most, range_name};
+use crate::exec::permissions::StatementPermissions;
+use cluster::catalog::RangeRow;
 use cluster::routes::{MemberStatus, Table};
 use storage::ids::{NodeId, SYSTEM_RANGE};
 
@@ -9,7 +10,11 @@ const MAX_RANGES: usize = 20;
 
 /// Lists no range while the store has no majority, because no range can be given up then. `recovery` is the
 /// advice for members that run without their data.
-pub(super) fn range_problems(state: &CatalogState, routes: &Table, recovery: Option<&str>) -> Vec<Problem> {
+pub(super) fn range_problems(
+    permissions: &StatementPermissions<'_>,
+    routes: &Table,
+    recovery: Option<&str>,
+) -> Vec<Problem> {
     let members = routes.members();
     // A leader may keep its role after it has lost its majority, but it commits nothing.
     let works = |row: &RangeRow| {
@@ -19,10 +24,11 @@ pub(super) fn range_problems(state: &CatalogState, routes: &Table, recovery: Opt
         let leader = routes.range(row.id);
         leader.is_some_and(|leader| !members.unreachable.contains(&leader.node)) && 2 * silent < voters.len()
     };
-    let leaderless = state
+    let leaderless = permissions
+        .state
         .ranges()
         .filter(|row| members.no_majority.is_none() && !row.is_empty() && !works(row));
-    let problems = leaderless.map(|row| problem(state, row, members, recovery));
+    let problems = leaderless.map(|row| problem(permissions, row, members, recovery));
     at_most(MAX_RANGES, problems, "range", "They have no leader either.")
 }
 
@@ -38,11 +44,23 @@ pub(super) fn catalog_problem(routes: &Table) -> Option<Problem> {
     let what = "the catalog has no leader, so nothing can be declared, and no member can join";
     let advice = "An election takes seconds. If this lasts, start the members that do not respond. If their data is \
                   lost, recover from a lost majority with `tessaridb unsafe-recover`: see docs/operate/disasters.md.";
-    is_stuck.then(|| Problem::new(CRITICAL, "store", what.to_owned(), advice))
+    is_stuck.then(|| {
+        Problem::new(
+            ProblemCode::CatalogWithoutLeader,
+            Subject::Store,
+            what.to_owned(),
+            advice,
+        )
+    })
 }
 
-fn problem(state: &CatalogState, row: &RangeRow, members: &MemberStatus, recovery: Option<&str>) -> Problem {
-    let subject = format!("range {}", row.id);
+fn problem(
+    permissions: &StatementPermissions<'_>,
+    row: &RangeRow,
+    members: &MemberStatus,
+    recovery: Option<&str>,
+) -> Problem {
+    let state = permissions.state;
     let nodes = state.members().filter_map(|member| member.node);
     let holders = nodes.filter(|node| row.may_have_replica(*node) && !state.is_excluded(*node));
     let (without_data, others): (Vec<_>, Vec<_>) = holders.partition(|node| members.missing_data.contains_key(node));
@@ -51,13 +69,16 @@ fn problem(state: &CatalogState, row: &RangeRow, members: &MemberStatus, recover
         "accept the loss of its records and offsets: ALTER STORE GIVE UP RANGE {}",
         row.id
     );
+    let mut code = ProblemCode::RangeLost;
     let advice = if names.is_empty() && !without_data.is_empty() {
         format!("Its members run without their data. Put their old files back if they still exist, or {give_up}")
     } else if names.is_empty() {
         format!("All its replicas are lost. To continue without them, {give_up}")
     } else if let Some(recovery) = recovery.filter(|_| !without_data.is_empty()) {
+        code = ProblemCode::RangeWithoutLeader;
         recovery.to_owned()
     } else if let Some(node) = state.remaining_replica(row, |node| !members.unreachable.contains(&node)) {
+        code = ProblemCode::RangeWithoutLeader;
         format!(
             "Start its members that do not respond. If their data is lost, run `tessaridb unsafe-recover` on {}.",
             state.member_name(node)
@@ -69,10 +90,6 @@ fn problem(state: &CatalogState, row: &RangeRow, members: &MemberStatus, recover
             names.join(", ")
         )
     };
-    Problem {
-        severity: CRITICAL,
-        what: format!("{subject} has no leader with a majority"),
-        subject,
-        advice,
-    }
+    let what = format!("{} has no leader with a majority", range_name(permissions, row.id));
+    Problem::new(code, Subject::Range(row.id), what, &advice).with_members(names)
 }

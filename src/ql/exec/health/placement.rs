@@ -1,6 +1,6 @@
 //! Problems with the placement of replicas: members and racks that the store depends on, and paused reassignments.
 
-use super::{Problem, WARNING, contents, megabytes};
+use super::{Problem, ProblemCode, Subject, contents, megabytes};
 use crate::exec::permissions::StatementPermissions;
 use cluster::membership::{Membership, ranges_at_risk};
 use cluster::routes::MemberStatus;
@@ -18,11 +18,16 @@ pub(super) fn placement_problems(permissions: &StatementPermissions<'_>, members
         );
         let advice = "Do not stop another member. Start those that are down, and wait for those that are catching up. \
                       At least three members need the role serving.";
-        problems.push(Problem::new(WARNING, "store", what, advice));
+        problems.push(Problem::new(ProblemCode::MajorityAtRisk, Subject::Store, what, advice).with_ranges(&at_risk));
     }
     if state.reassignments().is_paused {
         let what = "reassignments are paused, so lost replicas are not replaced".to_owned();
-        problems.push(Problem::new(WARNING, "store", what, "Run ALTER STORE RESUME MOVES."));
+        problems.push(Problem::new(
+            ProblemCode::MovesPaused,
+            Subject::Store,
+            what,
+            "Run ALTER STORE RESUME MOVES.",
+        ));
     }
     problems
 }
@@ -41,7 +46,7 @@ pub(super) fn space_problem(
         );
         let advice = "Start the missing member, add a member, enlarge the disks, or delete records. Rebuilding stops \
                       when a disk is 90 % full, so that writes can go on.";
-        Problem::new(WARNING, "store", what, advice)
+        Problem::new(ProblemCode::NoSpaceForReplicas, Subject::Store, what, advice).with_ranges(&shortfall.ranges)
     })
 }
 
@@ -69,14 +74,14 @@ fn rack_problems(permissions: &StatementPermissions<'_>, members: &MemberStatus)
         let parts = contents(permissions, &ranges);
         let what = format!("a failure of rack {rack} would leave no majority for {parts}");
         let advice = "Run members in three racks or more. With three, wait for reassignments, or free disk space.";
-        Problem::new(WARNING, &format!("rack {rack}"), what, advice)
+        Problem::new(ProblemCode::RackAtRisk, Subject::Rack(rack.to_owned()), what, advice).with_ranges(&ranges)
     };
     let mut problems: Vec<Problem> = crowded.into_iter().map(problem).collect();
     let without = holders().filter(|member| member.rack().is_none());
     problems.extend(without.filter_map(|member| member.label()).map(|name| {
         let what = format!("{name} has no rack, but other members have one");
         let advice = "Start it with --rack, or set one with ALTER REPLICA .. RACK.";
-        Problem::new(WARNING, &format!("member {name}"), what, advice)
+        Problem::new(ProblemCode::NoRack, Subject::Member(name.to_owned()), what, advice)
     }));
     problems
 }

@@ -1,6 +1,6 @@
 //! Reports queues that are stalled because their dead letters can't be written.
 
-use super::{GROUPS_TIMEOUT, MAX_GROUPS, Problem, WARNING, at_most};
+use super::{GROUPS_TIMEOUT, MAX_GROUPS, Problem, ProblemCode, Subject, at_most};
 use crate::exec::permissions::StatementPermissions;
 use crate::exec::queues::{MAX_PARTITIONS, may_see};
 use crate::value::Value;
@@ -79,10 +79,10 @@ fn problem(state: &CatalogState, topic: &Topic, queue: &Queue, unwritten: i64) -
         None if is_stopped => ("its dead letters are not written yet".to_owned(), WRITE_ADVICE),
         _ => return None,
     };
-    let subject = format!("queue {}", queue.group);
+    let subject = Subject::Queue(queue.group.to_string());
     let verb = if is_stopped { "has stopped" } else { "will stop" };
     let what = format!("the {subject} on {} {verb}: {reason}", topic.full_name());
-    Some(Problem::new(WARNING, &subject, what, advice))
+    Some(Problem::new(ProblemCode::QueueStalled, subject, what, advice))
 }
 
 #[cfg(test)]

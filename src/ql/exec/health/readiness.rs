@@ -1,6 +1,6 @@
 //! Reports members that serve no clients, although their replicas show no problem.
 
-use super::{ObservedMember, Problem, WARNING};
+use super::{ObservedMember, Problem, ProblemCode, Subject};
 use cluster::catalog::MemberPhase;
 use cluster::membership::MemberState;
 use cluster::routes::MemberStatus;
@@ -14,11 +14,11 @@ pub(super) fn readiness_problems(members: &[ObservedMember], status: &MemberStat
     };
     let problem = |ObservedMember { member, observed, .. }: &ObservedMember| {
         let name = member.label()?;
-        let warn = |what, advice| Problem::new(WARNING, &format!("member {name}"), what, advice);
+        let warn = |code, what, advice| Problem::new(code, Subject::Member(name.to_owned()), what, advice);
         let Some(observed) = observed else {
             let what = format!("{name} can't join, because this node has no port for other members");
             let advice = "Restart this node with --cluster-address and the other cluster flags, or run DROP REPLICA.";
-            return (member.phase == MemberPhase::Declared).then(|| warn(what, advice));
+            return (member.phase == MemberPhase::Declared).then(|| warn(ProblemCode::MemberJoining, what, advice));
         };
         // An unreachable or joining member is reported as such, and a dropped member need not serve.
         if member.phase != MemberPhase::Joined || matches!(observed.state, MemberState::Unreachable(_)) {
@@ -27,7 +27,11 @@ pub(super) fn readiness_problems(members: &[ObservedMember], status: &MemberStat
         let is_hidden = status.unreachable.contains(&member.node?);
         let hidden = is_hidden.then_some("it has stopped, or is cut off from the majority");
         let why = hidden.or(observed.not_ready.as_deref())?;
-        Some(warn(format!("{name} is not ready: {why}"), advice))
+        Some(warn(
+            ProblemCode::MemberNotReady,
+            format!("{name} is not ready: {why}"),
+            advice,
+        ))
     };
     members.iter().filter_map(problem).collect()
 }

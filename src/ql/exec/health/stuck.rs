@@ -1,6 +1,7 @@
 //! Operations that make no progress. docs/internals/replication.md lists what each waits for.
 
-use super::{Problem, WARNING, at_most};
+use super::{Problem, ProblemCode, Subject, at_most, range_name};
+use crate::exec::permissions::StatementPermissions;
 use cluster::routes::{MemberStatus, Operation};
 use std::time::Duration;
 
@@ -16,26 +17,33 @@ const DRAIN_ADVICE: &str = "Check PAUSE MOVES and MOVE RATE, that all partitions
                             members have joined, are running and have free disk space.";
 const SPLIT_ADVICE: &str = "Some of its partitions may not be served. Start its members, and check their disks.";
 
-pub(super) fn stuck_problems(members: &MemberStatus) -> Vec<Problem> {
+pub(super) fn stuck_problems(permissions: &StatementPermissions<'_>, members: &MemberStatus) -> Vec<Problem> {
     let advice = "INFO FOR NODE shows all members and their moves.";
     at_most(
         MAX_OPERATIONS,
-        members.stuck.iter().map(problem),
+        members
+            .stuck
+            .iter()
+            .map(|(operation, time)| problem(permissions, operation, *time)),
         "stuck operation",
         advice,
     )
 }
 
-fn problem((operation, time): (&Operation, &Duration)) -> Problem {
+fn problem(permissions: &StatementPermissions<'_>, operation: &Operation, time: Duration) -> Problem {
     let (noun, subject, advice) = match operation {
-        Operation::Repair(name) => ("repair", format!("member {name}"), REPAIR_ADVICE),
-        Operation::Join(name) => ("join", format!("member {name}"), JOIN_ADVICE),
-        Operation::Drain(name) => ("drain", format!("member {name}"), DRAIN_ADVICE),
-        Operation::CatchUp(name) => ("catch-up", format!("member {name}"), REPLICATION_ADVICE),
-        Operation::Split(range) => ("split", format!("range {range}"), SPLIT_ADVICE),
-        Operation::Reassignment(range) => ("reassignment", format!("range {range}"), REPLICATION_ADVICE),
+        Operation::Repair(name) => ("repair", Subject::Member(name.to_string()), REPAIR_ADVICE),
+        Operation::Join(name) => ("join", Subject::Member(name.to_string()), JOIN_ADVICE),
+        Operation::Drain(name) => ("drain", Subject::Member(name.to_string()), DRAIN_ADVICE),
+        Operation::CatchUp(name) => ("catch-up", Subject::Member(name.to_string()), REPLICATION_ADVICE),
+        Operation::Split(range) => ("split", Subject::Range(*range), SPLIT_ADVICE),
+        Operation::Reassignment(range) => ("reassignment", Subject::Range(*range), REPLICATION_ADVICE),
     };
     let minutes = time.as_secs() / 60;
-    let what = format!("the {noun} of {subject} has made no progress for {minutes} minutes");
-    Problem::new(WARNING, &subject, what, advice)
+    let name = match &subject {
+        Subject::Range(range) => range_name(permissions, *range),
+        other => other.to_string(),
+    };
+    let what = format!("the {noun} of {name} has made no progress for {minutes} minutes");
+    Problem::new(ProblemCode::OperationStuck, subject, what, advice)
 }

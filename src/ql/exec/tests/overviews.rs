@@ -124,6 +124,7 @@ async fn health_names_a_stuck_operation() {
     for part in [
         "the split of range 2 [",
         "] has made no progress for 5 minutes",
+        "code: 'operation_stuck', ranges: [2], severity: 'warning', subject: 'range 2'",
         "degraded",
     ] {
         assert!(health.contains(part), "{health}");

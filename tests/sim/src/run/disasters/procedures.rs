@@ -13,7 +13,14 @@ use crate::invariants::survival::Witness;
 use crate::node::DATA;
 use cluster::catalog::RangeRow;
 use node::config::UnsafeRecover;
+use ql::Value;
 use storage::ids::{NodeId, RangeId};
+
+/// The problems with this code in a result of INFO FOR HEALTH.
+fn problems<'h>(health: &'h Value, code: &str) -> impl Iterator<Item = &'h Value> {
+    let all = health.field("problems").items().iter();
+    all.filter(move |problem| problem.field("code").as_str() == Some(code))
+}
 
 /// Milliseconds until the operator notices a loss. The other members have then noticed it too.
 const NOTICE_MS: u64 = 3_500;
@@ -122,7 +129,7 @@ impl Operator<'_> {
         for _ in 0..ELECTION_MS / NOTICE_MS {
             let health = self.must("INFO FOR HEALTH")?;
             let is_down = health.field("state").as_str() == Some("down");
-            if is_down || !health.to_string().contains("the catalog has no leader") {
+            if is_down || problems(&health, "catalog_without_leader").next().is_none() {
                 return Ok(is_down);
             }
             self.pass(NOTICE_MS)?;

@@ -1,6 +1,6 @@
 //! The procedure for ranges of which no replica is left.
 
-use super::{NOTICE_MS, numbers_after};
+use super::{NOTICE_MS, problems};
 use crate::node::Node;
 use crate::run::disasters::operator::{Done, Operator, PATIENCE_MS};
 use crate::run::disasters::witness::witness;
@@ -51,12 +51,12 @@ impl Operator<'_> {
         self.catalog().range(range).is_some_and(|row| !row.is_empty())
     }
 
-    /// Health must print the statement.
+    /// Health must report the range as lost, which is its advice to give it up.
     fn wait_for_advice(&mut self, range: RangeId) -> Done {
         self.wait(|operator| {
-            let health = operator.must("INFO FOR HEALTH")?.to_string();
+            let health = operator.must("INFO FOR HEALTH")?;
             let is_advised =
-                numbers_after(&health.replace('\'', " "), "GIVE UP RANGE ").any(|id| id == u64::from(range.0));
+                problems(&health, "range_lost").any(|lost| lost.field("ranges").items() == [range.0.into()]);
             let is_missing = !is_advised && operator.is_in_use(range);
             Ok(is_missing.then(|| format!("health does not advise to give up range {range}")))
         })
