@@ -22,7 +22,8 @@ pub(super) const FILES: &[(&str, &[u8])] = files!(
     "connectors.js" "dialog.js" "dom.js" "editor.js" "format.js" "group.js" "groups.js" "keys.js" "messages.js"
     "overview.js" "parts.js" "placement.js" "produce.js" "query.js" "queues.js" "record.js" "reset.js" "permissions.js"
     "search.js" "series.js" "login.js" "snippets.js" "tessariql.js" "topic-forms.js" "topic.js" "topics.js" "typed.js"
-    "users.js" "view.js" "deletions.js" "clients.js" "load.js"
+    "users.js" "view.js" "deletions.js" "clients.js" "load.js" "value.js" "input.js" "marks.js" "feed.js"
+    "health.js" "message-table.js" "quotas.js"
 );
 
 /// The Content-Security-Policy of the console: the page runs only its own scripts, loads nothing from other hosts and

@@ -3,14 +3,10 @@
 //   node tests/console/clients.mjs URL CLIENT_ID     the client writes through the member m1, and m2 is down
 
 import assert from "node:assert/strict";
-import { existsSync } from "node:fs";
-import { createRequire } from "node:module";
-import { delimiter } from "node:path";
+import { launch } from "./browser.mjs";
 
-const { chromium } = createRequire(import.meta.url)("playwright-core");
 const [url, id] = process.argv.slice(2);
-const executablePath = process.env.PATH.split(delimiter).map((directory) => `${directory}/chromium`).find(existsSync);
-const browser = await chromium.launch({ executablePath, args: ["--disable-gpu", "--disable-background-networking"] });
+const browser = await launch();
 try {
   const page = await browser.newPage({ viewport: { width: 1440, height: 900 } });
   page.setDefaultTimeout(60_000);
@@ -18,7 +14,7 @@ try {
   page.on("pageerror", (error) => wrong.push(error.stack));
   await page.goto(url);
   await page.getByRole("navigation").getByRole("link", { name: "Clients" }).click();
-  await page.getByText("The clients of member m2 are missing").waitFor();
+  await page.getByText("The figures of member m2 are missing").waitFor();
   const busiest = page.locator("tbody tr").first().filter({ hasText: id });
   await busiest.getByRole("cell", { name: "m1", exact: true }).waitFor();
   assert.equal(await busiest.locator(".status").count(), 0, "the client is not throttled yet");

@@ -2,7 +2,7 @@
 //
 //   node tests/console/cost.mjs URL PID..
 //
-// The PIDs are those of the members. It needs Linux, and what check.mjs needs.
+// The PIDs are those of the members. It needs Linux, and what browser.mjs needs.
 
 import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";

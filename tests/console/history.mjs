@@ -4,13 +4,9 @@
 //   node tests/console/history.mjs URL      the node has at least three samples, and took writes between the first two
 
 import assert from "node:assert/strict";
-import { existsSync } from "node:fs";
-import { createRequire } from "node:module";
-import { delimiter } from "node:path";
+import { launch } from "./browser.mjs";
 
-const { chromium } = createRequire(import.meta.url)("playwright-core");
-const executablePath = process.env.PATH.split(delimiter).map((directory) => `${directory}/chromium`).find(existsSync);
-const browser = await chromium.launch({ executablePath, args: ["--disable-gpu", "--disable-background-networking"] });
+const browser = await launch();
 try {
   const page = await browser.newPage();
   page.setDefaultTimeout(60_000);

@@ -3,14 +3,10 @@
 //   node tests/console/load.mjs URL PID     m1 has a slow disk, the client "wire" writes, and PID is the process of m2
 
 import assert from "node:assert/strict";
-import { existsSync } from "node:fs";
-import { createRequire } from "node:module";
-import { delimiter } from "node:path";
+import { launch } from "./browser.mjs";
 
-const { chromium } = createRequire(import.meta.url)("playwright-core");
 const [url, pid] = process.argv.slice(2);
-const executablePath = process.env.PATH.split(delimiter).map((directory) => `${directory}/chromium`).find(existsSync);
-const browser = await chromium.launch({ executablePath, args: ["--disable-gpu", "--disable-background-networking"] });
+const browser = await launch();
 let step = 0;
 const pauses = setInterval(() => process.kill(Number(pid), ++step % 4 ? "SIGSTOP" : "SIGCONT"), 100);
 try {

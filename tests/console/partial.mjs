@@ -2,13 +2,9 @@
 //
 //   node tests/console/partial.mjs URL
 
-import { existsSync } from "node:fs";
-import { createRequire } from "node:module";
-import { delimiter } from "node:path";
+import { launch } from "./browser.mjs";
 
-const { chromium } = createRequire(import.meta.url)("playwright-core");
-const executablePath = process.env.PATH.split(delimiter).map((directory) => `${directory}/chromium`).find(existsSync);
-const browser = await chromium.launch({ executablePath });
+const browser = await launch();
 try {
   const page = await browser.newPage();
   page.setDefaultTimeout(60_000);

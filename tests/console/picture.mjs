@@ -2,7 +2,7 @@
 //
 //   node tests/console/picture.mjs target/release/tessaridb
 //
-// It needs what check.mjs needs, and CONSOLE_PYTHON: a Python with confluent-kafka.
+// It needs what browser.mjs needs, and CONSOLE_PYTHON: a Python with confluent-kafka.
 
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";

@@ -1,13 +1,14 @@
 // The store, as the page sees it: sessions, and the TessariQL statements that the views need.
 
-import { bytesOrString, groupName, name, string, topicName } from "./tessariql.js";
+import { groupName, name, string, topicName } from "./tessariql.js";
+import { literal } from "./value.js";
 
-/** A refusal by the store. `code` is its class, `span` the bytes of the script that it is about. */
+/** A refusal by the store. `code` is its class, `span` the bytes of the script that it is about, and
+ * `results` those of the statements before the one that failed. */
 export class Refusal extends Error {
-  constructor(status, { error, message, code, span, record }) {
+  constructor(status, { error, message, code, reason, span, record, results = [], partly_applied: isPartlyApplied }) {
     super(`${record ? `record ${record}: ` : ""}${message ?? error ?? `the response had the status ${status}`}`);
-    this.status = status;
-    this.code = code;
+    Object.assign(this, { status, code, reason, results, isPartlyApplied });
     this.span = span && [span.start, span.end];
   }
 }
@@ -17,8 +18,8 @@ export const isTemporary = ({ status, code }) =>
   !status || status >= 500 || status === 408 || status === 429 || code === "retry" || code === "unknown";
 
 /** Why a script failed. Without an answer, it may have run. */
-export const failure = (error) => (error.status ? error.message
-  : `${error.message}. It is not known whether the script ran.`);
+export const failure = (error) => (!error.status ? `${error.message}. It is not known whether the script ran.`
+  : error.isPartlyApplied ? `${error.message}. The statements before this one have taken effect.` : error.message);
 
 /** How long views wait for an answer. The store may need ten seconds to find a new leader, and a member that is cut off
  * never answers. */
@@ -37,11 +38,11 @@ function keep(user, token) {
   }
 }
 
-// 64-bit numbers keep all digits where the browser can show their source.
-const exactly = (_, value, context) =>
-  typeof value === "number" && !Number.isSafeInteger(value) && /^-?\d+$/.test(context?.source ?? "")
-    ? BigInt(context.source)
-    : value;
+/** Numbers print as the store wrote them: 64-bit integers keep all digits, and `1000.0` stays a float. */
+function exactly(_, value, { source } = {}) {
+  if (typeof value !== "number" || !source || (source === String(value) && Math.abs(value) < 2 ** 53)) return value;
+  return /^-?\d+$/.test(source) ? BigInt(source) : Object.assign(new Number(value), { toString: () => source });
+}
 
 async function request(path, method, authorization, body, signal) {
   let response, text, answer = {};
@@ -75,10 +76,13 @@ export async function signIn(user, password) {
   keep(opened.user, opened.token);
 }
 
+/** Ends the session, and forgets what the tab has kept. Fails if the session may still be valid. */
 export async function signOut() {
-  const patience = AbortSignal.timeout(3000);
-  await request("session", "DELETE", `Bearer ${session.token}`, undefined, patience).catch(() => {});
+  await request("session", "DELETE", `Bearer ${session.token}`, undefined, AbortSignal.timeout(5000)).catch((error) => {
+    if (error.status !== 401) throw error;
+  });
   keep(null, null);
+  sessionStorage.clear();
 }
 
 /** Runs a script. Answers one result for each statement. */
@@ -89,7 +93,7 @@ export async function run(script, signal) {
   } catch (error) {
     if (error.status === 401 && token === session.token) {
       keep(null, null);
-      session.ended();
+      session.ended(Boolean(token));
     }
     throw error;
   }
@@ -105,7 +109,7 @@ export const last = {};
 const remembered = (key, what) => async (signal) => (last[key] = await info(what, signal));
 
 export const store = remembered("store", "STORE");
-export const health = remembered("health", "HEALTH");
+export const health = (signal) => info("HEALTH", signal);
 export const node = remembered("node", "NODE");
 export const history = (signal) => info("HISTORY", signal);
 export const load = remembered("load", "LOAD");
@@ -113,12 +117,13 @@ export const topics = remembered("topics", "TOPICS");
 export const groups = remembered("groups", "GROUPS");
 export const queues = remembered("queues", "QUEUES");
 export const clients = remembered("clients", "CLIENTS");
-export const users = (signal) => info("USERS", signal);
+export const quotas = remembered("quotas", "QUOTAS");
+export const users = remembered("users", "USERS");
 /** The user who is signed in. `null` on a store without users, also if this page still has a session of one. */
-export async function me() {
+export async function me(signal) {
   if (!session.user) return null;
   try {
-    return await info(`USER ${name(session.user)}`);
+    return await info(`USER ${name(session.user)}`, signal);
   } catch (error) {
     if (error.code !== "invalid") throw error;
     keep(null, null);
@@ -139,28 +144,23 @@ export async function group({ name: called }, signal) {
   return (await ask(`INFO FOR GROUP ${groupName(called)}`, signal)).at(-1).value;
 }
 
-/** The statement that reads messages. `after`: a position in `partition`, or one for each partition. */
-export function reading(from, { partition, after, since, last, key, text, wait, limit }) {
-  const clauses = [`READ FROM ${topicName(from)}`];
-  const add = (clause, value) => value !== undefined && value !== null && value !== "" &&
-    clauses.push(`${clause} ${value}`);
-  add("PARTITION", partition);
-  add("AFTER", Array.isArray(after) ? `[${after.join(", ")}]` : after);
-  add("SINCE", since);
-  add("LAST", last);
-  const wanted = [key && `key = ${bytesOrString(key)}`, text && `value CONTAINS ${string(text)}`].filter(Boolean);
-  add("WHERE", wanted.join(" AND "));
-  add("WAIT", wait);
-  add("LIMIT", limit);
-  return clauses.join(" ");
+/** The statement that reads messages. `after`: a position in `partition`, or one for each partition. `key`: a value of
+ * value.js. */
+function reading(from, { partition, after, until, topicId, since, last, key, text, wait, limit }) {
+  const wanted = [key && `key = ${literal(key)}`, text && `value CONTAINS ${string(text)}`].filter(Boolean);
+  const clauses = { PARTITION: partition, AFTER: after, UNTIL: until, "TOPIC ID": topicId, SINCE: since, LAST: last,
+    WHERE: wanted.join(" AND "), WAIT: wait, LIMIT: limit };
+  const given = Object.entries(clauses).filter(([, value]) => value !== undefined && value !== null && value !== "");
+  const written = given.map(([clause, value]) => ` ${clause} ${Array.isArray(value) ? `[${value}]` : value}`);
+  return `READ FROM ${topicName(from)}${written.join("")}`;
 }
 
-/** Messages, and the positions `next` after them. `unfinished`: the result is partial. */
+/** Messages, and the positions `next` after them. A partial result has `rest`, the statement that continues it. Pass
+ * that in `options` to run it. */
 export async function read(from, options, signal) {
-  const [{ records, next, notes = [] }] = await ask(reading(from, options), signal);
-  const messages = records.map(({ id, value }) =>
-    ({ ...value, id, partition: value.partition ?? options.partition ?? 0 }));
-  return { messages, next, unfinished: notes.some((note) => note.kind === "unfinished") };
+  const [{ records, next, topic_id: topicId, notes = [] }] = await ask(options.rest ?? reading(from, options), signal);
+  const messages = records.map(({ value }) => ({ ...value, partition: Number(value.partition ?? options.partition) }));
+  return { messages, next, topicId, notes, rest: notes.find((note) => note.kind === "unfinished")?.rest };
 }
 
 /** The typed JSON of keys and values of a topic, or an `error` for each. */

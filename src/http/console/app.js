@@ -7,10 +7,10 @@ import { closeDialogs } from "./dialog.js";
 import { h, render } from "./dom.js";
 import { group } from "./group.js";
 import { groups } from "./groups.js";
+import { attention, watchHealth } from "./health.js";
 import { keyHelp, listenToKeys } from "./keys.js";
-import { allProblems } from "./load.js";
 import { overview } from "./overview.js";
-import { address, button, empty, mark, status } from "./parts.js";
+import { address, button, empty, mark, status, toast } from "./parts.js";
 import { query } from "./query.js";
 import { queues } from "./queues.js";
 import { me, rightsInWords } from "./permissions.js";
@@ -26,8 +26,15 @@ const TITLES = { overview: "Overview", topics: "Topics", groups: "Groups", queue
   clients: "Clients", query: "TessariQL", users: "Users" };
 
 /** `ready`: the store answers this person. If not, it wants a sign-in, or there is a problem. */
-const state = { ready: false, signIn: false, problem: null, version: null };
+const state = { ready: false, signIn: false, problem: null, version: null, hasEnded: false, isLeaving: false };
 let view, body, shown;
+
+/** The scroll position and the orders of tables at each entry of the browser's history. The newest are kept. */
+const visits = new Map();
+const KEPT_VISITS = 100;
+/** `returning`: the scroll position to restore once the view is tall enough, and until when to try. */
+let visit, returning;
+history.scrollRestoration = "manual";
 
 View.prototype.address = address;
 
@@ -43,60 +50,64 @@ function route() {
   return { path: parts.length ? parts : ["overview"], query: Object.fromEntries(new URLSearchParams(search)) };
 }
 
-/** Opens the view that the address names. */
-function enter() {
+function openView() {
   view?.end();
-  closeDialogs();
-  const next = route();
-  view = new View(next, draw);
+  view = new View({ ...route(), orders: visit.orders }, draw);
   body = null;
-  const [first, ...rest] = next.path;
+  const [first, ...rest] = view.path;
   const open = first === "topics" && rest.length >= 3 ? topic : first === "groups" && rest.length ? group
-    : VIEWS[first];
+    : Object.hasOwn(VIEWS, first) ? VIEWS[first] : null;
   if (state.ready) {
     body = open?.(view) ??
       (() => empty("There is no such page", h("p", null, h("a", { href: "#/overview" }, "Go to the overview"))));
   }
   document.title = `${rest.length ? rest.at(rest.length > 3 ? 2 : -1) : TITLES[first] ?? "?"} · tessaridb`;
   draw();
-  if (!body || shown === next.path.join()) return;
-  shown = next.path.join();
-  scrollTo(0, 0);
-  // Screen readers begin with the new page, not behind the link.
-  (document.querySelector("main [autofocus]") ?? document.querySelector("h1"))?.focus({ preventScroll: true });
 }
 
-function attention() {
-  const { health } = api.last;
-  if (!health) return null;
-  const count = allProblems().length;
-  const level = health.state === "ok" && !count ? "ok" : health.state === "down" ||
-    health.problems.some((one) => one.severity === "critical") ? "critical" : "warning";
-  return h("a", { class: "attention", href: "#/overview", title: "What needs attention" },
-    status(level, count ? `${count} to look at` : "All is well"));
+/** Opens the view that the address names, as it was left if the user has come back to it. */
+function enter() {
+  closeDialogs();
+  if (visit) visit.top = scrollY;
+  if (!history.state) history.replaceState(Math.random(), "");
+  const earlier = visits.get(history.state);
+  visit = earlier ?? { orders: {} };
+  visits.set(history.state, visit);
+  if (visits.size > KEPT_VISITS) visits.delete(visits.keys().next().value);
+  returning = earlier && { top: earlier.top, until: Date.now() + 3000 };
+  openView();
+  if (!body || shown === view.path.join()) return;
+  shown = view.path.join();
+  if (!earlier) scrollTo(0, 0);
+  // Screen readers begin with the new page, not behind the link.
+  (document.querySelector("main [autofocus]") ?? document.querySelector("h1"))?.focus({ preventScroll: true });
 }
 
 function userMenu() {
   if (!api.session.user) return h("a", { class: "open-store", href: "#/users",
     title: "Authentication is off: anyone who can connect has all permissions" }, "open store");
-  return h("details", { class: "menu" }, h("summary", null, api.session.user),
+  return h("details", { class: "menu" }, h("summary", { title: api.session.user }, api.session.user),
     h("div", null, h("p", null, me.user && rightsInWords(me.user)),
       button("Change password", () => changePassword(me.user)), button("Sign out", leave)));
 }
 
 /** Signs out, and forgets everything that the page has shown. */
 async function leave() {
-  view.end();
-  watching.end();
-  await api.signOut();
-  location.reload();
+  state.isLeaving = true;
+  try {
+    await api.signOut();
+    location.reload();
+  } catch (error) {
+    state.isLeaving = false;
+    toast(`You are still signed in. ${error.message}. Try again.`, "critical");
+  }
 }
 
 function draw() {
   const [first] = view.path;
   const frame = document.body;
   const late = view.trouble ?? watching?.trouble;
-  if (state.signIn) return render(frame, signInPage(signedIn, draw));
+  if (state.signIn) return render(frame, signInPage(signedIn, draw, state));
   render(frame,
     h("a", { class: "skip", href: "#main", onclick: (event) =>
       (event.preventDefault(), document.querySelector("h1")?.focus()) }, "Skip to the content"),
@@ -114,6 +125,9 @@ function draw() {
     h("div", { id: "toasts", role: "status", popover: "manual" }),
     h("footer", { class: "foot" }, state.version && `tessaridb ${state.version}`, button("Shortcuts", keyHelp),
       h("kbd", null, "?")));
+  if (!returning) return;
+  scrollTo(0, returning.top);
+  if (scrollY >= returning.top - 1 || Date.now() > returning.until) returning = null;
 }
 
 function content() {
@@ -122,7 +136,8 @@ function content() {
   if (!view.failure) return body?.();
   const refused = view.failure.status === 403;
   return empty(refused ? "Permission denied" : "This cannot be shown", h("p", null, view.failure.message),
-    refused && me.user && h("p", { class: "dim" }, `You are signed in as ${me.user.name}. ${rightsInWords(me.user)}`),
+    refused && me.user && h("p", { class: "dim" }, `You are signed in as ${me.user.name}. `,
+      h("a", { href: "#/users" }, "See your permissions")),
     h("p", null, h("a", { href: address(view.path.slice(0, 1)) },
       `Back to ${TITLES[view.path[0]] ?? "the overview"}`)));
 }
@@ -158,7 +173,7 @@ async function start() {
     const { version } = await api.store();
     me.user = await api.me();
     Object.assign(state, { ready: true, signIn: false, problem: null, version });
-    watchHealth();
+    watch();
   } catch (error) {
     const signIn = error.status === 401;
     Object.assign(state, { ready: false, signIn, problem: signIn ? null : error.message });
@@ -171,23 +186,31 @@ async function start() {
 }
 
 let watching;
-/** Keeps the state of the store in the bar of every view. */
-function watchHealth() {
+/** Keeps the state of the store and the user's rights current in every view. */
+function watch() {
   watching?.end();
   watching = new View({}, () => view.draw());
-  watching.every(5000, async () => {
-    await api.health(watching.signal);
-  });
-  // The load has its own view, so that it can't clear the banner. A member of an older version may refuse it.
-  const load = new View({}, () => view.draw());
-  watching.signal.addEventListener("abort", () => load.end());
-  load.every(5000, () => api.load(load.signal).catch(() => delete api.last.load));
+  watchHealth(watching);
+  // These have their own view, because their errors say nothing about the store's health.
+  const quiet = new View({}, () => view.draw());
+  watching.signal.addEventListener("abort", () => quiet.end());
+  quiet.every(5000, () => api.load(quiet.signal).catch(() => delete api.last.load));
+  quiet.every(5000, readRights, 5000);
   // For the addresses of the other members, if this one stops.
   api.node().catch(() => {});
 }
 
-api.session.ended = () => {
-  if (!state.ready) return;
+async function readRights() {
+  const before = rightsOf(me.user);
+  me.user = await api.me(watching.signal);
+  if (rightsOf(me.user) !== before) openView();
+}
+
+const rightsOf = (user) => user && rightsInWords(user);
+
+api.session.ended = (hadSession) => {
+  state.hasEnded ||= hadSession;
+  if (!state.ready || state.isLeaving) return;
   view.end();
   watching.end();
   state.ready = false;
@@ -203,6 +226,12 @@ addEventListener("hashchange", enter);
 addEventListener("click", ({ target }) => document.querySelectorAll(".menu[open]").forEach((menu) => {
   if (!menu.contains(target)) menu.open = false;
 }));
+addEventListener("keydown", ({ key }) => {
+  const menu = key === "Escape" && document.querySelector(".menu[open]");
+  if (!menu) return;
+  menu.open = false;
+  menu.querySelector("summary").focus();
+});
 listenToKeys({ search });
 enter();
 start();

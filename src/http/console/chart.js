@@ -57,6 +57,7 @@ export function chart(view, { title, points, format, note, floor = 0 }) {
     },
     h("path", { class: "fill", d: filled }), h("path", { class: "line", d: drawn }),
     at && h("path", { class: "cursor", d: `M${x(at.time)} 0V${HEIGHT}` })),
+    h("div", { class: "axis" }, h("time", null, clock(start, 0)), h("time", null, clock(end, 0))),
     h("span", { class: "top", "aria-hidden": "true" }, known.length > 1 && format(top)));
 }
 

@@ -1,34 +1,14 @@
-// The clients of all members, the busiest first, and the form that gives one a quota.
+// The clients of all members, the busiest first, and the quotas.
 
 import * as api from "./api.js";
-import { form } from "./dialog.js";
 import { h } from "./dom.js";
-import { bytes, count, plural, seconds } from "./format.js";
-import { button, dim, note, status, table, title, toast } from "./parts.js";
-import { me } from "./permissions.js";
+import { bytes, count, seconds } from "./format.js";
+import { caveats } from "./marks.js";
+import { button, dim, note, status, table, title } from "./parts.js";
+import { maySetQuotas } from "./permissions.js";
+import { quotaTable, setQuota } from "./quotas.js";
 import { name } from "./tessariql.js";
 import { filter } from "./topics.js";
-
-const maySetQuotas = () => !me.user || (me.user.role === "owner" && !me.user.on);
-
-function setQuota(client) {
-  const wholeUser = `USER ${name(client.user ?? "ANONYMOUS")}`;
-  const rate = { pattern: "[0-9]+|NONE|none", placeholder: "unchanged",
-    hint: "Bytes per second on each member. NONE removes the quota." };
-  form({
-    title: "Set a quota",
-    text: "A client can change its id. A quota for the user covers all clients of that user.",
-    fields: [
-      { name: "entity", label: "Applies to", options: [...new Set([client.quota_for, wholeUser])] },
-      { name: "write", label: "Write rate", autofocus: true, ...rate },
-      { name: "read", label: "Read rate", ...rate },
-    ],
-    script: ({ entity, write, read }) => (write || read) &&
-      `ALTER QUOTA FOR ${entity}${write && ` WRITE ${write}`}${read && ` READ ${read}`}`,
-    submit: "Set the quota",
-    done: () => toast("The quota is set"),
-  });
-}
 
 const twoLines = (first, second) => [h("div", null, first), second && h("small", { class: "dim" }, second)];
 const clientId = (one) => one.client_id ?? dim(one.others ? "many small clients" : "no client id");
@@ -50,13 +30,24 @@ const COLUMNS = [
   numeric("Errors", "errors", (errors, one) => (errors ? twoLines(count(errors), one.last_error) : dim("–")), "wide"),
   numeric("Throttled", "throttled_ms", (ms) => (ms ? status("warning", seconds(ms / 1000)) : dim("–"))),
 ];
-const QUOTA = { title: "Quota", cell: (one) => button("Set quota", () => setQuota(one)) };
+
+/** Whose quota a client may get, the narrowest first. */
+const entities = (client) => [...new Set([client.quota_for, `USER ${name(client.user ?? "ANONYMOUS")}`])];
 
 export function clients(view) {
   view.every(3000, () => api.clients(view.signal));
+  // Only users of the whole store may see them.
+  let seesQuotas = true;
+  view.every(3000, () => seesQuotas && api.quotas(view.signal).catch((error) => {
+    if (error.status !== 403) throw error;
+    seesQuotas = false;
+    delete api.last.quotas;
+  }));
+  const quota = { title: "Quota",
+    cell: (one) => button("Set quota", () => setQuota(api.last.quotas, entities(one), () => view.draw())) };
   return () => {
     if (!api.last.clients) return title("Clients");
-    const { clients: all, missing, omitted } = api.last.clients;
+    const { clients: all, omitted } = api.last.clients;
     const wanted = (view.query.find ?? "").toLowerCase();
     const rows = all.map((one, at) => ({ ...one, rank: at + 1 }))
       .filter((one) => [...identity(one), one.library].join(" ").toLowerCase().includes(wanted));
@@ -67,16 +58,15 @@ export function clients(view) {
       one.key = seen.has(key) ? one.rank : key;
       seen.add(key);
     }
-    const columns = maySetQuotas() ? [...COLUMNS, QUOTA] : COLUMNS;
+    const columns = maySetQuotas() && api.last.quotas ? [...COLUMNS, quota] : COLUMNS;
     return [
       h("div", { class: "head" }, title("Clients ", h("small", null, count(all.length + omitted))),
         filter(view, "Filter clients")),
-      h("div", null, missing.map(({ member, why }) =>
-        note(status("warning", `The clients of member ${member} are missing:`), " ", why))),
+      caveats(api.last.clients),
       rows.length ? table(view, { name: "clients", label: "Clients", columns, rows, key: (one) => one.key })
         : note("No client matches."),
-      note("The last half minute, the busiest first.",
-        omitted > 0 && ` The list leaves out ${plural(omitted, "quieter client")}.`),
+      note("The last half minute, the busiest first."),
+      api.last.quotas && quotaTable(view, api.last.quotas),
     ];
   };
 }

@@ -1,35 +1,29 @@
 // Forms that delete the messages of a topic, a consumer group, or its offsets.
 
-import { confirm, form } from "./dialog.js";
+import { confirm, confirmation, form, timeField } from "./dialog.js";
 import { plural } from "./format.js";
+import { refuse } from "./input.js";
 import { clientName, toast } from "./parts.js";
+import { placeClauses, placeFields } from "./reset.js";
 import { groupName, topicName } from "./tessariql.js";
 
-const TARGETS = [["LATEST", "all"], ["TIME", "those before a time"], ["POSITION", "those below an offset"]];
+const TARGETS = [["LATEST", "all"], ["TIME", "those that arrived before a time"],
+  ["POSITION", "those below an offset"]];
 
-/** `info`: what `INFO FOR TOPIC` says. */
-export const trimTopic = (topic, info, done) => form({
+/** `state.info`: what `INFO FOR TOPIC` says. It is kept current while the form is open. */
+export const trimTopic = (topic, state, done) => form({
   title: `Delete messages of ${topic.name}`,
   text: "The topic and its settings stay. This cannot be undone.",
   submit: "Delete the messages",
   danger: true,
   fields: [
     { name: "target", label: "Which messages", options: TARGETS },
-    { name: "time", label: "Time", type: "datetime-local", when: (values) => values.target === "TIME" },
-    { name: "offset", label: "Offset", pattern: "\\d+", hint: "Choose its partition, too.",
-      when: (values) => values.target === "POSITION" },
-    { name: "partition", label: "Partition", options: [["", "all"], ...info.each.map((one) => String(one.partition))] },
-    { name: "word", label: `Type ${topic.name} to confirm`, required: true },
+    timeField((values) => values.target === "TIME"),
+    ...placeFields(() => state.info),
+    confirmation(topic.name),
   ],
-  script({ target, time, offset, partition, word }) {
-    const to = {
-      LATEST: "LATEST",
-      TIME: Number.isFinite(Date.parse(time)) && `TIME datetime '${new Date(time).toISOString()}'`,
-      POSITION: /^\d+$/.test(offset) && `POSITION ${offset}`,
-    }[target];
-    const of = partition && ` PARTITION ${partition}`;
-    return word === topic.name && to && `TRIM TOPIC ${topicName(topic)}${of} TO ${to}`;
-  },
+  script: (values) =>
+    `TRIM TOPIC ${topicName(topic)}${placeClauses(state.info, values, state.info.each[values.partition || 0].last)}`,
   done([{ value }]) {
     toast(`Deleted ${plural(value.reduce((sum, one) => sum + Number(one.deleted), 0), "message")}`);
     return done();
@@ -45,7 +39,8 @@ export const dropGroup = (group, info) => confirm({
   word: group.name,
   submit: "Delete the group",
   script: `DROP GROUP ${groupName(group.name)}`,
-  done: () => {
+  done() {
+    toast(`Deleted ${group.name}`);
     location.hash = "#/groups";
   },
 });
@@ -57,7 +52,7 @@ export const dropOffsets = (group, info, done) => form({
   danger: true,
   fields: [{ name: "topic", label: "Topic",
     options: [["", "choose one"], ...info.topics.map((topic) => [topicName(topic), clientName(topic)])] }],
-  script: ({ topic }) => topic && `DROP OFFSETS FOR GROUP ${groupName(group.name)} ON ${topic}`,
+  script: ({ topic }) => `DROP OFFSETS FOR GROUP ${groupName(group.name)} ON ${topic || refuse("Choose a topic.")}`,
   done() {
     toast("Done");
     // A group that never had members ends with its last offset.

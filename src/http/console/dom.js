@@ -89,6 +89,8 @@ function set(node, name, value, old) {
     for (const part of Object.keys(old ?? {})) if (!(part in (value ?? {}))) node.style.removeProperty(part);
     for (const [part, to] of Object.entries(value ?? {})) node.style.setProperty(part, to);
   } else if (name.startsWith("on") || LIVE.has(name)) {
+    // Setting what a field already holds would end its undo history.
+    if (name === "value" && node.localName === "textarea" && node.value === value) return;
     node[name] = value ?? (name.startsWith("on") ? null : "");
   } else if (value === null || value === undefined || value === false) {
     node.removeAttribute(name);

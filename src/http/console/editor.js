@@ -4,28 +4,33 @@ import * as api from "./api.js";
 import { h } from "./dom.js";
 import { KEYWORDS, name, string, tokens, topicName } from "./tessariql.js";
 
-const MOST = 8;
+const [MOST, LONGEST_NAME] = [8, 1000];
 
-/** What may stand at the cursor: words that continue `source`, and the length of the part that they replace. */
+/** What may stand at the cursor: words that continue `source`, and the length of the part that they replace. A word
+ * that is already complete comes first. */
 export function completions(source) {
-  const typed = /[\w`'.-]*$/.exec(source)[0];
+  const typed = /[\w`'.-]*$/.exec(source.slice(-LONGEST_NAME))[0];
   const before = source.slice(0, source.length - typed.length).toUpperCase();
+  const { kind, text } = [...tokens(source)].at(-1) ?? {};
   const { topics = [], groups = [], node } = api.last;
   let words = KEYWORDS;
-  if (/\b(FROM|INTO|TOPIC|ON|CREATE)\s+$/.test(before)) words = topics.map(topicName);
+  if (kind === "comment" || (kind === "string" && text !== typed)) words = [];
+  else if (/\b(FROM|INTO|TOPIC|ON|CREATE)\s+$/.test(before)) words = topics.map(topicName);
   else if (/\b(GROUP|CONSUMER)\s+$/.test(before)) words = groups.map((one) => string(one.name));
   else if (/\bREPLICA\s+$/.test(before)) words = (node?.members ?? []).filter((one) => one.name)
     .map((one) => name(one.name));
-  else if (typed.length < 2 || /['`.]/.test(typed)) return { words: [], replaced: 0 };
+  else if (typed.length < 2 || /['`.]/.test(typed)) words = [];
   const wanted = typed.toLowerCase();
-  const starts = words.filter((word) => word.toLowerCase().startsWith(wanted) && word.toLowerCase() !== wanted);
-  const others = words === KEYWORDS ? [] : words.filter((word) => !starts.includes(word) &&
-    word.toLowerCase().includes(wanted) && word.toLowerCase() !== wanted);
-  return { words: [...starts, ...others].slice(0, MOST), replaced: typed.length };
+  const rank = (word) => [word === typed, word.toLowerCase() === wanted, word.toLowerCase().endsWith(`.${wanted}`),
+    word.toLowerCase().startsWith(wanted), words !== KEYWORDS && word.toLowerCase().includes(wanted)].indexOf(true);
+  const found = [...new Set(words)].filter((word) => rank(word) >= 0).sort((a, b) => rank(a) - rank(b));
+  const isComplete = found.length === 1 && found[0].toLowerCase() === wanted;
+  return { words: isComplete ? [] : found.slice(0, MOST), replaced: typed.length };
 }
 
-/** `state`: `{ text, mark }`, where `mark` are the characters to underline. `run` runs what is in the field. */
-export function editor(view, state, run) {
+/** `state`: `{ text, mark }`, where `mark` are the characters to underline. `run` runs what is in the field, and
+ * `changed` hears each edit. */
+export function editor(view, state, run, changed) {
   const field = () => document.querySelector("#script");
   const close = () => {
     state.words = [];
@@ -33,30 +38,39 @@ export function editor(view, state, run) {
   const suggest = (element) => {
     const { selectionStart: at, selectionEnd: end, value } = element;
     const found = at === end ? completions(value.slice(0, at)) : { words: [] };
-    Object.assign(state, found, { at, chosen: 0 });
+    Object.assign(state, found, { at, chosen: null });
   };
   const accept = (word) => {
     const element = field();
-    element.setRangeText(word, state.at - state.replaced, state.at, "end");
-    state.text = element.value;
-    close();
     element.focus();
+    element.setSelectionRange(state.at - state.replaced, state.at);
+    // Unlike `setRangeText`, this can be undone.
+    document.execCommand("insertText", false, word);
+    close();
     view.draw();
   };
   const input = ({ target }) => {
     Object.assign(state, { text: target.value, mark: null });
+    changed();
     suggest(target);
     view.draw();
   };
+  const dismiss = () => {
+    close();
+    view.draw();
+  };
   const key = (event) => {
-    const open = state.words?.length > 0;
+    const count = state.words?.length ?? 0;
+    const open = count > 0 && !event.isComposing && event.target.selectionStart === state.at;
     const by = { ArrowDown: 1, ArrowUp: -1 }[event.key];
     if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) run();
     else if (event.key === " " && event.ctrlKey) suggest(event.target);
-    else if (open && by) state.chosen = (state.chosen + by + state.words.length) % state.words.length;
-    else if (open && (event.key === "Tab" || event.key === "Enter")) accept(state.words[state.chosen]);
+    else if (open && by) state.chosen = ((state.chosen ?? (by > 0 ? -1 : 0)) + by + count) % count;
+    else if (open && event.key === "Tab" && !event.shiftKey) accept(state.words[state.chosen ?? 0]);
+    else if (open && event.key === "Enter" && state.chosen !== null) accept(state.words[state.chosen]);
     else if (open && event.key === "Escape") close();
-    else return;
+    else if (event.key === "Escape") event.target.blur();
+    else return /^(Arrow|Page|Home|End)/.test(event.key) ? dismiss() : undefined;
     event.preventDefault();
     view.draw();
   };
@@ -75,8 +89,8 @@ export function editor(view, state, run) {
       id: "script", value: state.text, rows: 6, spellcheck: "false", autocapitalize: "none", autocomplete: "off",
       "aria-label": "TessariQL",
       "aria-autocomplete": "list", "aria-controls": open ? "completions" : null,
-      "aria-activedescendant": open ? `completion-${state.chosen}` : null,
-      autofocus: true, oninput: input, onkeydown: key, onblur: () => setTimeout(() => (close(), view.draw()), 150),
+      "aria-activedescendant": open && state.chosen !== null ? `completion-${state.chosen}` : null,
+      autofocus: true, oninput: input, onkeydown: key, onclick: dismiss, onblur: dismiss,
     }),
     open && h("ul", { key: `${state.at}`, id: "completions", role: "listbox", "aria-label": "Completions",
       made: place }, state.words.map((word, at) =>

@@ -61,12 +61,12 @@ export const ago = (time) => span(Math.max(1000, Date.now() - new Date(time)));
 
 const two = (number) => String(number).padStart(2, "0");
 
+export const isToday = (time) => new Date(time).toDateString() === new Date().toDateString();
+
 /** Time of the day with milliseconds, and the date if it is not today. */
 export function clock(time, digits = 3) {
   const at = new Date(time);
-  const day = at.toDateString() === new Date().toDateString()
-    ? ""
-    : `${at.getFullYear()}-${two(at.getMonth() + 1)}-${two(at.getDate())} `;
+  const day = isToday(at) ? "" : `${at.getFullYear()}-${two(at.getMonth() + 1)}-${two(at.getDate())} `;
   const fraction = digits ? `.${String(at.getMilliseconds()).padStart(3, "0")}` : "";
   return `${day}${two(at.getHours())}:${two(at.getMinutes())}:${two(at.getSeconds())}${fraction}`;
 }

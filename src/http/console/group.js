@@ -5,7 +5,8 @@ import { chart, sparkline } from "./chart.js";
 import { dropGroup, dropOffsets } from "./deletions.js";
 import { h } from "./dom.js";
 import { count, exact, plural } from "./format.js";
-import { groupState, lagged, oldestUnread } from "./groups.js";
+import { groupState, oldestUnread } from "./groups.js";
+import { backlog, caveats, certain, lagOf, total } from "./marks.js";
 import {
   address, button, dim, facts, clientName, link, note, ownName, table, title, topicLabel, topicPath,
 } from "./parts.js";
@@ -26,8 +27,8 @@ export function group(view) {
   const refresh = async () => {
     state.info = await api.group(which, view.signal);
     const lags = state.info.topics.flatMap((topic) =>
-      topic.each.map((one) => [place(topic, one.partition), Number(one.lag ?? 0)]));
-    state.lags.add(new Map([["all", lags.reduce((sum, [, lag]) => sum + lag, 0)], ...lags]));
+      topic.each.map((one) => [place(topic, one.partition), one.lag]));
+    state.lags.add(new Map([["all", certain(total(lags.map(([, lag]) => lag)))], ...lags]));
   };
   view.every(3000, refresh);
   return () => {
@@ -41,6 +42,7 @@ export function group(view) {
         info?.topics.length > 0 && mayDeleteGroups() &&
           button("Delete offsets", () => dropOffsets(which, info, refresh)),
         info && mayDeleteGroups() && button("Delete group", () => dropGroup(which, info))),
+      caveats(info),
       info && overall(view, info, lags),
       info && info.topics.map((topic) => partitions(view, topic, info, lags)),
       info && !info.topics.length && note(info.members.length
@@ -53,11 +55,11 @@ export function group(view) {
 
 function overall(view, info, lags) {
   const rows = info.topics.flatMap((topic) => topic.each);
-  const lag = rows.reduce((sum, one) => sum + Number(one.lag ?? 0), 0);
+  const lag = total(rows.map((one) => one.lag));
   const oldest = rows.map((one) => one.behind_since).filter(Boolean).sort()[0];
   return h("div", { class: "beside" },
-    facts(["State", groupState({ state: info.state, lag })], ["Oldest unread", oldestUnread(oldest)],
-      ["Members", count(info.members.length)], ["Protocol", info.type],
+    facts(["State", groupState({ state: info.state, lag: lag.value })], ["Lag", backlog(lag)],
+      ["Oldest unread", oldestUnread(oldest)], ["Members", count(info.members.length)], ["Protocol", info.type],
       info.protocol && ["Assignment", info.protocol]),
     chart(view, { title: "Lag", points: sparkPoints(lags, "all"),
       format: (value) => (value === null ? "–" : plural(value, "message")), floor: 10,
@@ -74,14 +76,14 @@ function partitions(view, topic, info, lags) {
     { from: "offset", partition: one.partition, offset: one.position });
   const columns = [
     { title: "Partition", by: (one) => one.partition, cell: (one) => one.partition },
-    { title: "Lag", class: "num", by: (one) => Number(one.lag ?? 0), cell: (one) => lagged(one.lag) },
+    { title: "Lag", class: "num", by: (one) => Number(one.lag ?? 0), cell: (one) => backlog(lagOf(one)) },
     { title: "Oldest unread", by: (one) => (one.behind_since ? -new Date(one.behind_since) : undefined),
       cell: (one) => oldestUnread(one.behind_since) },
     { title: "Lag over time", class: "wide", cell: (one) =>
       sparkline(sparkPoints(lags, place(topic, one.partition)), `Lag of partition ${one.partition} over time`) },
     { title: "Next offset", class: "num", by: (one) => Number(one.position ?? 0),
-      cell: (one) => (one.position === undefined ? dim("no commit")
-        : h("a", { href: next(one), title: "Show the next message" }, exact(one.position))) },
+      cell: (one) => h("a", { href: next(one), title: "Show the next message" },
+        one.position === undefined ? "no commit" : exact(one.position)) },
     { title: "Read by", class: "wide names", cell: (one) => {
       const member = reader(info.members, topic, one.partition);
       return member ? [member.client, " ", dim(member.host)]

@@ -3,6 +3,7 @@
 import * as api from "./api.js";
 import { h } from "./dom.js";
 import { ago, clock, count } from "./format.js";
+import { backlog, caveats, certain, lagOf } from "./marks.js";
 import { address, dim, empty, note, ownName, status, table, title } from "./parts.js";
 import { Samples, sparkPoints } from "./series.js";
 import { sparkline } from "./chart.js";
@@ -23,9 +24,6 @@ export function groupState({ state, lag }) {
   return status(state === "Stable" ? "ok" : waits ? "warning" : "idle", state);
 }
 
-/** No lag is nothing to look at. */
-export const lagged = (lag) => (Number(lag) > 0 ? h("strong", null, count(lag)) : dim(count(lag)));
-
 export const groupLink = (group) =>
   h("a", { href: address(["groups", group.name], { in: group.namespace }) }, group.name);
 
@@ -35,11 +33,11 @@ export const shortNames = (topics = []) => topics.map(ownName).join(", ");
 export function groups(view) {
   view.every(4000, async () => {
     const all = await api.groups(view.signal);
-    lags.add(new Map(all.map((one) => [groupId(one), Number(one.lag ?? 0)])));
+    lags.add(new Map(all.map((one) => [groupId(one), certain(lagOf(one))])));
   });
   const columns = [
     { title: "Group", by: (one) => one.name, cell: groupLink },
-    { title: "Lag", class: "num", by: (one) => Number(one.lag ?? 0), cell: (one) => lagged(one.lag) },
+    { title: "Lag", class: "num", by: (one) => Number(one.lag ?? 0), cell: (one) => backlog(lagOf(one)) },
     { title: "Oldest unread", by: (one) => (one.behind_since ? -new Date(one.behind_since) : undefined),
       cell: (one) => oldestUnread(one.behind_since) },
     { title: "Lag over time", class: "wide",
@@ -57,6 +55,7 @@ export function groups(view) {
     return [
       h("div", { class: "head" }, title("Groups ", h("small", null, count(all.length))),
         all.length > 0 && filter(view, "Filter groups")),
+      caveats(all),
       rows.length
         ? table(view, { name: "groups", label: "Groups", columns, rows, key: groupId, sort: -2 })
         : all.length

@@ -1,16 +1,10 @@
-// The overview's parts from INFO FOR LOAD: why the store is slow, each member's figures, and the busiest clients.
+// The overview's parts from INFO FOR LOAD: each member's figures, and the busiest clients.
 
 import { last } from "./api.js";
 import { h } from "./dom.js";
 import { bytes, count, seconds } from "./format.js";
-import { dim, link, note, table } from "./parts.js";
-
-/** The problems of INFO FOR HEALTH, followed by the bottlenecks in the same form. */
-export const allProblems = () => [
-  ...last.health?.problems ?? [],
-  ...(last.load?.bottlenecks ?? []).map(({ cause, member, what, advice }) =>
-    ({ severity: "warning", subject: member && member !== "this node" ? `member ${member}` : cause, what, advice })),
-];
+import { caveats } from "./marks.js";
+import { dim, link, table } from "./parts.js";
 
 const time = (micros) => seconds(micros ? micros / 1e6 : null);
 const figure = (title, cell) => ({ title, class: "num", cell });
@@ -35,7 +29,7 @@ const CLIENT_COLUMNS = [
 ];
 
 export function loadTables(view) {
-  const { members = [], clients = [], missing = [] } = last.load ?? {};
+  const { members = [], clients = [] } = last.load ?? {};
   const measured = members.filter((one) => one.seconds > 0);
   const list = (label, columns, rows) =>
     table(view, { name: label, label, columns, rows, key: (one) => String(rows.indexOf(one)) });
@@ -43,7 +37,7 @@ export function loadTables(view) {
     measured.length > 0 && h("section", null,
       h("h2", null, "Resources ", h("small", null, "in the last 10 seconds")),
       list("Resources", MEMBER_COLUMNS, measured),
-      missing.map(({ member, why }) => note(`No figures from ${member}: ${why}`))),
+      caveats(last.load)),
     clients.length > 0 && h("section", null,
       h("h2", null, "Busiest clients"),
       list("Busiest clients", CLIENT_COLUMNS, clients),

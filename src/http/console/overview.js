@@ -4,9 +4,11 @@ import * as api from "./api.js";
 import { chart } from "./chart.js";
 import { h } from "./dom.js";
 import { bytes, clock, count, duration, milliseconds, plural, rate, seconds } from "./format.js";
-import { groupId, groupLink, lagged, oldestUnread, shortNames } from "./groups.js";
-import { allProblems, loadTables } from "./load.js";
-import { address, dim, empty, facts, clientName, link, note, status, table, title, topicPath } from "./parts.js";
+import { groupId, groupLink, oldestUnread, shortNames } from "./groups.js";
+import { health, problemList } from "./health.js";
+import { loadTables } from "./load.js";
+import { backlog, caveats, lagOf } from "./marks.js";
+import { dim, empty, facts, link, note, ownKafkaAddress, status, table, title } from "./parts.js";
 import { memberId, memberState, placement } from "./placement.js";
 import { Samples, appendSeconds, memberRates } from "./series.js";
 
@@ -73,7 +75,7 @@ export function overview(view) {
       if (error.status !== 403) throw error;
       hidden = true;
     }
-  });
+  }, 5000);
   view.every(10_000, () => topics.refresh(async () => {
     const drawn = mostInteresting(await api.topics(view.signal));
     // Their names can be shown before it is known where their copies are.
@@ -84,8 +86,8 @@ export function overview(view) {
   view.every(10_000, () => groups.refresh(() => api.groups(view.signal), view.signal));
   return () => [
     title("Overview"),
-    api.last.health && problems(allProblems()),
-    api.last.health?.backup_lag && h("p", { class: "dim" }, `Last backup: ${duration(api.last.health.backup_lag)} ago`),
+    problemList(),
+    health.backupLag && h("p", { class: "dim" }, `Last backup: ${duration(health.backupLag)} ago`),
     hidden
       ? note("Members and their load are shown to users of the whole store.")
       : api.last.node && [charts(view), members(view)],
@@ -94,23 +96,6 @@ export function overview(view) {
     api.last.topics?.length === 0 && firstTopic(),
   ];
 }
-
-/** The view that a problem is about, if its subject says so. */
-function subject(text) {
-  const [, kind, name] = /^(member|group|topic) (.+)$/.exec(text) ?? [];
-  if (kind === "member") return h("a", { href: address(["overview"], { member: name }) }, text);
-  if (kind === "group") return link(["groups", name], text);
-  const topic = kind && (api.last.topics ?? [])
-    .find((one) => name === one.name || name === clientName(one));
-  return topic ? link(topicPath(topic, "partitions"), text) : text;
-}
-
-const problems = (all) => h("section", { class: "problems", "aria-label": "Needs attention" },
-  all.length === 0
-    ? h("p", null, status("ok", "Nothing needs attention."))
-    : h("ul", null, all.map((one) => h("li", { class: one.severity },
-      h("strong", null, status(one.severity, subject(one.subject))),
-      h("p", null, one.what), h("p", { class: "dim" }, one.advice)))));
 
 function charts(view) {
   const { members } = api.last.node;
@@ -156,7 +141,7 @@ function members(view) {
   const drawn = topics.value;
   return h("section", { "aria-labelledby": "members", class: topics.age && "old" },
     h("h2", { id: "members" }, "Members ", h("small", null, "and the partitions they hold ", age(topics))),
-    moves(api.last.node.moves),
+    caveats(api.last.topics), moves(api.last.node.moves),
     chosen && details(chosen),
     placement(view, members, drawn, loads),
     members.length === 1 &&
@@ -171,7 +156,7 @@ function furthestBehind(view) {
   const rows = [...all].sort((a, b) => lag(b) - lag(a) || a.name.localeCompare(b.name)).slice(0, GROUPS);
   const columns = [
     { title: "Group", cell: groupLink },
-    { title: "Lag", class: "num", cell: (one) => lagged(one.lag) },
+    { title: "Lag", class: "num", cell: (one) => backlog(lagOf(one)) },
     { title: "Oldest unread", cell: (one) => oldestUnread(one.behind_since) },
     { title: "Topics", class: "wide names", cell: (one) => shortNames(one.topics) },
   ];
@@ -181,11 +166,15 @@ function furthestBehind(view) {
     all.length > rows.length && h("p", null, link(["groups"], `All ${count(all.length)} groups`)));
 }
 
+/** A store of one node has no addresses in its catalog. */
+const isOwn = (member) => member.node === api.last.node.node;
+
 const details = (one) => h("section", { class: "panel", "aria-label": `Member ${memberId(one)}` },
   h("h3", null, one.name ?? one.at ?? "this node", " ", status(...memberState(one)),
     h("a", { class: "close", href: "#/overview" }, "Close")),
   one.why && h("p", null, one.why),
-  facts(["Kafka clients", one.kafka_at ?? "no address"], ["HTTP", one.http_at ?? one.clients_at ?? "–"],
+  facts(["Kafka clients", one.kafka_at ?? ((isOwn(one) && ownKafkaAddress()) || "no address")],
+    ["HTTP", one.http_at ?? one.clients_at ?? (isOwn(one) ? location.host : "–")],
     ["Other members", one.at ?? "–"], ["Leads", plural(one.leading ?? 0, "range")],
     one.rack && ["Rack", one.rack],
     one.copies !== undefined && ["Stores", `${bytes(one.bytes)} in ${plural(one.copies, "range")}`],

@@ -35,6 +35,12 @@ export const clientName = (topic) => prefix(topic) + topic.name;
 /** The same, with namespace and database less prominent. */
 export const topicLabel = (topic) => [dim(prefix(topic)), h("wbr"), topic.name];
 
+/** Where Kafka clients reach the node that serves this page. `undefined` if it has no port for them. */
+export function ownKafkaAddress() {
+  const { host, port } = last.store?.kafka_listener ?? {};
+  return port && `${host?.includes(":") ? `[${host}]` : host ?? location.hostname}:${port}`;
+}
+
 /** A state with its colour and its word, so that neither is needed alone. */
 export const status = (level, ...text) => h("span", { class: `status ${level}` }, ...text);
 
@@ -50,20 +56,24 @@ export const button = (text, onclick, props) => h("button", { type: "button", on
 export const source = (text) =>
   [...tokens(text)].map(({ text, kind }) => (kind ? h("span", { class: `ql-${kind}` }, text) : text));
 
-/** Says something for a moment, also to screen readers. */
+/** The options of a list, each a value or `[value, text]`. */
+export const options = (all) => all.map((one) => (Array.isArray(one) ? one : [one, one]))
+  .map(([value, text]) => h("option", { key: value, value }, text));
+
+/** Says something, also to screen readers. Good news stays for a moment, and anything else until it is dismissed. */
 export function toast(text, level = "ok") {
   const place = document.querySelector("#toasts");
   if (!place) return;
-  const one = { key: Math.random(), text, level };
   const all = (place.all ??= new Set());
-  const draw = () =>
-    render(place, [...all].map(({ key, text, level }) => h("p", { key, class: level }, status(level, text))));
+  const dismiss = () => (all.delete(one), draw());
+  const one = () => h("p", { key, class: level }, status(level, text), level !== "ok" && button("Dismiss", dismiss));
+  const key = Math.random(), draw = () => render(place, [...all].map((drawing) => drawing()));
   all.add(one);
   draw();
   // In front of a dialog.
   place.hidePopover();
   place.showPopover();
-  setTimeout(() => (all.delete(one), draw()), 5000);
+  if (level === "ok") setTimeout(dismiss, 5000);
 }
 
 export async function copy(text, what = "Copied") {
@@ -83,7 +93,7 @@ export async function copy(text, what = "Copied") {
 /** A table that sorts by its columns. A column: `{ title, cell, by, class }`, where `by` answers what to sort by.
  * `sort`: the first order, as the column's number, negative for descending, counted from 1. */
 export function table(view, { name, label, columns, rows, key, sort = 1 }) {
-  const order = (view.orders ??= {});
+  const order = view.orders;
   const by = order[name] ?? sort;
   const { by: value } = columns[Math.abs(by) - 1];
   const compare = (a, b) => {

@@ -44,6 +44,8 @@ export const mayDeleteGroups = () => !me.user || isEditor(me.user) ||
 export const mayDeclare = () => !me.user || isEditor(me.user) ||
   grantsOf(me.user).some(([on, operations]) => !on.startsWith("GROUP ") && allows(operations, "create"));
 
+export const maySetQuotas = () => !me.user || (me.user.role === "owner" && !me.user.on);
+
 /** Whether the user may manage other users. */
 export const mayManageUsers = () => !me.user || me.user.role === "owner";
 
@@ -52,7 +54,8 @@ export function rightsInWords(user) {
   const where = user.on ? `in ${user.on}` : "in the whole store";
   const granted = grantsOf(user).map(([on, operations]) => `${operations.join(", ")} on ${on}`).join("; ");
   const grants = granted && `Is granted ${granted}.`;
-  if (user.role === "none") return grants || "Has no permissions yet.";
+  const scope = user.on ? ` Is limited to ${user.on}.` : "";
+  if (user.role === "none") return (grants || "Has no permissions yet.") + scope;
   const role = {
     viewer: `Reads messages ${where}.${grants ? "" : " Changes nothing."}`,
     editor: `Reads and writes messages, and manages topics ${where}.`,

@@ -39,7 +39,8 @@ export function placement(view, members, topics, loads) {
   };
   const row = (topic) => h("tr", { key: topicPath(topic).join() },
     h("th", { scope: "row" }, link(topicPath(topic, "partitions"), topicLabel(topic)),
-      topic.leaderless > 0 && status("critical", `${count(topic.leaderless)} without a leader`)),
+      topic.leaderless > 0 && status("critical", `${count(topic.leaderless)} without a leader`),
+      topic.each.length > MOST && h("small", null, `the first ${MOST} of ${count(topic.each.length)} partitions`)),
     members.map((one) => h("td", { key: memberId(one) }, tiles(topic, one))));
   return h("div", { class: "scroll", role: "region", "aria-label": "Members", tabindex: "0" },
     h("table", { class: "placement" },

@@ -5,28 +5,35 @@ import { Drawing, h } from "./dom.js";
 import { editor } from "./editor.js";
 import { seconds } from "./format.js";
 import { button, copy, dim, isPlain, note, source, title } from "./parts.js";
-import { brief, json, record } from "./record.js";
+import { expandable, headerList, json, record } from "./record.js";
 import { name, topicName } from "./tessariql.js";
+import { exported } from "./value.js";
 
 const KEPT = 50;
-/** Each user of this browser has one. */
-const historyKey = () => `tessaridb.history.${api.session.user ?? ""}`;
 
-/** Kept while the page is open. */
-const state = { text: "INFO FOR TOPICS", results: null };
+/** Kept while the page is open. `running` cancels the script that runs. */
+const state = { text: null, results: null, running: null };
 
-function history() {
+/** Scripts may have the contents of records. So only this tab keeps them, for each user, until the user signs out. */
+const storageKey = (what) => `tessaridb.${what}.${api.session.user ?? ""}`;
+const recalled = (what) => JSON.parse(sessionStorage.getItem(storageKey(what)));
+for (const key of Object.keys(localStorage)) if (key.startsWith("tessaridb.history.")) localStorage.removeItem(key);
+
+function keep(what, value) {
   try {
-    return JSON.parse(localStorage.getItem(historyKey())) ?? [];
+    sessionStorage.setItem(storageKey(what), JSON.stringify(value));
   } catch {
-    return [];
+    // It is larger than the browser allows. An older script must not pass for it.
+    sessionStorage.removeItem(storageKey(what));
   }
 }
 
-/** Scripts with passwords are not kept. */
+const hasPassword = (text) => /pass(word|hash)/i.test(text);
+const history = () => recalled("history") ?? [];
+const keepScript = () => keep("script", hasPassword(state.text) ? "" : state.text);
+
 function remember(text) {
-  if (/pass(word|hash)/i.test(text)) return;
-  localStorage.setItem(historyKey(), JSON.stringify([text, ...history().filter((one) => one !== text)].slice(0, KEPT)));
+  if (!hasPassword(text)) keep("history", [text, ...history().filter((one) => one !== text)].slice(0, KEPT));
 }
 
 /** The store counts bytes, the page characters. */
@@ -38,25 +45,34 @@ function characters(text, [start, end]) {
 export function query(view) {
   // For completion.
   Promise.allSettled([api.topics(view.signal), api.groups(view.signal)]).then(() => view.draw());
+  state.text ??= recalled("script") ?? "INFO FOR TOPICS";
+  // A script may end after the user has left this view and come back.
+  state.view = view;
   const run = async () => {
     const text = state.text.trim() && state.text;
-    if (!text || state.busy) return;
-    const started = performance.now();
-    Object.assign(state, { busy: true, problem: null, mark: null, words: [], results: null });
+    if (!text || state.running) return;
+    const started = performance.now(), running = new AbortController();
+    Object.assign(state, { running, problem: null, mark: null, words: [], results: null });
     view.draw();
     try {
-      state.results = await api.run(text);
+      state.results = withRecords(await api.run(text, running.signal));
       state.took = (performance.now() - started) / 1000;
       remember(text);
     } catch (error) {
-      state.problem = api.failure(error);
-      state.mark = error.span && characters(text, error.span);
+      const mark = error.span && characters(text, error.span);
+      const line = mark ? `Line ${text.slice(0, mark[0]).split("\n").length}: ` : "";
+      Object.assign(state, {
+        problem: line + api.failure(running.signal.aborted ? new Error("You have stopped waiting") : error),
+        mark: text === state.text ? mark : null,
+        results: error.results?.length ? withRecords(error.results) : null,
+      });
     }
-    state.busy = false;
-    view.draw();
+    state.running = null;
+    state.view.draw();
   };
   const recall = (text) => {
     Object.assign(state, { text, mark: null });
+    keepScript();
     view.draw();
     document.querySelector("#script").focus();
   };
@@ -72,19 +88,20 @@ export function query(view) {
     const past = history();
     return [
       title("TessariQL"),
-      editor(view, state, run),
+      editor(view, state, run, keepScript),
       h("p", { class: "run" },
-        button(state.busy ? "Running…" : "Run", run, { class: "primary", disabled: state.busy }),
-        h("kbd", null, "Ctrl Enter"),
+        button(state.running ? "Running…" : "Run", run, { class: "primary", disabled: Boolean(state.running) }),
+        state.running ? button("Cancel", () => state.running.abort()) : h("kbd", null, "Ctrl Enter"),
         past.length > 0 && h("details", { class: "menu history" }, h("summary", null, "History"),
           h("ul", null, past.map((text) => h("li", { key: text }, old(text))))),
         state.results && !state.problem && h("small", null, seconds(state.took))),
       state.problem && h("p", { class: "problem", role: "alert" }, state.problem),
-      !state.results && !state.problem && !state.busy &&
+      !state.results && !state.problem && !state.running &&
         h("section", { class: "starts", "aria-label": "Examples" },
           examples().map((text) => button(source(text), () => recall(text)))),
       state.results && h("section", { "aria-label": "Results" },
-        state.results.map((result, at) => h("article", { key: at }, shown(result, runInstead)))),
+        state.problem && note("The results of the statements before the error:"),
+        state.results.map((result, at) => h("article", { key: at }, shown(result, runInstead, () => view.draw())))),
     ];
   };
 }
@@ -100,31 +117,44 @@ function examples() {
   return [...about, "INFO FOR GROUPS", "INFO FOR NODE", "INFO FOR HEALTH"];
 }
 
-function shown(result, runInstead) {
+const withRecords = (results) => results.map((result) =>
+  ({ ...result, records: result.records?.map(({ value: message }) => ({ ...message, ...record(message) })) }));
+
+function shown(result, runInstead, redraw) {
   if (result.kind === "done") return note("Done");
-  const rows = result.kind === "records" ? result.records.map(flat) : result.value;
+  const rows = result.records?.map((one) => flat(one, redraw)) ?? result.value;
   return [
-    rows?.length === 0 ? note(result.kind === "records" ? "No messages" : "Nothing") : value(rows),
+    rows?.length === 0 ? note(result.records ? "No messages" : "Nothing") : value(rows),
     (result.notes ?? []).map(({ message, rest }) => [note(message),
       rest && h("p", null, button("Read the rest", () => runInstead(rest)))]),
-    h("p", { class: "actions" }, button("Copy as JSON", () => copy(json(result.records ?? result.value)))),
+    h("p", { class: "actions" }, button("Copy as JSON", () => copy(json(result.records?.map(asJson) ?? result.value)))),
   ];
 }
 
+const placeOf = ({ partition, position, appended }) =>
+  ({ ...(partition !== undefined && { partition }), position, appended });
+
 /** A message as a row. */
-function flat({ value: message }) {
-  const { key, value, headers } = record(message);
-  const { partition, position, appended } = message;
+function flat(message, redraw) {
+  const { key, value, headers, isTooLarge } = message;
   return {
-    ...(partition !== undefined && { partition }), position, appended,
-    ...(key.kind !== "null" && { key: key.text.length < 40 ? h("span", { class: "short" }, brief(key)) : brief(key) }),
-    value: brief(value),
-    ...(headers.length > 0 &&
-      { headers: h("span", null, headers.map((one) => [`${one.name}: `, brief(one.value), " "])) }),
+    ...placeOf(message),
+    ...(key.kind !== "null" && { key: h("div", { class: "cell" }, expandable(key, "Key", redraw)) }),
+    value: isTooLarge ? dim("too large to show")
+      : h("div", { class: "cell long" }, expandable(value, "Value", redraw)),
+    ...(headers.length > 0 && { headers: headerList(headers, redraw) }),
   };
 }
 
-const isObject = (one) => one !== null && typeof one === "object" && !Array.isArray(one) && !(one instanceof Drawing);
+function asJson(message) {
+  const { key, value, headers, timestamp, fields, isTooLarge } = message;
+  if (isTooLarge) return placeOf(message);
+  if (fields !== undefined) return { ...placeOf(message), value: fields };
+  return { ...placeOf(message), timestamp, key: exported(key), value: exported(value),
+    headers: headers.map((one) => ({ key: one.name, value: exported(one.value) })) };
+}
+
+const isObject = (one) => Boolean(one) && Object.getPrototypeOf(one) === Object.prototype;
 
 /** A value as people read it: objects as tables, everything else as text. */
 function value(one, depth = 0) {
@@ -141,8 +171,8 @@ function value(one, depth = 0) {
       h("tr", null, h("th", { scope: "row" }, name), h("td", null, value(inner, depth + 1))))));
   }
   if (Array.isArray(one)) return one.map((part) => (typeof part === "string" ? part : json(part))).join(", ") || "–";
-  return one === undefined || one === null ? dim("–") : String(one);
+  return one === undefined || one === null ? dim("–") : h("span", { class: "exact" }, String(one));
 }
 
 /** The class of a cell: numbers are aligned, short texts are not broken. */
-const looks = (one) => ({ number: "num", bigint: "num", string: one?.length < 40 && "short" }[typeof one]);
+const looks = (one) => ({ number: "num", bigint: "num", string: one?.length < 40 && "short" }[typeof one?.valueOf?.()]);

@@ -1,31 +1,22 @@
-// Keys, headers and values as people read them: JSON or text where they are, else bytes.
+// Records as people read them: their keys, values and headers are JSON or text where they can be, and else bytes.
 
 import { h } from "./dom.js";
+import { exact } from "./format.js";
+import { cut } from "./marks.js";
+import { button, copy } from "./parts.js";
+import { NULL, fromHex, fromText, printed, sizeOf, toHex } from "./value.js";
 
-const [SHOWN_TEXT, SHOWN_BYTES] = [60_000, 4096];
+const [SHOWN_BRIEFLY, SHOWN_TEXT, SHOWN_BYTES] = [400, 60_000, 4096];
 
-/** JSON without spaces. Unlike `JSON.stringify`, it takes 64-bit numbers. */
+/** JSON without spaces. Unlike `JSON.stringify`, it keeps numbers as the store wrote them. */
 export function json(value) {
-  if (typeof value === "bigint") return String(value);
+  if (typeof value === "bigint" || value instanceof Number) return String(value);
   if (Array.isArray(value)) return `[${value.map(json)}]`;
   if (value === null || typeof value !== "object") return JSON.stringify(value) ?? "null";
   return `{${Object.entries(value).map(([name, one]) => `${JSON.stringify(name)}:${json(one)}`)}}`;
 }
 
-const digit = (code) => (code & 15) + 9 * (code >> 6);
-function fromHex(hex) {
-  const bytes = new Uint8Array(hex.length / 2);
-  for (let at = 0; at < bytes.length; at++) {
-    bytes[at] = (digit(hex.charCodeAt(2 * at)) << 4) | digit(hex.charCodeAt(2 * at + 1));
-  }
-  return bytes;
-}
-
-const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
-// Control characters other than tab and line ends are not text.
-const UNREADABLE = /[\0-\x08\x0b\x0c\x0e-\x1f\x7f]/;
-
-function isJson(text) {
+function isJson({ text = "" }) {
   if (!/^\s*[[{]/.test(text)) return false;
   try {
     JSON.parse(text);
@@ -35,47 +26,37 @@ function isJson(text) {
   }
 }
 
-/** What a key, a value or a header holds: `{ kind, text, bytes, hex }`. `hex`: its bytes as the store answers them. */
-export function decode(hex) {
-  if (hex === null || hex === undefined) return { kind: "null", text: "null" };
-  const bytes = fromHex(hex);
-  try {
-    const text = utf8.decode(bytes);
-    if (!UNREADABLE.test(text)) return { kind: isJson(text) ? "json" : "text", text, bytes, hex };
-  } catch {
-    // Not text.
-  }
-  // Kafka's serialisers put a zero and the id of a schema before the data.
-  const schema = bytes[0] === 0 && bytes.length > 5 ? new DataView(bytes.buffer).getUint32(1) : undefined;
-  return { kind: "bytes", text: `0x${hex}`, bytes, hex, schema };
-}
-
-const isBytes = (one) => one === null || (typeof one === "string" && /^([0-9a-f]{2})*$/.test(one));
+const isBytes = (one) => one === null || (typeof one === "string" && one.length % 2 === 0 && !/[^0-9a-f]/.test(one));
 
 /** Whether this is how the store shows the record of a Kafka client. */
 function isRecord(value) {
-  if (Object.keys(value ?? {}).sort().join() !== "headers,key,timestamp,value") return false;
+  if (Object.keys(value).sort().join() !== "headers,key,timestamp,value") return false;
   const isHeader = (one) => typeof one?.key === "string" && isBytes(one.value);
   return isBytes(value.key) && isBytes(value.value) && Array.isArray(value.headers) && value.headers.every(isHeader);
 }
 
 /** A message of the store as a record. Messages written with TessariQL have no key, and their value is JSON. */
 export function record({ value }) {
-  if (isRecord(value)) {
-    const headers = value.headers.map((one) => ({ name: one.key, value: decode(one.value) }));
-    return { key: decode(value.key), value: decode(value.value), headers, timestamp: value.timestamp };
-  }
-  const text = json(value);
-  return { key: decode(null), value: { kind: "json", text, bytes: new TextEncoder().encode(text) }, headers: [],
-    fields: value };
+  if (!value) return { key: NULL, value: NULL, headers: [], isTooLarge: true };
+  if (!isRecord(value)) return { key: NULL, value: fromText(json(value)), headers: [], fields: value };
+  const headers = value.headers.map((one) => ({ name: one.key, value: fromHex(one.value) }));
+  return { key: fromHex(value.key), value: fromHex(value.value), headers, timestamp: value.timestamp };
 }
 
 /** A record with the key that it has in its topic. On a compacted one, that of a TessariQL message is its BY field. */
 export function withKey(one, { compact, by }) {
   const field = compact && by ? one.fields?.[by] : undefined;
-  if (field === undefined) return one;
-  const text = typeof field === "string" ? field : json(field);
-  return { ...one, key: { kind: "text", text, bytes: new TextEncoder().encode(text) } };
+  return field === undefined ? one : { ...one, key: fromText(typeof field === "string" ? field : json(field)) };
+}
+
+/** How a copy of this record may differ from it. */
+export function copyCaveat({ fields, headers }) {
+  if (fields !== undefined) {
+    return "TessariQL or a Redis client wrote this message. The copy is a Kafka record with its JSON, in which " +
+      "decimals, times and bytes are plain text. So is a key that was taken from such a field.";
+  }
+  return headers.some(({ name }) => name.includes("\ufffd")) &&
+    "The name of a header has the character \ufffd. If that stands for bytes that are not UTF-8, the copy lacks them.";
 }
 
 const JSON_TOKEN = /("(?:\\.|[^"\\])*")(\s*:)?|([{[]\s*[}\]])|([{[])|([}\]])|(,)|([^\s{}[\],:"]+)/g;
@@ -107,27 +88,51 @@ function dump(bytes) {
   return lines.join("\n");
 }
 
-/** The whole of a key or a value. */
+/** The whole of a key or a value. `part.typed` is its JSON by a schema, and `part.untyped` why it has none. */
 export function whole(part, label) {
-  const { kind, text, bytes } = part.typed ?? part;
-  if (kind === "null") return h("pre", { class: "dim", "aria-label": label }, "null");
-  const cut = kind === "bytes" ? bytes.length > SHOWN_BYTES : text.length > SHOWN_TEXT;
+  const shown = part.typed ?? part;
+  if (!sizeOf(shown)) return h("pre", { "aria-label": label }, brief(shown));
+  const left = shown.kind === "bytes" ? shown.bytes.length - SHOWN_BYTES : shown.text.length - SHOWN_TEXT;
+  const content = shown.kind === "bytes"
+    ? [dump(shown.bytes), left > 0 && h("em", { class: "cut" }, `\n… ${exact(left)} more bytes`)]
+    : left <= 0 && isJson(shown) ? pretty(shown.text) : cut(shown.text, SHOWN_TEXT);
   return [
-    h("pre", { tabindex: "0", "aria-label": label },
-      kind === "bytes" ? dump(bytes) : kind === "json" && !cut ? pretty(text) : text.slice(0, SHOWN_TEXT)),
-    cut && h("small", null, "This is only the beginning. Copy gives you all of it."),
+    h("pre", { tabindex: "0", "aria-label": label }, content),
+    left > 0 && h("p", null, button("Copy all of it", () => copy(printed(shown)))),
     part.untyped && h("small", null, `Not decoded: ${part.untyped}`),
   ];
 }
 
-/** One line of a key or a value, for a table. */
+/** The beginning of a key or a value, on one line. */
 export function brief(part) {
-  const { kind, text, schema } = part.typed ?? part;
-  return h("span", { class: `brief ${kind}` }, schema !== undefined && h("em", null, `schema ${schema} `),
-    text.slice(0, 400));
+  const shown = part.typed ?? part;
+  if (!sizeOf(shown)) return h("em", { class: "brief" }, shown.kind === "null" ? "null" : "empty");
+  const { kind, bytes, text } = shown;
+  if (kind === "text") {
+    return h("span", { class: "brief" }, cut(text, SHOWN_BRIEFLY, (start) => start.replace(/\r?\n|\r/g, "↵")));
+  }
+  // Kafka's serialisers put a zero and the id of a schema before the data.
+  const schema = bytes[0] === 0 && bytes.length > 5 && `schema ${new DataView(bytes.buffer).getUint32(1)} `;
+  const left = bytes.length - SHOWN_BRIEFLY / 2;
+  return h("span", { class: "brief bytes" }, h("em", null, schema || "bytes "),
+    `0x${toHex(bytes.subarray(0, SHOWN_BRIEFLY / 2))}`,
+    left > 0 && h("em", { class: "cut" }, `… ${exact(left)} more bytes`));
 }
 
+const expanded = new WeakSet();
+
+/** A key or a value, with a button for the whole of it if it is long. */
+export function expandable(part, label, redraw) {
+  if (expanded.has(part)) return h("div", { class: "message" }, whole(part, label));
+  const isLong = part.kind === "text" ? part.text.length > SHOWN_BRIEFLY : sizeOf(part) > SHOWN_BRIEFLY / 2;
+  return [brief(part), isLong && [" ", button("Show all", () => (expanded.add(part), redraw()), { class: "small" })]];
+}
+
+export const headerList = (headers, redraw) => h("dl", { class: "headers" }, headers.map(({ name, value }) =>
+  h("div", null, h("dt", null, name), h("dd", null, expandable(value, name, redraw)))));
+
 /** What a value is, such as `json` or `AVRO com.acme.Payment, schema 7`. */
-export function kindOf({ kind, typed }) {
-  return typed ? `${[typed.type.type, typed.type.name].join(" ").trim()}, schema ${typed.type.id}` : kind;
+export function kindOf(part) {
+  const type = part.typed?.type;
+  return type ? `${[type.type, type.name].join(" ").trim()}, schema ${type.id}` : isJson(part) ? "json" : part.kind;
 }

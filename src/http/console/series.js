@@ -67,7 +67,8 @@ export class Samples {
   /** How much a total of one name grew each second, lately. `undefined` if that is not known. */
   rate(name, pick = (total) => total) {
     const total = ({ values }) => (values.has(name) ? pick(values.get(name)) : undefined);
-    const known = this.all.filter((sample) => total(sample) !== undefined), now = known.at(-1);
+    const isRecent = ({ time }) => this.all.at(-1).time - time <= GAP;
+    const known = this.all.filter((sample) => isRecent(sample) && total(sample) !== undefined), now = known.at(-1);
     const then = known.findLast(({ time }) => now.time - time >= WINDOW) ?? known[0];
     if (then === now || now !== this.all.at(-1)) return undefined;
     const grown = Number(total(now)) - Number(total(then));

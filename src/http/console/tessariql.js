@@ -27,14 +27,17 @@ export const name = (text) =>
 /** The full name of a topic, `{ namespace, database, name }`. */
 export const topicName = (topic) => [topic.namespace, topic.database, topic.name].map(name).join(".");
 
+/** The topic with a full name such as `shop.orders.payments`. Only the topic's own name may have dots. */
+export function topicNamed(full) {
+  const [namespace, database, ...own] = full.split(".");
+  return { namespace, database, name: own.join(".") };
+}
+
 /** A string literal. */
 export const string = (text) => `'${text.replace(/[\\']/g, "\\$&").replaceAll("\n", "\\n").replaceAll("\0", "\\0")}'`;
 
 /** A Kafka group in a statement. Statements remove one prefix `kafka:`, so an id that has it needs another. */
 export const groupName = (id) => string(id.replace(/^kafka:/, "$&$&"));
-
-/** What somebody typed as a key or a value: `0x00ff` are bytes, anything else is text. */
-export const bytesOrString = (text) => (/^0x([0-9a-f]{2})+$/i.test(text) ? text : string(text));
 
 const TOKEN = new RegExp([
   /(?<comment>--[^\n]*)/,

@@ -4,7 +4,8 @@ import * as api from "./api.js";
 import { clientCode } from "./client-code.js";
 import { trimTopic } from "./deletions.js";
 import { h } from "./dom.js";
-import { bytes, count, exact, rate } from "./format.js";
+import { bytes, exact, rate } from "./format.js";
+import { caveats, figure, total } from "./marks.js";
 import { messages } from "./messages.js";
 import { address, button, dim, facts, isPlain, link, note, status, table, title, topicPath } from "./parts.js";
 import { produce } from "./produce.js";
@@ -40,10 +41,11 @@ export function topic(view) {
       h("div", { class: "head" }, title(name, " ", h("small", null, summary(which))),
         info && button("Client code", () => clientCode(which)),
         info && mayTopic("alter_configs", which) && button("Settings", () => alterTopic(which, info, refresh)),
-        info && mayTopic("delete", which) && button("Delete messages", () => trimTopic(which, info, trimmed)),
+        info && mayTopic("delete", which) && button("Delete messages", () => trimTopic(which, state, trimmed)),
         info && mayTopic("delete", which) && button("Drop", () => dropTopic(which)),
         info && mayTopic("write", which) && button("Produce", () => produce(which, info.partitions),
           { class: "primary", "data-new": true })),
+      caveats(info),
       info && overall(state),
       h("nav", { class: "tabs", "aria-label": "Parts of the topic" }, Object.entries(TABS).map(([one, title]) =>
         h("a", { href: address(topicPath(which, one)), "aria-current": one === tab && "page" }, title))),
@@ -57,14 +59,14 @@ function summary(which) {
   return found && health(found);
 }
 
-const held = (one) => (one.last === undefined ? 0 : Number(one.last) - Number(one.first) + 1);
+const held = (one) => (one.last === undefined ? null : Number(one.last) - Number(one.first) + 1);
 
 function overall({ info, samples }) {
-  const sum = (pick) => info.each.reduce((all, one) => all + Number(pick(one) ?? 0), 0);
-  const grown = [...info.each].map((one) => samples.rate(one.partition, (then) => then.last));
+  const sum = (pick) => total(info.each.map(pick));
+  const grown = sum((one) => samples.rate(one.partition, (then) => then.last));
   return facts(["Messages", messageCount(info, sum(held))],
-    ["Written", grown.some((one) => one !== undefined) ? `${rate(grown.reduce((a, b) => a + (b ?? 0), 0))}/s` : "–"],
-    ["Size", bytes(sum((one) => one.bytes))], ["Partitions", info.partitions],
+    ["Written", grown.isPartial && !grown.value ? "–" : [figure(grown, rate), "/s"]],
+    ["Size", figure(sum((one) => one.bytes), bytes)], ["Partitions", info.partitions],
     ["Retention", [kept(info), info.retain_bytes && `, at most ${bytes(info.retain_bytes)} each`]],
     ["Message size limit", bytes(info.max_bytes)]);
 }
@@ -93,20 +95,19 @@ function partitions(view, which, { info, samples }) {
 }
 
 function consumers(view, which, { info }) {
-  const all = new Map();
-  for (const one of info.each) {
-    for (const [name, { lag }] of Object.entries(one.consumers ?? {})) {
-      all.set(name, (all.get(name) ?? 0) + Number(lag ?? 0));
-    }
+  const names = new Set(info.each.flatMap((one) => Object.keys(one.consumers ?? {})));
+  const all = [...names].map((name) => [name, total(info.each.map((one) => one.consumers?.[name]?.lag))]);
+  if (!all.length) {
+    return note(info.each.every((one) => one.consumers) ? "No group has committed in this topic yet."
+      : "Its consumers are not known, because a leader does not respond.");
   }
-  if (!all.size) return note("No group has committed in this topic yet.");
   const columns = [
     { title: "Consumer", by: ([name]) => name,
       cell: ([name]) => (name.startsWith("kafka:")
         ? link(["groups", name.slice(6)], name.slice(6))
         : [name, h("small", null, " TessariQL reader")]) },
-    { title: "Lag", class: "num", by: ([, lag]) => lag, cell: ([, lag]) => count(lag) },
+    { title: "Lag", class: "num", by: ([, lag]) => lag.value, cell: ([, lag]) => figure(lag) },
   ];
   return table(view,
-    { name: "consumers", label: "Consumers", columns, rows: [...all], key: ([name]) => name, sort: -2 });
+    { name: "consumers", label: "Consumers", columns, rows: all, key: ([name]) => name, sort: -2 });
 }

@@ -3,6 +3,7 @@
 import * as api from "./api.js";
 import { h } from "./dom.js";
 import { bytes, count, duration, rate } from "./format.js";
+import { caveats, figure, total } from "./marks.js";
 import { button, empty, clientName, link, note, status, table, title, topicLabel, topicPath } from "./parts.js";
 import { mayDeclare } from "./permissions.js";
 import { Samples } from "./series.js";
@@ -23,8 +24,8 @@ export function topics(view) {
       cell: (one) => [link(topicPath(one), topicLabel(one)), health(one)] },
     { title: "Messages/s", class: "num", by: grows, cell: (one) => rate(grows(one)) },
     { title: "Messages", class: "num wide", by: (one) => Number(one.messages),
-      cell: (one) => messageCount(one, one.messages) },
-    { title: "Size", class: "num", by: (one) => Number(one.bytes), cell: (one) => bytes(one.bytes) },
+      cell: (one) => messageCount(one, total([one.messages])) },
+    { title: "Size", class: "num", by: (one) => Number(one.bytes), cell: (one) => figure(total([one.bytes]), bytes) },
     { title: "Partitions", class: "num wide", by: (one) => one.partitions, cell: (one) => count(one.partitions) },
     { title: "Replicas", class: "num wide", by: (one) => one.replication, cell: (one) => one.replication ?? "–" },
     { title: "Retention", class: "wide", cell: (one) =>
@@ -39,6 +40,7 @@ export function topics(view) {
       h("div", { class: "head" }, title("Topics ", h("small", null, count(all.length))),
         all.length > 0 && filter(view, "Filter topics"),
         mayDeclare() && button("New topic", () => declareTopic(all), { class: "primary", "data-new": true })),
+      caveats(all),
       rows.length
         ? table(view, { name: "topics", label: "Topics", columns, rows, key: id })
         : all.length
@@ -61,7 +63,8 @@ export const kept = ({ compact, retain }) =>
   (compact ? `newest of each key${retain ? `, ${duration(retain)}` : ""}` : duration(retain));
 
 /** The store counts offsets. Compaction may have removed the messages of some. */
-export const messageCount = ({ compact }, offsets) => `${compact && offsets > 0 ? "≤ " : ""}${count(offsets)}`;
+export const messageCount = ({ compact }, offsets) =>
+  (compact && offsets.isPartial ? figure(total([null])) : [compact && offsets.value > 0 && "≤ ", figure(offsets)]);
 
 export function health(topic) {
   if (topic.leaderless) return status("critical", `${count(topic.leaderless)} without a leader`);

@@ -24,22 +24,32 @@ export const visible = (signal) => document.visibilityState === "visible" ? unde
   return () => document.removeEventListener("visibilitychange", done);
 });
 
-/** The longest pause between two requests. */
-const LONGEST = 30_000;
+/** The longest pause between two requests, and the time after which a response is late. */
+const [LONGEST, LATE] = [30_000, 6000];
 
 export class View {
   #ended = new AbortController();
   #waiting = false;
+  /** The last error of each repeated request. */
+  #errors = new Map();
   /** Stops requests that the view no longer needs. */
   signal = this.#ended.signal;
-  /** Why the view has nothing to show. */
-  failure = null;
-  /** Why its numbers may be old. */
-  trouble = null;
+  /** The order of each of its tables. */
+  orders = {};
 
-  /** `route`: `{ path, query }`. `redraw` draws the whole page. */
+  /** `route`: `{ path, query, orders }`. `redraw` draws the whole page. */
   constructor(route, redraw) {
     Object.assign(this, route, { redraw });
+  }
+
+  /** Why the view has nothing to show. */
+  get failure() {
+    return [...this.#errors.values()].find((error) => !isTemporary(error));
+  }
+
+  /** Why its numbers may be old. */
+  get trouble() {
+    return [...this.#errors.values()].find(isTemporary);
   }
 
   /** Draws the page soon, once for all changes until then. */
@@ -56,33 +66,33 @@ export class View {
     this.#ended.abort();
   }
 
-  /** Runs `ask` now, and again `ms` after each end. A refusal ends it. Trouble and slow answers make it rarer, so that
-   * the page stays a small part of the store's work. */
-  async every(ms, ask) {
+  /** Runs `ask` now, and again `ms` after each end. A lack of permission ends it. Trouble and slow answers make it
+   * rarer, up to `longest`, so that the page stays a small part of the store's work. */
+  async every(ms, ask, longest = LONGEST) {
     for (let pause = ms; !this.signal.aborted; await rest(pause, this.signal), await visible(this.signal)) {
       const started = performance.now();
+      const late = setTimeout(() => {
+        if (!this.#errors.has(ask)) this.#errors.set(ask, new Error("A response of this member is overdue"));
+        this.draw();
+      }, LATE);
       try {
         await ask();
-        pause = Math.min(LONGEST, Math.max(ms, 20 * (performance.now() - started)));
-        this.trouble = null;
+        pause = Math.min(longest, Math.max(ms, 20 * (performance.now() - started)));
+        this.#errors.delete(ask);
       } catch (error) {
-        if (this.signal.aborted) return;
-        if (!isTemporary(error)) {
-          this.failure = error;
-          this.draw();
-          return;
-        }
-        this.trouble = error;
-        pause = Math.min(pause * 2, 10_000);
+        this.#errors.set(ask, error);
+        pause = Math.min(pause * 2, longest, 10_000);
       }
+      clearTimeout(late);
       this.draw();
+      if (this.#errors.get(ask)?.status === 403) return;
     }
   }
 
   /** Changes what the address says after `?`, without opening the view again. */
   change(query) {
     this.query = { ...this.query, ...query };
-    history.replaceState(null, "", this.address(this.path, this.query));
+    history.replaceState(history.state, "", this.address(this.path, this.query));
     this.draw();
   }
 }

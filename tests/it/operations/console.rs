@@ -20,10 +20,14 @@ const PAYMENTS: Stream = Stream {
 
 /// The command that runs the checks.
 pub fn checks() -> Command {
+    script("check.mjs")
+}
+
+fn script(name: &str) -> Command {
     let mut command = Command::new("node");
     command
         .env("NODE_PATH", install::npm_package(PLAYWRIGHT).join("node_modules"))
-        .arg(paths::root().join("tests/console/check.mjs"));
+        .arg(paths::root().join("tests/console").join(name));
     command
 }
 
@@ -42,7 +46,7 @@ fn commit(bootstrap: &str, group: &str) {
 }
 
 #[test]
-#[ignore = "needs Node.js, Chromium, Python, kcat"]
+#[ignore = "needs Node.js, Chromium"]
 fn the_console_shows_a_cluster_under_load_that_loses_a_member() {
     let mut open = checks();
     let mut cluster = Cluster::form(3);
@@ -54,10 +58,7 @@ fn the_console_shows_a_cluster_under_load_that_loses_a_member() {
     commit(&bootstrap, "<img src=x onerror=alert(1)>");
 
     let page = format!("http://127.0.0.1:{}/", cluster.nodes[0].http);
-    open.arg(&page)
-        .env("CONSOLE_KILL", cluster.nodes[2].pid().to_string())
-        .env("CONSOLE_PYTHON", install::python())
-        .env("CONSOLE_KCAT", "1");
+    open.arg(&page).env("CONSOLE_KILL", cluster.nodes[2].pid().to_string());
     install::run(&mut open);
     // Its clients have no user.
     load.finish();
@@ -68,9 +69,43 @@ fn the_console_shows_a_cluster_under_load_that_loses_a_member() {
     install::run(closed.arg(&page).env("CONSOLE_OWNER", "root:root-password"));
 }
 
-/// Keeps the pretended store usable, which is there for work on the console.
+/// Runs a file of tests that start their own nodes.
+fn run_tests(name: &str) {
+    let mut command = script(&format!("{name}.test.mjs"));
+    command
+        .env("TESSARIDB_UNDER_TEST", paths::broker())
+        .env("CONSOLE_PYTHON", install::python());
+    let output = command.output().expect("Node.js");
+    let printed = [output.stdout, output.stderr].concat();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&printed));
+}
+
 #[test]
-#[ignore = "needs Node.js, Chromium"]
-fn the_console_works_on_a_pretended_store() {
-    install::run(&mut checks());
+#[ignore = "needs Node.js, Chromium, Python"]
+fn the_console_neither_changes_nor_misstates_data() {
+    run_tests("data");
+}
+
+#[test]
+#[ignore = "needs Node.js, Chromium, Python, kcat"]
+fn the_console_copies_random_records_byte_for_byte() {
+    run_tests("copies");
+}
+
+#[test]
+#[ignore = "needs Node.js, Chromium, Python"]
+fn the_console_does_not_misstate_a_node() {
+    run_tests("store");
+}
+
+#[test]
+#[ignore = "needs Node.js, Chromium, Python"]
+fn the_console_does_not_misstate_a_failing_cluster() {
+    run_tests("cluster");
+}
+
+#[test]
+#[ignore = "needs Node.js, Chromium, Python, kcat, faketime"]
+fn the_console_follows_users_and_sessions_over_https() {
+    run_tests("users");
 }
