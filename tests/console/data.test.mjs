@@ -88,6 +88,33 @@ describe("the editor", async () => {
   });
 });
 
+describe("with what the store reports", () => {
+  check("a failed script shows the results of its earlier statements", async (one) => {
+    await node.topics("partly");
+    await runScript(one, "PRODUCE INTO main.main.partly { value: 'stored' };\nREAD FROM main.main.nothing");
+    await one.page.getByRole("alert").getByText("The statements before this one have taken effect").waitFor();
+    await one.page.getByRole("region", { name: "Results" }).getByText("stored").waitFor();
+  });
+
+  check("Value contains finds text that JSON escapes", async ({ page, go }) => {
+    const escaped = String.raw`{"name":"M\u00fcller"}`;
+    await node.topics("escapes");
+    await node.produce("escapes", [{ value: escaped }, { value: "other" }]);
+    await go(topicPage("escapes", "text=Müller"));
+    await shows(page, [escaped]);
+  });
+
+  check("Live notices a new topic that is longer than the old one", async ({ page, go }) => {
+    await node.topics("again");
+    await node.numbers("again", 0, 1);
+    await go(topicPage("again"));
+    await shows(page, ["0"]);
+    await node.script("USE main.main; DROP TOPIC again; DEFINE TOPIC again; " +
+      "PRODUCE INTO again [{ value: 'a' }, { value: 'b' }]");
+    await shows(page, ["b", "a"]);
+  });
+});
+
 describe("Produce", () => {
   check("stores each header, or says what it lacks", async ({ page, go, dialog, field, button }) => {
     await node.topics("form");
