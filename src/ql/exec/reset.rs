@@ -5,6 +5,7 @@ use super::super::error::ErrorKind;
 use super::super::value::Value;
 use super::OBJECT_BYTES;
 use super::check_writable;
+use super::connectors::metadata_after_reset;
 use super::groups::{GroupDirectory, group_name, resolve};
 use super::leader_retry::{retry_in_topic, wait_for_leaders, with_commit_timeout};
 use super::permissions::StatementPermissions;
@@ -17,6 +18,7 @@ use cluster::catalog::{MAX_GROUP_ID, Scope, Topic};
 use consumer_groups::GroupSummary;
 use consumer_groups::reader_name;
 use partition_log::Offset;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage::ids::PartitionId;
 
@@ -63,6 +65,7 @@ async fn reset_once(
     let reader = reader_name(&group.group);
     let stored = broker.committed_offsets.of_reader(group_scope.key(), &reader).await?;
     let expiry = Expiry::like(stored.iter().map(|(_, offset)| offset));
+    let connector_commits = BTreeMap::from_iter(stored.into_iter().filter(|_| group.is_connector));
     let mut rows = Vec::new();
     let mut changes = Vec::new();
     for PartitionTarget { index, offsets, to } in targets {
@@ -77,7 +80,14 @@ async fn reset_once(
             ("to", MessagePosition::before(to).into()),
         ]));
         let id = PartitionId { topic: topic.id, index };
-        changes.push(ReaderChange::Set(id, committed_offset_at(broker, to, expiry)));
+        let mut commit = committed_offset_at(broker, to, expiry);
+        if let Some(metadata) = connector_commits
+            .get(&id)
+            .and_then(|old| metadata_after_reset(&old.metadata))
+        {
+            commit.metadata = metadata.into();
+        }
+        changes.push(ReaderChange::Set(id, commit));
     }
     if !reset.preview {
         changes.push(ReaderChange::ChargeTo(permissions.access.account()));
