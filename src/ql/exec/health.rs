@@ -9,6 +9,7 @@ mod groups;
 mod limits;
 mod links;
 mod lost_ranges;
+mod names;
 mod placement;
 mod problem;
 mod queues;
@@ -129,6 +130,7 @@ pub(super) async fn info_health(engine: &Engine, permissions: &StatementPermissi
         // because a lagging consumer does not degrade the store.
         None => problems.extend(groups::group_problems(groups, permissions, broker.now_ms(), &mut not_checked).await),
     }
+    problems.extend(names::name_problems(permissions));
     problems.sort_by_key(|problem| problem.code.severity());
     let problems = problems.into_iter().map(Value::from);
     Value::object([

@@ -67,6 +67,7 @@ pub(super) enum ProblemCode {
     RestoreRetrying,
     GroupBehind,
     QueueStalled,
+    NameAmbiguous,
     ConnectorStopped,
     ConnectorPaused,
     ConnectorDeadLetters,

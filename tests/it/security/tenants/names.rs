@@ -124,6 +124,11 @@ fn a_later_namespace_or_topic_takes_no_plain_name_away() {
         let end = crate::support::requests::list_offset(&mut Wire::connect(node.kafka), "eu.orders.v1", -1);
         assert_eq!((end.0, end.1), (0, 1), "{script}");
     }
+    let health = node.script("INFO FOR HEALTH");
+    assert!(
+        health.contains("name_ambiguous") && health.contains("main.main.eu.orders.v1"),
+        "{health}"
+    );
 }
 
 #[test]
