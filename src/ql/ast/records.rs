@@ -1,10 +1,10 @@
 //! The statements that work as Kafka's producers and consumers do: with raw records, and with offsets from 0.
 
 use super::{PointInTime, TopicName};
-use crate::print::Quoted;
 use crate::print_statement::clause;
 use crate::value::{Value, duration_text};
 use bytes::Bytes;
+use cluster::catalog::identifier::Quoted;
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 use uuid::Uuid;
