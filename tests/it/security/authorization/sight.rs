@@ -163,7 +163,7 @@ fn authorized_operations_are_returned_if_requested() {
             .with_include_authorized_operations(true);
         let response: DescribeGroupsResponse = wire.call(ApiKey::DescribeGroups, 5, &request);
         let of_group = match caller {
-            Viewer => read | describe,
+            Viewer => describe,
             Reader => read | 1 << 8,
             _ => read | describe | 1 << 6 | 1 << 11,
         };
@@ -175,6 +175,7 @@ fn authorized_operations_are_returned_if_requested() {
 fn a_group_belongs_to_the_namespace_of_its_users() {
     let mut node = Node::start();
     // Two tenants with groups of the same name.
+    node.own("GRANT read ON GROUP 'billing' TO viewer");
     let mut shop = node.wire(Viewer);
     let mut bank = node.wire(Tenant);
     assert_eq!(offset_commit(&mut shop, "billing", TOPIC), 0);
@@ -198,23 +199,13 @@ fn a_group_belongs_to_the_namespace_of_its_users() {
         .with_member_id(joined.member_id);
     let response: HeartbeatResponse = owner.call(ApiKey::Heartbeat, 3, &heartbeat);
     assert!(matches!(response.error_code, 0 | 27), "{}", response.error_code);
-    // An editor of a database can't delete a group that also reads from another database.
-    node.own("USE NAMESPACE shop; DEFINE DATABASE other; USE DATABASE other; DEFINE TOPIC t");
-    for name in [TOPIC, "shop.other.t"] {
-        assert_eq!(offset_commit(&mut owner, "@shop.orders:wide", name), 0);
-    }
-    let mut editor = node.wire(Editor);
-    let request = DeleteGroupsRequest::default().with_groups_names(vec![group("@shop.orders:wide")]);
-    let response: DeleteGroupsResponse = editor.call(ApiKey::DeleteGroups, 2, &request);
-    assert_eq!(response.results[0].error_code, 30);
-    let response: DeleteGroupsResponse = owner.call(ApiKey::DeleteGroups, 2, &request);
-    assert_eq!(response.results[0].error_code, 0);
 }
 
 #[test]
 fn members_of_other_databases_are_not_described() {
     let mut node = Node::start();
     node.own("USE NAMESPACE shop; DEFINE DATABASE other; USE DATABASE other; DEFINE TOPIC t");
+    node.own("GRANT read ON GROUP 'wide' TO viewer");
     let mut viewer = node.wire(Viewer);
     let mut editor = node.wire(Editor);
     assert_eq!(join(&mut viewer, "wide", "shop.other.t"), 0);

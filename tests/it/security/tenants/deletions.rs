@@ -31,9 +31,9 @@ fn deletions_need_their_permissions_and_are_audited() {
 
 #[test]
 fn offsets_that_members_or_other_tenants_use_are_not_deleted() {
-    let store = SharedStore::start(PLAIN);
+    let store = SharedStore::start(&["--kafka-plain-names", "--kafka-database", "shop.db"]);
     let mut wire = store.user("ada", "ON shop.db ROLE editor");
-    store.own("CREATE legacy.db.t = {}; READ FROM legacy.db.t FOR CONSUMER 'kafka:@shop.db:mixed'");
+    store.own("CREATE legacy.db.t = {}; READ FROM legacy.db.t FOR CONSUMER 'kafka:mixed'");
     assert_eq!(store.try_as("ada", "DROP GROUP 'mixed'").0, 403);
     store.own("DROP GROUP '@shop.db:mixed'; DEFINE TOPIC shop.db.old");
 

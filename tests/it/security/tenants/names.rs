@@ -2,9 +2,11 @@
 
 use super::share_worker::ShareWorker;
 use super::*;
+use harness::wait::until_some;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{ClientConfig, Message};
+use std::time::Duration;
 
 const QUICKSTART: &[&str] = &["--kafka-plain-names", "--kafka-auto-create"];
 const TOPIC: &str = "shop.db.t";
@@ -43,7 +45,7 @@ fn a_stock_client_reaches_a_declared_topic_by_its_full_name_with_and_without_pla
             config.set("group.id", user).set("auto.offset.reset", "earliest");
             let consumer: BaseConsumer = config.create().unwrap();
             consumer.subscribe(&[TOPIC]).unwrap();
-            let message = consumer.poll(harness::wait::TIMEOUT).unwrap().unwrap();
+            let message = until_some("a record arrives", || consumer.poll(Duration::from_millis(50))).unwrap();
             assert_eq!((message.topic(), message.offset()), (TOPIC, 0));
             consumer.commit_message(&message, CommitMode::Sync).unwrap();
             assert_eq!(committed_topics(&mut store.wire(user), user).len(), 1);
@@ -77,7 +79,7 @@ fn declaring_the_default_database_moves_no_group() {
     until("the group commits", || offset_commit(&mut root, "g", "plain") == 0);
     store.node.terminate();
     store.node.restart();
-    assert_eq!(committed_topics(&mut store.wire("root"), "g"), [TOPIC, "plain"]);
+    assert_eq!(committed_topics(&mut store.wire("root"), "g"), ["plain", TOPIC]);
 }
 
 #[test]
@@ -116,7 +118,7 @@ fn a_later_namespace_or_topic_takes_no_plain_name_away() {
     redis.run("XADD eu.orders.v1 * a 1");
     for script in [
         "DEFINE NAMESPACE eu",
-        "USE eu; DEFINE DATABASE orders",
+        "USE NAMESPACE eu; DEFINE DATABASE orders",
         "USE eu.orders; DEFINE TOPIC v1",
     ] {
         node.script(script);
@@ -134,7 +136,9 @@ fn a_later_namespace_or_topic_takes_no_plain_name_away() {
 #[test]
 fn a_consumer_that_gets_a_user_is_refused_until_its_offsets_are_copied() {
     let node = Process::start(&[]);
-    node.script("DEFINE NAMESPACE shop; USE shop; DEFINE DATABASE db; USE shop.db; DEFINE TOPIC t; DEFINE TOPIC u");
+    node.script(
+        "DEFINE NAMESPACE shop; USE NAMESPACE shop; DEFINE DATABASE db; USE shop.db; DEFINE TOPIC t; DEFINE TOPIC u",
+    );
     assert_eq!(offset_commit(&mut Wire::connect(node.kafka), "billing", TOPIC), 0);
     ShareWorker::join(Wire::connect(node.kafka), &[TOPIC]);
     node.script(&format!("DEFINE USER root ROLE owner PASSWORD '{PASSWORD}'"));

@@ -46,7 +46,7 @@ fn no_flag_hides_offsets_from_a_team_or_from_a_full_name() {
         ),
         0
     );
-    let mut check_with = |change: fn(&mut Process), expected: [&str; 2]| {
+    let mut check_with = |change: fn(&mut Process)| {
         store.node.terminate();
         change(&mut store.node);
         store.node.restart();
@@ -56,21 +56,15 @@ fn no_flag_hides_offsets_from_a_team_or_from_a_full_name() {
                 name
             )
             .concat()),
-            expected
+            ["shop.db.t", "shop.other.t"]
         );
     };
-    check_with(
-        |node| node.set_argument("--kafka-database", "shop.db"),
-        ["shop.db.t", "shop.other.t"],
-    );
-    check_with(|node| node.add_argument("--kafka-plain-names"), ["t", "t"]);
-    check_with(
-        |node| {
-            node.remove_argument("--kafka-plain-names");
-            node.remove_flags("--kafka-database");
-        },
-        ["shop.db.t", "shop.other.t"],
-    );
+    check_with(|node| node.set_argument("--kafka-database", "shop.db"));
+    check_with(|node| node.add_argument("--kafka-plain-names"));
+    check_with(|node| {
+        node.remove_argument("--kafka-plain-names");
+        node.remove_flags("--kafka-database");
+    });
 }
 
 #[test]

@@ -152,7 +152,7 @@ fn a_throttle_does_not_delay_commands_that_do_not_use_its_quota() {
 fn every_command_on_a_key_needs_a_permission_whether_or_not_the_key_exists() {
     let (store, mut redis) = start();
     let id = redis.run("XADD t * a 1");
-    store.user("other", "ON shop.other ROLE owner");
+    store.user("other", "ON shop.db ROLE none");
     let mut other = store.try_redis("other").unwrap();
     for (command, ..) in COMMANDS.iter().filter(|(command, ..)| command.contains(" t")) {
         let command = command.replace(" ID", &format!(" {id}"));

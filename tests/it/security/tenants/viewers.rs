@@ -7,12 +7,13 @@ use crate::support::requests::topic_id;
 const TOPIC: &str = "shop.orders.orders";
 
 /// What the requests, statements and commands of the other tests would change or drop.
-const OBJECTS: &str = "USE shop; DEFINE DATABASE orders; USE shop.orders; DEFINE TOPIC orders; DEFINE TOPIC gone_g;
+const OBJECTS: &str =
+    "USE NAMESPACE shop; DEFINE DATABASE orders; USE shop.orders; DEFINE TOPIC orders; DEFINE TOPIC gone_g;
     INSERT INTO orders (n) VALUES (1), (2), (3); RESET NEW GROUP 'g' ON orders TO EARLIEST;
     USE shop.db; INSERT INTO t (n) VALUES (1), (2), (3); RESET GROUP 'g' ON t TO EARLIEST;
     DEFINE GROUP 'workers' ON TOPIC t ACK DEADLINE 1h IN FLIGHT 10; READ FROM t FOR CONSUMER 'workers' LIMIT 2;
     READ FROM t FOR CONSUMER 'reader' LIMIT 1";
-const MORE_OBJECTS: &str = "DEFINE NAMESPACE n; USE shop; DEFINE DATABASE d; USE shop.db; DEFINE TOPIC u;
+const MORE_OBJECTS: &str = "DEFINE NAMESPACE n; USE NAMESPACE shop; DEFINE DATABASE d; USE shop.db; DEFINE TOPIC u;
     COPY GROUP 'g' TO 'h'; DEFINE USER ada ROLE none PASSWORD 'correct horse'; GRANT read ON t TO ada";
 
 fn state(store: &SharedStore) -> String {
