@@ -11,7 +11,7 @@
 //! so that the next produce can run. Its response is sent later, in order. Any other request runs only when nothing
 //! before it is pending, as in Kafka, where a connection runs one request at a time.
 //!
-//! A producer with `acks=0` may disconnect as soon as it has sent its requests. They still run, however long that takes.
+//! A producer with `acks=0` may disconnect as soon as it has sent its requests. They still run to their end.
 //!
 //! The user is determined when a request starts to run, so requests pipelined behind an authentication run as the new
 //! user. If the store requires authentication, requests are read one at a time until the client has authenticated.

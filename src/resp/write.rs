@@ -213,7 +213,8 @@ fn min_json_bytes<'a>(fields: impl ExactSizeIterator<Item = &'a [u8]>) -> usize 
 }
 
 /// Builds an object from `fields`, in which names and values alternate. A value becomes a string, or bytes if it is not
-/// UTF-8. A name that is not UTF-8 is encoded as text by `byte_name`. Also returns all names in order, and the encoded ones.
+/// UTF-8. A name that is not UTF-8 is encoded as text by `byte_name`. Also returns all names in order, and the
+/// encoded ones.
 fn object<'a>(mut fields: impl Iterator<Item = &'a [u8]>) -> Result<(Object, Vec<String>, Vec<String>), RespError> {
     let mut object = Object::new();
     let mut names = Vec::new();

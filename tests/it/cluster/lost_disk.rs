@@ -103,7 +103,8 @@ fn a_member_that_lost_its_data_dir_opens_no_port_while_the_others_are_down() {
 
 #[test]
 fn only_a_node_with_data_starts_without_the_list_of_members() {
-    let mut node = Cluster::start(1).nodes.remove(0);
+    let mut cluster = Cluster::start(1);
+    let node = &mut cluster.nodes[0];
     node.terminate();
     node.remove_flags("--cluster-members");
     node.restart();

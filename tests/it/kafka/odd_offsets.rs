@@ -108,7 +108,7 @@ fn a_negative_offset_is_no_position_and_lags_by_all_records() {
         assert_says(&node, &reset, "{ lag: 0, partition: 0, to: 10 }");
     }
     commit(&node, i64::MIN);
-    let lag = format!("tessaridb_group_lag_records{{group=\"{GROUP}\",topic=\"{TOPIC}\"}}");
+    let lag = format!("tessaridb_group_lag_records{{group=\"{GROUP}\",topic=\"{TOPIC}\",scope=\"@\"}}");
     until("the lag is measured", || node.try_metric(&lag) == Some(8));
 }
 

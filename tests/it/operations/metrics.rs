@@ -87,7 +87,7 @@ fn the_idle_groups_of_one_team_do_not_displace_the_series_of_another() {
     until("the lag is measured", || {
         value(&node, "tessaridb_groups_left_out") == Some(1)
     });
-    let lag = r#"tessaridb_group_lag_records{group="shop0",topic="shop.db.t",partition="0"}"#;
+    let lag = r#"tessaridb_group_lag_records{group="shop0",topic="shop.db.t",scope="@",partition="0"}"#;
     assert_eq!(value(&node, lag), Some(0));
     let health = node.script("INFO FOR HEALTH");
     assert!(

@@ -35,7 +35,7 @@ impl Store {
         let mut node = Process::stopped(arguments);
         node.add_tls(&files);
         node.add_argument(&format!("--cluster-address=127.0.0.1:{peer_port}"));
-        node.add_argument(&format!("--cluster-members=127.0.0.1:{peer_port}"));
+        node.add_argument(&format!("--cluster-members=localhost:{peer_port}"));
         for flag in [
             "cluster-credential",
             "cluster-key",
