@@ -1,5 +1,8 @@
 //! Clocks move back and forth by days, while a producer writes to a topic with a retention of a week. Each deleted
 //! record must be old enough by the append time that its producer was told, and by the clocks of the majority.
+//!
+//! Only a jump across a restart counts towards an age. So nothing may be deleted before the first restart, and in the
+//! later phases all members restart.
 
 use super::lasting::finish;
 use crate::client::Client;
@@ -31,6 +34,8 @@ pub(super) struct Observer {
     append_ms: Vec<i64>,
     /// The log start up to which deletions have been checked.
     start: usize,
+    /// Whether any member has restarted.
+    has_restarted: bool,
 }
 
 pub fn simulate(world: &mut World, clients: &Clients) -> Result<(), Violation> {
@@ -41,21 +46,23 @@ pub fn simulate(world: &mut World, clients: &Clients) -> Result<(), Violation> {
         Observer::new(clients.clone()),
     )?;
     let mut previous_days = 0;
-    for phase in &clients.plan.clock_phases {
-        begin(world, *phase);
+    let phases = &clients.plan.clock_phases;
+    for (number, phase) in phases.iter().enumerate() {
+        let restarts_all = number >= phases.len() / 4;
+        begin(world, *phase, restarts_all);
+        observer.has_restarted |= restarts_all || phase.restarts.is_some();
         // The store keeps its previous time until the members have compared their clocks again.
         let work = observer.work(phase.days.max(previous_days));
         observer = finish(world, clients, "records are not stored", work)?;
         previous_days = phase.days;
     }
     let days = MAX_DAYS + RETAIN_DAYS + 1;
-    begin(
-        world,
-        ClockPhase {
-            days,
-            ..ClockPhase::default()
-        },
-    );
+    let last = ClockPhase {
+        days,
+        ..ClockPhase::default()
+    };
+    let restarts_all = true;
+    begin(world, last, restarts_all);
     finish(world, clients, "old records do not expire", async move {
         while observer.start < observer.append_ms.len() {
             observer.check_deletions(days).await;
@@ -63,13 +70,13 @@ pub fn simulate(world: &mut World, clients: &Clients) -> Result<(), Violation> {
     })
 }
 
-fn begin(world: &mut World, phase: ClockPhase) {
+fn begin(world: &mut World, phase: ClockPhase, restarts_all: bool) {
     world.history.note(format_args!("{phase:?}"));
     let majority = (0..world.endpoints.count()).map(|node| (node, phase.days));
     for (node, days) in majority.chain(phase.outlier) {
         world.set_clock(node, days * DAY_MS / 1000);
     }
-    if let Some(node) = phase.restarts {
+    for node in (0..world.endpoints.count()).filter(|node| restarts_all || phase.restarts == Some(*node)) {
         let loses_power = true;
         let is_silent = false;
         world.kill(node, loses_power, is_silent);
@@ -86,6 +93,7 @@ impl Observer {
             writer,
             client: Client::new(&clients, NAME),
             start: 0,
+            has_restarted: false,
         }
     }
 
@@ -119,7 +127,7 @@ impl Observer {
         };
         for (offset, append_ms) in self.append_ms[..start].iter().enumerate().skip(self.start) {
             let age_ms = own_ms() + days * DAY_MS - append_ms;
-            if age_ms < RETAIN_DAYS * DAY_MS {
+            if age_ms < RETAIN_DAYS * DAY_MS || !self.has_restarted {
                 endpoints.history.violate(Violation {
                     invariant: NAME,
                     what: format!("offset {offset} is deleted at an age of {age_ms} ms"),
