@@ -21,10 +21,26 @@ impl StatementPermissions<'_> {
             .collect())
     }
 
+    /// If no database is named or selected, a short name means what it means to the Kafka clients of `user`.
+    fn as_named_by(&self, user: &str, topic: &TopicName) -> Option<TopicName> {
+        let is_open = topic.database.is_none() && self.session.namespace.is_none() && self.names.is_short(&topic.name);
+        let names = self
+            .names
+            .for_scope(self.state, self.user(user).ok().filter(|_| is_open)?.scope);
+        let path = names.parse(self.state, &topic.name).ok()?;
+        Some(TopicName {
+            database: Some((path.namespace.to_owned(), path.database.to_owned())),
+            name: topic.name.clone(),
+        })
+    }
+
     /// Resolves the resource that a GRANT or a REVOKE names. For a topic, the database must exist, unless the user
     /// already has a grant on that topic name. This exception allows revoking a grant after its database was dropped.
     pub(super) fn resource(&self, statement: &ast::Grant) -> Result<Resource, ErrorKind> {
         let full_name = |topic: &TopicName| {
+            let topic = &self
+                .as_named_by(&statement.user, topic)
+                .unwrap_or_else(|| topic.clone());
             let is_granted = |user: &User| user.grants.iter().any(|grant| grant.resource.name == topic.plain());
             let (namespace, database) = match self.database_of(topic) {
                 Err(_) if topic.database.is_some() && self.user(&statement.user).is_ok_and(is_granted) => {
