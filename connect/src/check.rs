@@ -2,18 +2,22 @@
 
 mod grants;
 mod reach;
+mod schemas;
 
 pub use grants::Needs;
+pub(crate) use grants::quoted;
 
 use crate::config::{ConnectorConfig, KafkaProperties};
 use crate::dead_letter;
-use crate::engine::EngineError;
-use crate::exit::ConnectError;
+use crate::engine::{EngineError, Work};
+use crate::exit::{ConnectError, outln};
 use crate::inspector::{ClusterInspector, Operation, ReportedAccess};
+use crate::observe::Trace;
+use crate::produce::PublishEndpoint;
 use librdkafka::error_message;
 use rdkafka::error::RDKafkaErrorCode;
 use std::fmt;
-use terminal::outln;
+use std::sync::Arc;
 use tessaridb_registry::http_client;
 
 /// The check of one requirement of the connector, with its result.
@@ -72,6 +76,15 @@ pub async fn run(config: &ConnectorConfig) -> Result<(), ConnectError> {
     for warning in &config.warnings {
         outln!("warning {warning}");
     }
+    // Build what `run` builds, so that a wrong file fails here as it would there.
+    Trace::check(&config.observe)?;
+    if let (Some(source), Some(deliver)) = (&config.source, &config.deliver) {
+        Work::new(config, source, deliver, None)?;
+    }
+    if let Some(produce) = &config.produce {
+        PublishEndpoint::new(config, produce, Arc::default()).await?;
+    }
+    let registry = config.registry.as_ref().map(schemas::client).transpose()?;
     let mut denied = 0;
     let mut failed = 0;
     let mut show = |probe: Probe| {
@@ -83,10 +96,17 @@ pub async fn run(config: &ConnectorConfig) -> Result<(), ConnectError> {
         }
     };
     let Permissions { probes, commands } = permissions(&config.kafka, Needs::of_run(config)).await;
+    let may_read = probes.iter().all(|probe| matches!(probe.finding, Finding::Fine(_)));
     probes.into_iter().for_each(&mut show);
-    if let Some(registry) = &config.registry {
-        let subject = format!("registry {}", http_client::origin(&registry.url));
-        show(Probe::new(subject, reach::registry(registry).await.into()));
+    if let (Some(registry), Some(settings)) = (&registry, &config.registry) {
+        let servers = Vec::from_iter(settings.url.split(',').map(http_client::origin));
+        let responds = registry.check().await;
+        let finding = schemas::finding(responds.clone(), "responds");
+        show(Probe::new(format!("registry {}", servers.join(", ")), finding));
+        if responds.is_ok() {
+            let kafka = may_read.then_some(&config.kafka);
+            (schemas::probes(config, registry, kafka).await.into_iter()).for_each(&mut show);
+        }
     }
     if let Some(deliver) = &config.deliver {
         let subject = format!("run {}", deliver.name());
@@ -174,7 +194,7 @@ fn probe(kafka: &KafkaProperties, needs: &Needs) -> Permissions {
     }
     for group in &needs.groups {
         let finding = match cluster.group(group) {
-            Ok(access) => judge(&access, &[Operation::Read]),
+            Ok(group) => judge(&group.access, &[Operation::Read]),
             Err(e) => failure(e),
         };
         if matches!(finding, Finding::Denied(_)) {

@@ -94,11 +94,13 @@ pub enum StartFrom {
 
 /// Which records must be delivered one after another.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "kebab-case")]
 pub enum Order {
-    /// Records with the same key in the same partition are delivered in order. Records without a key are unordered.
+    /// Records with the same key in the same partition are delivered in order, and so are those without a key.
     #[default]
     Key,
+    /// Like `Key`, but records without a key are delivered in any order.
+    KeyOnly,
     /// All records of a partition are delivered in order.
     Partition,
     /// Records are delivered in any order.
@@ -283,6 +285,8 @@ impl ConnectorConfig {
         config.kafka.resolve()?;
         config.kafka.verify()?;
         config.fit_handover();
+        let purpose = config.source.as_ref().map_or(Purpose::Inspect, |_| Purpose::Consume);
+        config.kafka.try_client(purpose)?;
         Ok(config)
     }
 
@@ -294,9 +298,20 @@ impl ConnectorConfig {
         if let Some(auth) = config.registry.as_ref().and_then(|r| r.auth.as_ref()) {
             not_literal("registry.auth", auth)?;
         }
-        config.registry = config.registry.or(java_registry);
+        if config.registry.is_none() {
+            let is_needed = config.decodes_by_schemas() || config.encodes_by_schemas();
+            config.registry = java_registry.filter(|found| found.is_ok() || is_needed).transpose()?;
+        }
         config.check()?;
         Ok(config)
+    }
+
+    fn decodes_by_schemas(&self) -> bool {
+        (self.source.as_ref()).is_some_and(|source| [source.key, source.value].contains(&Format::Registry))
+    }
+
+    fn encodes_by_schemas(&self) -> bool {
+        (self.produce.as_ref()).is_some_and(|produce| [produce.key, produce.value].contains(&Encoding::Registry))
     }
 
     fn check(&self) -> Result<(), ConfigError> {
@@ -307,8 +322,7 @@ impl ConnectorConfig {
             (Some(source), Some(deliver)) => {
                 source.check(&self.kafka)?;
                 deliver.check(source)?;
-                let decodes = source.value == Format::Registry || source.key == Format::Registry;
-                if decodes && self.registry.is_none() {
+                if self.decodes_by_schemas() && self.registry.is_none() {
                     return Err(invalid(
                         "source.value or source.key is \"registry\": add [registry] with its url",
                     ));
@@ -329,7 +343,7 @@ impl ConnectorConfig {
                     "produce.topics is empty: name the topics that may be written to",
                 ));
             }
-            if [produce.key, produce.value].contains(&Encoding::Registry) && self.registry.is_none() {
+            if self.encodes_by_schemas() && self.registry.is_none() {
                 return Err(invalid(
                     "produce.value or produce.key is \"registry\": add [registry] with its url",
                 ));

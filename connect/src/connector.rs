@@ -2,11 +2,8 @@
 
 use crate::check::{self, Needs};
 use crate::config::{ConfigError, ConnectorConfig, Deliver, Produce, Source};
-use crate::dead_letter::{self, DeadLetters};
-use crate::decode::Decoder;
-use crate::deliver::Run;
+use crate::dead_letter;
 use crate::engine::{COMMIT_TIMEOUT, EngineError, RunningEngine, Work};
-use crate::event::EventOrigin;
 use crate::exit::{ConnectError, exit_on_panic, stop_signal};
 use crate::inspector::ClusterInspector;
 use crate::observe::{self, Observer, Terminal, Trace};
@@ -14,7 +11,6 @@ use crate::produce::PublishEndpoint;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tessaridb_registry::Registry;
 use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -23,7 +19,7 @@ pub async fn run(config: ConnectorConfig, terminal: Option<Terminal>) -> Result<
     for warning in &config.warnings {
         tracing::warn!("{warning}");
     }
-    let observer = Arc::new(Observer::new(Trace::new(&config.observe)?));
+    let observer = Arc::new(Observer::new(config.group(), Trace::new(&config.observe)?));
     let mut helpers = tokio::task::JoinSet::new();
     if let Some(address) = config.observe.listen {
         let (listener, address) = listen(address, "observe.listen").await?;
@@ -33,12 +29,17 @@ pub async fn run(config: ConnectorConfig, terminal: Option<Terminal>) -> Result<
             observe::serve(listener, observer.clone()),
         ));
     }
+    // This asks the cluster, so do it before any record is delivered: until the engine is awaited, a signal kills.
+    let endpoint = match &config.produce {
+        Some(produce) => Some((produce, PublishEndpoint::new(&config, produce, observer.clone()).await?)),
+        None => None,
+    };
     let engine = match (&config.source, &config.deliver) {
         (Some(source), Some(deliver)) => Some(start(&config, source, deliver, &observer, terminal.clone()).await?),
         _ => None,
     };
-    let endpoint = match &config.produce {
-        Some(produce) => Some(publish(&config, produce, &observer).await?),
+    let endpoint = match endpoint {
+        Some((produce, endpoint)) => Some(publish(produce, endpoint).await?),
         None => None,
     };
     let Some(engine) = engine else {
@@ -67,13 +68,8 @@ pub async fn run(config: ConnectorConfig, terminal: Option<Terminal>) -> Result<
 }
 
 /// Starts the HTTP endpoint of the configuration's `[produce]` section. It serves until SIGTERM or SIGINT.
-async fn publish(
-    config: &ConnectorConfig,
-    produce: &Produce,
-    observer: &Arc<Observer>,
-) -> Result<Serving, ConnectError> {
+async fn publish(produce: &Produce, endpoint: PublishEndpoint) -> Result<Serving, ConnectError> {
     let (listener, address) = listen(produce.listen, "produce.listen").await?;
-    let endpoint = PublishEndpoint::new(config, produce, observer.clone())?;
     let topics = produce.topics.join(", ");
     tracing::info!("publishing to {topics} by POST http://{address}/topics/TOPIC");
     Ok(tokio::spawn(exit_on_panic(
@@ -101,14 +97,8 @@ async fn start(
     observer: &Arc<Observer>,
     terminal: Option<Terminal>,
 ) -> Result<RunningEngine, ConnectError> {
-    let registry = config.registry.as_ref().map(Registry::new).transpose()?;
-    let dead_letters = config.dead_letter().map(|topic| DeadLetters::new(config, topic));
-    let decoder = Decoder::new(source.key, source.value, registry);
-    let run = Run::new(deliver, source.concurrency, terminal)?;
-    let dead_letters = dead_letters.transpose()?;
-    let cluster = inspect_cluster(config, observer).await?;
-    let group = config.group().to_owned();
-    let work = Work::new(deliver, decoder, run, dead_letters, EventOrigin { cluster, group });
+    let mut work = Work::new(config, source, deliver, terminal)?;
+    work.origin.cluster = inspect_cluster(config, observer).await?;
     tracing::info!("{}", title(config));
     let engine = RunningEngine::start(&config.kafka, source, deliver, Arc::new(work), observer.clone())?;
     Ok(engine)

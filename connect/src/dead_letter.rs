@@ -3,20 +3,21 @@
 //! If a record is too large for that topic, its dead letter is only a reference, with the record's location and digest.
 
 use crate::config::{ConfigError, ConnectorConfig};
-use crate::inspector::{ClusterInspector, Operation};
+use crate::inspector::ClusterInspector;
 use crate::produce::{FittingPublisher, OutgoingRecord, PublishError};
 use crate::record::{Failures, Record};
 use bytes::Bytes;
-use librdkafka::admin::ResourceKind;
 
 /// The name prefixes of the headers that are added to a dead letter. `connect redrive` removes those headers.
-pub const ADDED_HEADERS: [&str; 2] = ["__connect.errors.", "tessari."];
+const ADDED_HEADERS: [&str; 2] = ["__connect.errors.", "tessari."];
 
 /// The name of the header that holds the original record's topic. Of the headers that the connector adds to a dead
 /// letter, this one comes first. It therefore marks where the record's own headers end.
 const TOPIC_HEADER: &str = "__connect.errors.topic";
 /// Holds the time of the original record, in milliseconds since 1970.
-pub const TIMESTAMP_HEADER: &str = "tessari.timestamp";
+const TIMESTAMP_HEADER: &str = "tessari.timestamp";
+/// Holds the id of the record's event.
+const ID_HEADER: &str = "tessari.id";
 /// The header that marks a dead letter as a reference: a placeholder for a record that is too large for the dead-letter
 /// topic. The header holds the [`Record::digest`] of that record.
 const REFERENCE_HEADER: &str = "tessari.too-large";
@@ -29,47 +30,54 @@ const MAX_REASON_CHARS: usize = 1000;
 
 type Header = (String, Option<Vec<u8>>);
 
-/// What the headers of a dead letter say about the original record.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DeadLetterOrigin {
-    pub topic: String,
-    pub partition: i32,
-    pub offset: i64,
+/// A record that the connector has given up on, as its dead letter describes it.
+#[derive(Debug, Clone, PartialEq)]
+pub struct DeadLetter {
+    /// The record with its original location, time and headers.
+    pub record: Record,
     /// The consumer group that gave up on the record.
     pub group: String,
     /// Why the record became a dead letter.
     pub reason: String,
-    /// The record's time, in milliseconds since 1970.
-    pub timestamp: Option<i64>,
-    /// The original record's digest. Set only if the record was too large to copy, so that the dead letter merely
-    /// refers to it.
+    /// When the dead letter was written, in milliseconds since 1970.
+    pub written: Option<i64>,
+    /// The original record's digest. Set only if the record was too large to copy, so that `record` lacks its content.
     pub reference: Option<String>,
 }
 
-/// Removes the headers that the connector added to a dead letter, and returns the information in them. The original
-/// record's headers remain. Returns `None` if the record is not a dead letter.
-pub fn restore(dead_letter: &mut Record) -> Option<DeadLetterOrigin> {
-    // The original record may itself be another connector's dead letter, so only the last set of added headers is ours.
-    let first = dead_letter.headers.iter().rposition(|(name, _)| name == TOPIC_HEADER)?;
-    let mut ours = dead_letter.headers.split_off(first);
-    let mut take = |name: &str| {
-        let value = ours.iter_mut().find(|(n, _)| n == name)?.1.take()?;
-        String::from_utf8(value).ok()
-    };
-    let origin = DeadLetterOrigin {
-        topic: take(TOPIC_HEADER)?,
-        partition: take("__connect.errors.partition")?.parse().ok()?,
-        offset: take("__connect.errors.offset")?.parse().ok()?,
-        group: take("tessari.group").unwrap_or_default(),
-        reason: take("__connect.errors.exception.message").unwrap_or_default(),
-        timestamp: take(TIMESTAMP_HEADER).and_then(|text| text.parse().ok()),
-        reference: take(REFERENCE_HEADER),
-    };
-    let is_added = |name: &str| ADDED_HEADERS.iter().any(|prefix| name.starts_with(prefix));
-    dead_letter
-        .headers
-        .extend(ours.into_iter().filter(|(name, _)| !is_added(name)));
-    Some(origin)
+impl DeadLetter {
+    /// Reads a record of the dead-letter topic. Returns `None` if it is not a dead letter.
+    pub fn parse(mut stored: Record) -> Option<Self> {
+        // The original record may itself be another connector's dead letter, so only the last added headers are ours.
+        let first = stored.headers.iter().rposition(|(name, _)| name == TOPIC_HEADER)?;
+        let mut ours = stored.headers.split_off(first);
+        let mut take = |name: &str| {
+            let value = ours.iter_mut().find(|(n, _)| n == name)?.1.take()?;
+            String::from_utf8(value).ok()
+        };
+        let topic = take(TOPIC_HEADER)?;
+        let partition = take("__connect.errors.partition")?.parse().ok()?;
+        let offset = take("__connect.errors.offset")?.parse().ok()?;
+        // A dead letter without an id is from a connector whose ids had no checksum.
+        let id = take(ID_HEADER).unwrap_or_else(|| format!("{topic}-{partition}-{offset}"));
+        let mut dead_letter = Self {
+            group: take("tessari.group").unwrap_or_default(),
+            reason: take("__connect.errors.exception.message").unwrap_or_default(),
+            written: stored.timestamp,
+            reference: take(REFERENCE_HEADER),
+            record: Record {
+                topic: topic.into(),
+                partition,
+                offset,
+                timestamp: take(TIMESTAMP_HEADER).and_then(|text| text.parse().ok()),
+                event_id: Some(id.into()),
+                ..stored
+            },
+        };
+        ours.retain(|(name, _)| !ADDED_HEADERS.iter().any(|prefix| name.starts_with(prefix)));
+        dead_letter.record.headers.extend(ours);
+        Some(dead_letter)
+    }
 }
 
 /// Fails if the dead-letter topic is compacted, because it would keep only the last dead letter of each key. Blocks the
@@ -77,7 +85,7 @@ pub fn restore(dead_letter: &mut Record) -> Option<DeadLetterOrigin> {
 ///
 /// If the topic's settings can't be read, for example because the user may only write, this only logs a reminder.
 pub(crate) fn check_topic(cluster: &ClusterInspector, topic: &str) -> Result<(), ConfigError> {
-    match cleanup_policy(cluster, topic) {
+    match cluster.topic_setting(topic, "cleanup.policy") {
         Some(policy) if policy.contains("compact") => Err(ConfigError(format!(
             "deliver.dead_letter {topic:?} is compacted, so it would keep only the last dead letter of each key: \
              set its cleanup.policy to delete, or name another topic"
@@ -88,17 +96,6 @@ pub(crate) fn check_topic(cluster: &ClusterInspector, topic: &str) -> Result<(),
             Ok(())
         }
     }
-}
-
-/// Reads the topic's `cleanup.policy`. First checks that the user may read it, because a refused request would appear
-/// in the cluster's audit log.
-fn cleanup_policy(cluster: &ClusterInspector, topic: &str) -> Option<String> {
-    let described = cluster.topics(&[topic]).ok()?.remove(topic)?;
-    if !described.access.lacking(&[Operation::DescribeConfigs]).is_empty() {
-        return None;
-    }
-    let settings = cluster.settings(ResourceKind::Topic, &[topic]).ok()?;
-    settings.get(topic)?.values.get("cleanup.policy").cloned()
 }
 
 /// The stage at which a record failed. Headers and metrics show the variant's name in lower case.
@@ -193,6 +190,7 @@ impl DeadLetters {
             header("__connect.errors.partition", record.partition),
             header("__connect.errors.offset", record.offset),
             header("tessari.group", &self.group),
+            header(ID_HEADER, crate::event::id(record)),
         ]
     }
 
@@ -216,7 +214,7 @@ impl DeadLetters {
 }
 
 /// A header whose value is text.
-pub(crate) fn header(name: &str, value: impl ToString) -> Header {
+fn header(name: &str, value: impl ToString) -> Header {
     (name.to_owned(), Some(value.to_string().into_bytes()))
 }
 
@@ -239,7 +237,7 @@ mod tests {
             header("tessari.group", "g"),
             header("added-by-a-mirror", "z"),
         ];
-        let mut dead_letter = Record {
+        let mut stored = Record {
             topic: "dead".into(),
             partition: 0,
             offset: 7,
@@ -247,17 +245,18 @@ mod tests {
             key: None,
             value: None,
             headers: own.iter().chain(&added).cloned().collect(),
+            event_id: None,
         };
-        let origin = restore(&mut dead_letter).unwrap();
-        assert_eq!(
-            (origin.topic.as_str(), origin.partition, origin.offset),
-            ("payments", 3, 1042)
-        );
-        assert_eq!((origin.group.as_str(), origin.reason.as_str()), ("g", "422: no"));
-        assert_eq!(dead_letter.headers[..3], own);
-        assert_eq!(dead_letter.headers[3..], [header("added-by-a-mirror", "z")]);
+        let DeadLetter {
+            record, group, reason, ..
+        } = DeadLetter::parse(stored.clone()).unwrap();
+        assert_eq!((&*record.topic, record.partition, record.offset), ("payments", 3, 1042));
+        assert_eq!(crate::event::id(&record), "payments-3-1042");
+        assert_eq!((group.as_str(), reason.as_str()), ("g", "422: no"));
+        assert_eq!(record.headers[..3], own);
+        assert_eq!(record.headers[3..], [header("added-by-a-mirror", "z")]);
 
-        dead_letter.headers.truncate(1);
-        assert_eq!(restore(&mut dead_letter), None);
+        stored.headers.truncate(1);
+        assert_eq!(DeadLetter::parse(stored), None);
     }
 }

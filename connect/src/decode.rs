@@ -5,7 +5,8 @@ use crate::record::Record;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
-use serde_json::value::{RawValue, to_raw_value};
+use serde_json::{Value, json};
+use tessaridb_registry::json::JsonText;
 use tessaridb_registry::{CodecError, DecodeError, Decoded, Part, Registry, SchemaName, connect_json, json};
 
 /// Decodes keys and values of one connector.
@@ -28,6 +29,14 @@ impl Decoder {
             Some(registry) => registry.fetch(schema).await,
             None => Ok(()),
         }
+    }
+
+    /// Like [`Decoder::decode`], but waits for the registry. `None` also if the part can't be decoded.
+    pub async fn fetch_and_decode(&self, record: &Record, part: Part) -> Option<Decoded> {
+        if let Err(DecodeError::Missing(schema)) = self.decode(record, part).await {
+            self.fetch(&schema).await.ok()?;
+        }
+        self.decode(record, part).await.ok()?
     }
 
     /// Decodes the key or value of a record. `None` if it has none. Never waits for the registry.
@@ -83,22 +92,19 @@ impl Binary {
     }
 
     /// Parses `{"base64": ".."}`. `None` if the JSON has any other form.
-    pub fn from_json(json: &RawValue) -> Option<Self> {
-        json.get()
-            .starts_with('{')
-            .then(|| serde_json::from_str(json.get()).ok())?
+    pub fn from_json(json: &str) -> Option<Self> {
+        json.starts_with('{').then(|| serde_json::from_str(json).ok())?
     }
 }
 
 /// A JSON string if `bytes` are text, and otherwise a [`Binary`]. Bytes with control characters count as binary,
 /// because most small binary numbers are valid UTF-8.
-pub(crate) fn text_or_binary(bytes: &[u8]) -> Box<RawValue> {
+pub(crate) fn text_or_binary(bytes: &[u8]) -> JsonText {
     let is_text = |text: &&str| !text.contains(|c: char| c.is_control() && !"\t\n\r".contains(c));
     let text = str::from_utf8(bytes).ok().filter(is_text);
-    text.map_or_else(|| raw(Binary::new(bytes)), raw)
+    text.map_or_else(|| raw(json!(Binary::new(bytes))), raw)
 }
 
-fn raw(text: impl Serialize) -> Box<RawValue> {
-    // Serializing a string cannot fail.
-    to_raw_value(&text).unwrap_or_default()
+fn raw(value: impl Into<Value>) -> JsonText {
+    value.into().into()
 }

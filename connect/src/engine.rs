@@ -24,7 +24,7 @@ mod snapshot;
 mod starts;
 mod work;
 
-pub use item::Item;
+pub use item::{Item, Traced};
 pub use membership::COMMIT_TIMEOUT;
 pub use work::{StepOutcome, Work};
 

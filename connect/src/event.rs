@@ -7,13 +7,13 @@ use crate::record::Record;
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Serialize, Serializer};
-use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use std::sync::Arc;
+use tessaridb_registry::json::JsonText;
 use tessaridb_registry::{Decoded, SchemaInfo};
 
 /// Characters that are percent-encoded: all but the unreserved ones of RFC 3986.
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+pub(crate) const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// The beginning of the year 1, in milliseconds since 1970. CloudEvents SDKs refuse an event whose `time` attribute is
 /// earlier.
@@ -30,8 +30,8 @@ pub struct EventOrigin {
 /// A record in the form in which it is sent to the handler.
 #[derive(Debug, Clone)]
 pub struct Event {
-    /// The event's id, such as `payments-3-1042`. It is unique within the cluster, and stays the same in each delivery
-    /// attempt.
+    /// The event's id, such as `payments-3-1042-9f0c51e2a7b3d846`. It is unique within the cluster, and stays the same
+    /// in each delivery attempt.
     pub id: String,
     /// The event's `source`, which identifies the topic: `/kafka/CLUSTER/TOPIC`.
     pub source: String,
@@ -47,7 +47,7 @@ impl Event {
     /// Wraps a record with its decoded key and value. An error says why the record has no event.
     pub fn new(
         record: &Record,
-        key: Option<&RawValue>,
+        key: Option<&JsonText>,
         value: Option<Decoded>,
         origin: &EventOrigin,
     ) -> Result<Self, String> {
@@ -77,13 +77,18 @@ impl Event {
             kafkaoffset: record.offset.to_string(),
             datacontenttype: "application/json",
             data: Data {
-                key,
-                value: value.as_ref().map(|value| &*value.json),
                 headers: HeaderList(&record.headers),
                 schema: schema.as_deref(),
             },
         };
-        let body = serde_json::to_vec(&body).map_err(|e| format!("it cannot be represented as JSON: {e}"))?;
+        let mut body = serde_json::to_vec(&body).map_err(|e| format!("it cannot be represented as JSON: {e}"))?;
+        // The key and the value are JSON text already. Append them to `data`, which is the last member.
+        let [key, value] =
+            [key, value.as_ref().map(|value| &value.json)].map(|json| json.map_or("null", JsonText::get));
+        body.truncate(body.len() - "}}".len());
+        let rest = [",\"key\":", key, ",\"value\":", value, "}}"];
+        body.reserve_exact(rest.iter().map(|part| part.len()).sum());
+        rest.iter().for_each(|part| body.extend_from_slice(part.as_bytes()));
         Ok(Self {
             id,
             source,
@@ -94,14 +99,26 @@ impl Event {
     }
 }
 
-/// The event's `id`: topic, partition and offset.
+/// The event's `id`: topic, partition, offset and the record's checksum.
+///
+/// An offset can get another record: when its topic is created again or restored, or its log is truncated. The checksum
+/// tells these records apart. The topic's id would not: a restore keeps it, and a fetched record does not come with it.
 pub fn id(record: &Record) -> String {
-    format!("{}-{}-{}", record.topic, record.partition, record.offset)
+    let Record {
+        topic,
+        partition,
+        offset,
+        ..
+    } = record;
+    match &record.event_id {
+        Some(id) => id.to_string(),
+        None => format!("{topic}-{partition}-{offset}-{:016x}", record.checksum()),
+    }
 }
 
 /// Converts a decoded key into the text of the event's `subject`.
-fn subject(key: &RawValue) -> String {
-    let text = Binary::from_json(key).map_or_else(|| serde_json::from_str(key.get()), |binary| Ok(binary.base64));
+pub(crate) fn subject(key: &JsonText) -> String {
+    let text = Binary::from_json(key.get()).map_or_else(|| serde_json::from_str(key.get()), |binary| Ok(binary.base64));
     text.unwrap_or_else(|_| key.get().to_owned())
 }
 
@@ -164,8 +181,6 @@ struct Body<'a> {
 
 #[derive(Serialize)]
 struct Data<'a> {
-    key: Option<&'a RawValue>,
-    value: Option<&'a RawValue>,
     headers: HeaderList<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
     schema: Option<&'a SchemaInfo>,
@@ -203,6 +218,7 @@ mod tests {
                 ("bin".into(), Some(vec![0, 1, 0xff])),
                 ("no".into(), None),
             ],
+            event_id: None,
         }
     }
 
@@ -215,7 +231,7 @@ mod tests {
         };
         Event::new(
             record,
-            key.as_deref(),
+            key.as_ref(),
             decoder.decode(record, Part::Value).await?,
             &origin,
         )
@@ -229,7 +245,7 @@ mod tests {
             body,
             json!({
                 "specversion": "1.0", "type": "io.tessaridb.kafka.record.v1",
-                "source": "/kafka/c1/payments", "id": "payments-3-1042", "time": "2025-11-29T12:00:00.123Z",
+                "source": "/kafka/c1/payments", "id": id(&record()), "time": "2025-11-29T12:00:00.123Z",
                 "subject": "acct-17", "partitionkey": "acct-17",
                 "kafkagroup": "g", "kafkatopic": "payments", "kafkapartition": 3, "kafkaoffset": "1042",
                 "datacontenttype": "application/json",
@@ -246,7 +262,36 @@ mod tests {
         let value = Some(Bytes::from_static(b"[12345678901234567.89,\n1.10]\n"));
         let body = event(&Record { value, ..record() }).await.unwrap().body;
         let body = String::from_utf8_lossy(&body);
-        assert!(body.contains(r#""value":[12345678901234567.89, 1.10],"#), "{body}");
+        assert!(body.contains(r#""value":[12345678901234567.89, 1.10]}}"#), "{body}");
+    }
+
+    #[tokio::test]
+    async fn no_key_of_a_json_object_is_reserved() {
+        let json = r#"{"$serde_json::private::RawValue":[{"$serde_json::private::RawValue":"1"}]}"#;
+        let value = Some(Bytes::from_static(json.as_bytes()));
+        let body = event(&Record { value, ..record() }).await.unwrap().body;
+        assert_eq!(json_tree::parse(body).unwrap()["data"]["value"].to_string(), json);
+    }
+
+    #[test]
+    fn another_record_at_the_same_offset_has_another_id() {
+        let others = [
+            Record {
+                timestamp: Some(1),
+                ..record()
+            },
+            Record { key: None, ..record() },
+            Record {
+                value: None,
+                ..record()
+            },
+            Record {
+                headers: Vec::new(),
+                ..record()
+            },
+        ];
+        assert!(id(&record()).starts_with("payments-3-1042-"));
+        assert!(others.iter().all(|other| id(other) != id(&record())));
     }
 
     #[tokio::test]

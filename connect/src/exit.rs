@@ -36,6 +36,15 @@ impl ConnectError {
     }
 }
 
+/// Like [`terminal::outln`], but ignores a closed pipe. The command finishes its work, and exits with its usual status.
+macro_rules! outln {
+    ($($format:tt)*) => {{
+        let line = format!("{}\n", terminal::escape(&format!($($format)*)));
+        let _ = std::io::Write::write_all(&mut terminal::out(), line.as_bytes());
+    }};
+}
+pub(crate) use outln;
+
 /// A guard that ends the process with status 4 if the task or thread that holds it panics. The string names that task.
 ///
 /// Nothing waits for a background task, so without this guard the connector would seem healthy after the task has died.

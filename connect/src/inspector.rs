@@ -1,17 +1,18 @@
-//! Queries the cluster about topics, offsets, groups, and what the user may do (KIP-430). No query reads or writes
-//! records.
+//! Queries the cluster about topics, offsets, groups, and records, and what the user may do (KIP-430).
 
 mod groups;
+mod records;
 mod topics;
 
 pub(crate) use groups::{GroupInspector, KafkaGroup};
 pub(crate) use librdkafka::admin::{Operation, ReportedAccess};
+pub(crate) use records::PartitionReader;
 pub(crate) use topics::OffsetKind;
 
 use crate::config::{KafkaProperties, Purpose};
 use crate::engine::EngineError;
 use crate::watchdog::Watchdog;
-use librdkafka::admin::{Admin, AdminError, TopicDescription};
+use librdkafka::admin::{Admin, AdminError, GroupDescription, TopicDescription};
 use librdkafka::{error_message, is_authentication_failure};
 use migration_api::SourceAcl;
 use parking_lot::Mutex;
@@ -24,7 +25,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The timeout of a query to the cluster.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A Kafka client that only queries the cluster. Its methods block the thread.
 pub(crate) struct ClusterInspector {
@@ -90,12 +91,15 @@ impl ClusterInspector {
         Ok(self.admin().describe_topics(names).wait()?)
     }
 
-    /// What the user may do with a consumer group, which need not exist.
-    pub fn group(&self, name: &str) -> Result<ReportedAccess, EngineError> {
+    /// The members of a consumer group, which need not exist, and what the user may do with it.
+    pub fn group(&self, name: &str) -> Result<GroupDescription, EngineError> {
         use RDKafkaErrorCode::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator};
         let start = Instant::now();
         loop {
-            match self.describe_group(name)? {
+            let group = self.admin().describe_group(name).wait()?.pop();
+            let group =
+                group.ok_or_else(|| EngineError::Client(format!("the cluster has not described group {name}")))?;
+            match group.access {
                 // Retry: the first query for any group makes the cluster create its offsets topic, which takes a
                 // moment.
                 ReportedAccess::Refused(CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator)
@@ -103,15 +107,21 @@ impl ClusterInspector {
                 {
                     std::thread::sleep(Duration::from_millis(200));
                 }
-                access => return Ok(access),
+                _ => return Ok(group),
             }
         }
     }
 
-    fn describe_group(&self, name: &str) -> Result<ReportedAccess, EngineError> {
-        let group = self.admin().describe_group(name).wait()?.pop();
-        let missing = || EngineError::Client(format!("the cluster has not described group {name}"));
-        Ok(group.ok_or_else(missing)?.access)
+    /// The client id and host of a member of the group, if it has any.
+    pub fn any_member(&self, name: &str) -> Result<Option<String>, EngineError> {
+        let mut group = self.group(name)?;
+        if let ReportedAccess::Refused(code) = group.access
+            && code != RDKafkaErrorCode::GroupIdNotFound
+        {
+            check_code(code, &format!("group {name}"), "DESCRIBE")?;
+        }
+        let member = group.members.pop();
+        Ok(member.map(|member| format!("{} at {}", member.client_id, member.host.trim_start_matches('/'))))
     }
 
     /// The cluster's id, and what the user may do with the cluster.

@@ -11,41 +11,60 @@
 //!   done     x       x           x
 //! ```
 //!
+//! A batch can leave thousands of keys unfinished. The metadata then lists ranges of offsets instead of most keys.
+//!
 //! The ledger is pure: no clock, no I/O. Offsets have gaps (compaction, transaction markers), so it never assumes that
 //! the next record has the next offset.
 
+mod marks;
 mod metadata;
+mod offset_set;
 mod topic_tag;
 
+pub use marks::{Marks, Pause};
 pub use metadata::{MAX_METADATA_BYTES, MetadataError};
+pub use offset_set::OffsetSet;
 pub use topic_tag::TopicTag;
 
 use crate::config::Order;
 use crate::scheduler::OrderingKey;
 use metadata::{Head, Progress};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::Range;
 
-/// How many keys with unfinished records fit into the metadata of an offset commit. If there are more such keys, the
-/// partition's next owner may deliver finished records again.
+/// How many keys with unfinished records fit into the metadata of an offset commit, wherever their records are.
 pub const MAX_KEYS: usize = 400;
+/// A range of this many records takes so little space that it is no reason to list their keys.
+const LONG_RANGE: usize = 64;
+
+/// A record that was read and is not finished.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct OpenRecord {
+    key: OrderingKey,
+    time: i64,
+    /// The offset after the previous record. The offsets from there up to this record have none.
+    from: i64,
+}
 
 /// Progress of one partition, from its assignment to its revocation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Ledger {
+    pub marks: Marks,
     order: Order,
     /// A tag derived from the topic's id; `None` until the id is known. It is used to detect committed offsets that
     /// belong to a deleted topic of the same name.
     topic: Option<TopicTag>,
-    /// The records that were read and are not finished: for each offset, the record's key and timestamp.
-    open: BTreeMap<i64, (OrderingKey, i64)>,
+    /// The records that were read and are not finished, by offset.
+    open: BTreeMap<i64, OpenRecord>,
     /// The offsets of the unfinished records, grouped by key.
     by_key: HashMap<OrderingKey, BTreeSet<i64>>,
     /// How far the partition's former owner had read. It finished all records below this offset, except those that
-    /// `inherited` marks as unfinished.
+    /// `inherited` and `inherited_offsets` mark as unfinished.
     inherited_end: i64,
     /// For each record key with records that the partition's former owner left unfinished, the offset of the first such
     /// record.
     inherited: HashMap<OrderingKey, i64>,
+    inherited_offsets: OffsetSet,
     /// The number of failed deliveries of each unfinished record, by offset. It includes the counts that the
     /// partition's previous consumer saved in its offset commit.
     attempts: BTreeMap<i64, u32>,
@@ -68,16 +87,34 @@ impl Ledger {
     /// Restores a ledger from a committed offset and its metadata. Fails if the metadata is damaged, comes from another
     /// program, or was written for a different offset or `source.order`.
     pub fn restore(offset: i64, order: Order, metadata: &str) -> Result<Self, MetadataError> {
+        let rest = TopicTag::split(metadata).map_or(metadata, |(rest, _)| rest);
+        let progress = metadata::decode(offset, order, rest.split(',').next().unwrap_or(rest))?;
+        let mut ledger = Self {
+            inherited_end: progress.end,
+            inherited_offsets: progress.offsets,
+            ..Self::without_progress(offset, order, metadata)
+        };
+        for Head { offset, key, attempts } in progress.heads {
+            match key {
+                // This record is in the queue of those without a key now, but later ones may be finished.
+                OrderingKey::Single(_) if order == Order::Key => {
+                    ledger.inherited_offsets.insert(offset..offset.saturating_add(1));
+                }
+                key => drop(ledger.inherited.insert(key, offset)),
+            }
+            ledger.attempts.extend((attempts > 0).then_some((offset, attempts)));
+        }
+        Ok(ledger)
+    }
+
+    /// Like [`Ledger::new`], but with the topic and the marks in `metadata`, which do not depend on the offset.
+    pub fn without_progress(offset: i64, order: Order, metadata: &str) -> Self {
         let (rest, topic) = TopicTag::split(metadata).unzip();
-        let Progress { end, heads } = metadata::decode(offset, order, rest.unwrap_or(metadata))?;
-        let failed = heads.iter().filter(|head| head.attempts > 0);
-        Ok(Self {
+        Self {
+            marks: Marks::inherited(rest.unwrap_or(metadata)),
             topic,
-            inherited_end: end,
-            inherited: heads.iter().map(|head| (head.key, head.offset)).collect(),
-            attempts: failed.map(|head| (head.offset, head.attempts)).collect(),
             ..Self::new(offset, order)
-        })
+        }
     }
 
     /// Records that the ledger's offsets belong to `topic`. Returns false, and changes nothing, if they already belong
@@ -94,6 +131,7 @@ impl Ledger {
     /// that `offset` belongs to a deleted topic. If `offset` is 0, the id is cleared, because 0 is valid in any topic.
     pub fn restarted_at(&self, offset: i64) -> Self {
         Self {
+            marks: self.marks,
             topic: self.topic.filter(|_| offset > 0),
             ..Self::new(offset, self.order)
         }
@@ -107,9 +145,12 @@ impl Ledger {
             return None;
         }
         let key = OrderingKey::of(self.order, offset, key.map(crc_fast::crc32_iscsi));
-        let is_new = offset >= self.inherited_end || self.inherited.get(&key).is_some_and(|from| offset >= *from);
+        let is_new = offset >= self.inherited_end
+            || self.inherited.get(&key).is_some_and(|from| offset >= *from)
+            || self.inherited_offsets.contains(offset);
         if is_new {
-            self.open.insert(offset, (key, time));
+            let from = self.next;
+            self.open.insert(offset, OpenRecord { key, time, from });
             self.by_key.entry(key).or_default().insert(offset);
         }
         self.advance(offset + 1);
@@ -120,8 +161,10 @@ impl Ledger {
     /// aborted records and transaction markers.
     pub fn advance(&mut self, offset: i64) {
         self.next = self.next.max(offset);
-        if self.next >= self.inherited_end && !self.inherited.is_empty() {
+        if self.next >= self.inherited_end && self.inherited_end > 0 {
+            self.inherited_end = 0;
             self.inherited.clear();
+            self.inherited_offsets = OffsetSet::default();
             // The counts of failed attempts were restored from an offset commit, and may include records that
             // compaction or retention has deleted since. Keep only the counts of records that this process has read and
             // not finished.
@@ -144,7 +187,7 @@ impl Ledger {
 
     /// Marks the record at `offset` as finished. Does nothing if it was not read, or is already finished.
     pub fn finish(&mut self, offset: i64) {
-        let Some((key, _)) = self.open.remove(&offset) else {
+        let Some(OpenRecord { key, .. }) = self.open.remove(&offset) else {
             return;
         };
         self.attempts.remove(&offset);
@@ -185,14 +228,36 @@ impl Ledger {
     /// The metadata to commit with [`Ledger::frontier`]: at most [`MAX_METADATA_BYTES`] ASCII characters. It may be
     /// empty.
     pub fn metadata(&self) -> String {
-        let open = self
-            .by_key
-            .iter()
-            .filter_map(|(key, offsets)| Some((*offsets.first()?, *key)));
-        // Keep listing the keys that the partition's previous consumer left unfinished, because this process may not
-        // have read their records yet.
+        let frontier = self.frontier();
+        let end = self.next.max(self.inherited_end);
+        // Try to list all keys, then only those with scattered records, then none.
+        let choices: [&dyn Fn() -> Option<Progress>; 3] = [
+            &|| (self.keys() <= MAX_KEYS).then(|| self.progress(self.by_key.keys().copied().collect())),
+            &|| Some(self.progress(self.scattered_keys())),
+            &|| Some(self.progress(BTreeSet::new())),
+        ];
+        let mut best = (frontier, String::new());
+        for progress in choices.iter().filter_map(|choice| choice()) {
+            let encoded = metadata::encode(frontier, self.order, &progress);
+            if encoded.0 > best.0 {
+                best = encoded;
+            }
+            if best.0 == end {
+                break;
+            }
+        }
+        let text = format!("{}{}", best.1, self.marks);
+        let prefix = if text.is_empty() { "" } else { metadata::PREFIX };
+        let tag = self.topic.map(|tag| tag.to_string()).unwrap_or_default();
+        format!("{prefix}{text}{tag}")
+    }
+
+    /// The progress, with the keys in `listed` as heads, and the other unfinished records as offsets.
+    fn progress(&self, listed: BTreeSet<OrderingKey>) -> Progress {
+        let open = (listed.iter()).filter_map(|key| Some((*self.by_key.get(key)?.first()?, *key)));
+        // Keep what the partition's previous consumer left unfinished, because this process may not have read it yet.
         let unread = self.inherited.iter().filter_map(|(key, from)| match key {
-            _ if self.by_key.contains_key(key) => None,
+            _ if listed.contains(key) => None,
             OrderingKey::Single(offset) if *offset < self.next => None,
             _ => Some((self.next.max(*from), *key)),
         });
@@ -201,12 +266,43 @@ impl Ledger {
             key,
             attempts: self.attempts(offset),
         };
-        let progress = Progress {
+        let mut offsets = OffsetSet::default();
+        (self.inherited_offsets.ranges(self.next)).for_each(|range| offsets.insert(range));
+        if listed.len() < self.keys() {
+            let is_needed = |range: &Range<i64>| self.open.range(range.clone()).any(|(_, r)| !listed.contains(&r.key));
+            (self.open_ranges().into_iter().filter(is_needed)).for_each(|range| offsets.insert(range));
+        }
+        Progress {
             end: self.next.max(self.inherited_end),
             heads: open.chain(unread).map(head).collect(),
-        };
-        let tag = self.topic.map(|tag| tag.to_string()).unwrap_or_default();
-        metadata::encode(self.frontier(), self.order, &progress) + &tag
+            offsets,
+        }
+    }
+
+    /// The ranges of offsets that have unfinished records, and no finished one.
+    fn open_ranges(&self) -> Vec<Range<i64>> {
+        let mut ranges: Vec<Range<i64>> = Vec::new();
+        for (offset, record) in &self.open {
+            match ranges.last_mut() {
+                Some(last) if last.end == record.from => last.end = offset + 1,
+                _ => ranges.push(*offset..offset + 1),
+            }
+        }
+        ranges
+    }
+
+    /// The keys that are worth listing: those with failed attempts, and those whose records take more space as offsets.
+    fn scattered_keys(&self) -> BTreeSet<OrderingKey> {
+        // The cost of a range is shared by its records. A listed key takes the space of about two ranges.
+        let mut costs: HashMap<OrderingKey, usize> = HashMap::new();
+        for range in self.open_ranges() {
+            let records = self.open.range(range).take(LONG_RANGE + 1);
+            let cost = LONG_RANGE / records.clone().count();
+            records.for_each(|(_, record)| *costs.entry(record.key).or_default() += cost);
+        }
+        let scattered = costs.into_iter().filter(|(_, cost)| *cost > 2 * LONG_RANGE);
+        let failed = self.attempts.keys().filter_map(|offset| self.open.get(offset));
+        (scattered.map(|(key, _)| key).chain(failed.map(|record| record.key))).collect()
     }
 
     /// How many keys have unfinished records.
@@ -216,7 +312,7 @@ impl Ledger {
 
     /// The timestamp of the first unfinished record, in milliseconds since 1970.
     pub fn oldest(&self) -> Option<i64> {
-        self.open.first_key_value().map(|(_, (_, time))| *time)
+        self.open.first_key_value().map(|(_, record)| record.time)
     }
 
     /// How many records were read and are not finished.

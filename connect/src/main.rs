@@ -53,12 +53,15 @@ enum Command {
         quiet: bool,
     },
 
-    /// Copy dead letters back to the topics that they came from.
+    /// Hand dead letters to the handler again. Stop the connector first.
     Redrive {
         #[command(flatten)]
         file: File,
 
-        /// List the dead letters, and copy nothing.
+        #[command(flatten)]
+        selection: redrive::Selection,
+
+        /// List the dead letters, and deliver nothing.
         #[arg(long)]
         dry_run: bool,
     },
@@ -126,7 +129,11 @@ async fn execute(command: Command, terminal: Option<Terminal>) -> Result<(), Con
         Command::Produce { file, topic, quiet } => {
             produce::run(&ConnectorConfig::load(&file.path)?, topic, quiet).await
         }
-        Command::Redrive { file, dry_run } => redrive::run(ConnectorConfig::load(&file.path)?, dry_run).await,
+        Command::Redrive {
+            file,
+            selection,
+            dry_run,
+        } => redrive::run(ConnectorConfig::load(&file.path)?, selection, dry_run).await,
         Command::Move { step, file } => migrator::run(step, MigrationConfig::load(&file)?, terminal).await,
     }
 }

@@ -195,10 +195,8 @@ async fn fetch(request: RequestBuilder, server: &str) -> Result<Vec<u8>, TokenEr
         |e: reqwest::Error| TokenError::Unavailable(format!("{server}: {}", root_cause(&e.without_url())));
     let mut response = request.timeout(REQUEST_TIMEOUT).send().await.map_err(unavailable)?;
     let status_text = format!("{server} responded with {}", response.status());
-    match response.status().as_u16() {
-        200 => {}
-        400 | 401 | 403 => return Err(TokenError::Refused(format!("{status_text}: check the credentials"))),
-        _ => return Err(TokenError::Unavailable(status_text)),
+    if !matches!(response.status().as_u16(), 200 | 400 | 401 | 403) {
+        return Err(TokenError::Unavailable(status_text));
     }
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(unavailable)? {
@@ -209,7 +207,16 @@ async fn fetch(request: RequestBuilder, server: &str) -> Result<Vec<u8>, TokenEr
         }
         body.extend_from_slice(&chunk);
     }
-    Ok(body)
+    if response.status().is_success() {
+        return Ok(body);
+    }
+    // Show only the error code of RFC 6749, section 5.2. Its description may quote the credentials.
+    let refusal = json_tree::parse(body).unwrap_or_default();
+    Err(TokenError::Refused(match refusal["error"].as_str() {
+        Some("invalid_scope") => format!("{status_text} (invalid_scope): check sasl.oauthbearer.scope"),
+        Some(code) => format!("{status_text} ({code:.40}): check the credentials"),
+        None => format!("{status_text}: check the credentials"),
+    }))
 }
 
 fn take(properties: &mut Properties, name: &str) -> Result<Option<String>, ConfigError> {

@@ -50,6 +50,7 @@ impl Outcome<'_> {
 pub struct Observer {
     /// The metrics, some of which the engine updates directly.
     pub metrics: Metrics,
+    group: String,
     snapshot: Mutex<Snapshot>,
     trace: Option<Trace>,
     /// The last cluster error that was logged, and when.
@@ -58,8 +59,9 @@ pub struct Observer {
 }
 
 impl Observer {
-    pub fn new(trace: Option<Trace>) -> Self {
+    pub fn new(group: &str, trace: Option<Trace>) -> Self {
         Self {
+            group: group.to_owned(),
             trace,
             ..Self::default()
         }

@@ -3,6 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
+use crc_fast::CrcAlgorithm;
 use rdkafka::Message;
 use rdkafka::message::BorrowedMessage;
 use record::HeaderView;
@@ -22,6 +23,8 @@ pub struct Record {
     pub value: Option<Bytes>,
     /// The headers in their original order. Names may repeat. Invalid UTF-8 in a name is replaced by U+FFFD.
     pub headers: Vec<(String, Option<Vec<u8>>)>,
+    /// For a record that was restored from a dead letter: the id that its event had.
+    pub event_id: Option<Box<str>>,
 }
 
 impl Record {
@@ -48,6 +51,7 @@ impl Record {
             key,
             value: value.map(|_| bytes),
             headers: Vec::from_iter(headers.iter().map(copy_header)),
+            event_id: None,
         }
     }
 
@@ -59,7 +63,7 @@ impl Record {
 
     /// An estimate of the size of the record's event in bytes, before the record is decoded.
     pub fn event_bytes(&self) -> usize {
-        const ATTRIBUTE_BYTES: usize = 400;
+        const ATTRIBUTE_BYTES: usize = 420;
         ATTRIBUTE_BYTES + self.content_bytes()
     }
 
@@ -75,16 +79,27 @@ impl Record {
     /// different one, as after the topic was recreated.
     pub fn digest(&self) -> String {
         let mut hash = Context::new(&SHA256);
-        hash.update(&self.timestamp.unwrap_or(-1).to_be_bytes());
+        self.hash_content(|bytes| hash.update(bytes));
+        URL_SAFE_NO_PAD.encode(hash.finish())
+    }
+
+    /// Like [`Record::digest`], but short, and cheap enough for every record.
+    pub fn checksum(&self) -> u64 {
+        let mut hash = crc_fast::Digest::new(CrcAlgorithm::Crc64Nvme);
+        self.hash_content(|bytes| hash.update(bytes));
+        hash.finalize()
+    }
+
+    fn hash_content(&self, mut update: impl FnMut(&[u8])) {
+        update(&self.timestamp.unwrap_or(-1).to_be_bytes());
         let headers = self
             .headers
             .iter()
             .flat_map(|(name, value)| [Some(name.as_bytes()), value.as_deref()]);
         for part in [self.key.as_deref(), self.value.as_deref()].into_iter().chain(headers) {
-            hash.update(&part.map_or(-1, |bytes| bytes.len() as i64).to_be_bytes());
-            hash.update(part.unwrap_or_default());
+            update(&part.map_or(-1, |bytes| bytes.len() as i64).to_be_bytes());
+            update(part.unwrap_or_default());
         }
-        URL_SAFE_NO_PAD.encode(hash.finish())
     }
 
     /// The value of the first header called `name`, if that value is valid UTF-8.
@@ -112,7 +127,7 @@ pub struct Failures {
 mod tests {
     use super::*;
 
-    /// Stored dead letters refer to their originals by this digest, so it must never change.
+    /// Stored dead letters refer to their originals by the digest, and handlers store the checksum in events' ids.
     #[test]
     fn the_digest_has_its_released_form() {
         let record = Record {
@@ -123,7 +138,9 @@ mod tests {
             key: Some("k".into()),
             value: None,
             headers: vec![("h".into(), Some("v".into()))],
+            event_id: None,
         };
         assert_eq!(record.digest(), "DG5SBuVEJxVNzPWy-cXifKlLIr6jPKSTK1HUYjcF_xM");
+        assert_eq!(record.checksum(), 0x9ed2_c3de_52d1_74ac);
     }
 }

@@ -1,222 +1,343 @@
-//! `connect redrive`: copies dead letters back to the topics that they came from.
+//! `connect redrive`: hands dead letters to the handler again, with their original id and offset.
 //!
-//! The command reads the dead-letter topic with its own group, and commits a dead letter's offset only after its copy
-//! is stored. It can therefore be interrupted and run again. A dead letter is copied twice only if the process is
-//! killed, or if the outcome of a copy is unknown.
+//! The command reads the dead-letter topic with its own group, whose commits say which dead letters were accepted. It
+//! writes to no topic. An accepted dead letter is repeated only if the process is killed before its next commit.
 
-mod copy;
-mod original;
+mod deliveries;
+mod progress;
 mod reader;
+mod selection;
+
+pub use selection::Selection;
 
 use crate::check::{self, Needs};
-use crate::config::{ConfigError, ConnectorConfig};
-use crate::dead_letter;
+use crate::config::{Batch, ConfigError, ConnectorConfig, Source};
+use crate::dead_letter::DeadLetter;
 use crate::decode::text_or_binary;
-use crate::engine::EngineError;
-use crate::exit::{ConnectError, stop_signal};
-use crate::produce::{FittingPublisher, PublishError};
+use crate::engine::{EngineError, Work};
+use crate::event;
+use crate::exit::{ConnectError, exit_on_panic, outln, stop_signal};
+use crate::inspector::{ClusterInspector, PartitionReader};
+use crate::ledger::Marks;
 use crate::record::Record;
-use copy::PendingCopy;
+use deliveries::{Deliveries, Location, Report};
+use progress::Progress;
+use rdkafka::consumer::{CommitMode, Consumer};
+use rdkafka::{Offset, TopicPartitionList};
 use reader::DeadLetterReader;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
-use terminal::{errln, outln};
+use terminal::errln;
+use tessaridb_registry::Part;
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
 
 /// The longest time between two checks for a stop signal.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The maximum number of dead letters that were sent back to their source topics and are not acknowledged yet.
-const MAX_IN_FLIGHT: usize = 1000;
-/// Time between two commits.
-const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
+/// The time between two commits, and between two checks that the connector's group has no members.
+const COMMIT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The id of the consumer group whose committed offsets record which dead letters were already copied back to their
-/// source topics.
-fn group(config: &ConnectorConfig) -> String {
-    format!("{}-redrive", config.group())
-}
-
-/// Copies dead letters back to their source topics, up to the current end of the dead-letter topic. A dry run only
-/// lists them.
-pub async fn run(config: ConnectorConfig, dry_run: bool) -> Result<(), ConnectError> {
-    let (Some(source), Some(topic)) = (&config.source, config.dead_letter()) else {
+/// Hands the selected dead letters to the handler, up to the current end of the dead-letter topic. A dry run only lists
+/// them.
+pub async fn run(config: ConnectorConfig, selection: Selection, dry_run: bool) -> Result<(), ConnectError> {
+    let (Some(source), Some(deliver), Some(topic)) = (&config.source, &config.deliver, config.dead_letter()) else {
         let missing = "deliver.dead_letter is missing: it names the topic of the dead letters";
         return Err(ConfigError(missing.into()).into());
     };
+    let group = format!("{}-redrive", config.group());
     let mut needs = Needs::default();
     needs.reads(topic);
-    for topic in &source.topics {
-        needs.reads(topic);
-        needs.writes(topic);
-    }
-    needs.joins(group(&config));
+    source.topics.iter().for_each(|topic| needs.reads(topic));
+    needs.joins(config.group().to_owned());
+    needs.joins(group.clone());
 
-    let kafka = config.kafka.clone();
-    let topic = topic.to_owned();
-    let sources = source.topics.clone();
-    let error = match tokio::task::spawn_blocking(move || copy_back(&config, &topic, &sources, dry_run)).await {
-        Ok(Err(ConnectError::Engine(error))) => error,
-        Ok(result) => return result,
-        Err(_) => EngineError::Client("copying failed".into()),
-    };
-    Err(check::explain(&kafka, needs, error).await)
-}
-
-/// Copies dead letters from `topic` back to their source topics. Takes only those that this connector's group wrote for
-/// a topic in `sources`. Stops early at a signal. Blocks the thread.
-fn copy_back(config: &ConnectorConfig, topic: &str, sources: &[String], dry_run: bool) -> Result<(), ConnectError> {
-    let signal = tokio::spawn(stop_signal());
-    let mut dead_letters = DeadLetterReader::open(config, topic)?;
-    let sources = sources.iter().map(|t| Ok((t.as_str(), dead_letters.partitions(t)?)));
-    let sources: BTreeMap<&str, i32> = sources.collect::<Result<_, EngineError>>()?;
-    let publisher = (!dry_run).then(|| FittingPublisher::new(&config.kafka)).transpose()?;
-    let mut listed = 0u64;
-    let mut skipped = 0u64;
-    let mut gone = 0u64;
-    let mut interrupted = false;
-    let mut copies = Copies::default();
-    while !dead_letters.are_read() && copies.failed.is_none() {
-        if signal.is_finished() {
-            interrupted = true;
-            break;
+    let mut work = Work::new(&config, source, deliver, None)?;
+    work.dead_letters = None;
+    let stop = CancellationToken::new();
+    let signal = tokio::spawn({
+        let stop = stop.clone();
+        async move {
+            stop_signal().await;
+            stop.cancel();
         }
-        let Some(mut dead_letter) = dead_letters.next(POLL_INTERVAL)? else {
-            continue;
-        };
-        let location = (dead_letter.partition, dead_letter.offset);
-        let origin = dead_letter::restore(&mut dead_letter).filter(|origin| origin.group == config.group());
-        let found = origin.and_then(|origin| Some((*sources.get(origin.topic.as_str())?, origin)));
-        let Some((partitions, origin)) = found else {
-            skipped += 1;
-            copies.waiting.push_back((location, None));
-            continue;
-        };
-        let id = format!("{}-{}-{}", origin.topic, origin.partition, origin.offset);
-        let partition = Some(origin.partition).filter(|p| *p < partitions);
-        let record = match (&origin.reference, partition) {
-            (None, _) => Some(Record {
-                timestamp: origin.timestamp,
-                ..dead_letter
+    });
+    let result = tokio::task::block_in_place(|| {
+        let cluster = ClusterInspector::connect(&config.kafka)?;
+        work.origin.cluster = cluster.cluster_id();
+        let mut redrive = Redrive {
+            config: &config,
+            source,
+            selection,
+            dry_run,
+            cluster,
+            dead_letters: DeadLetterReader::open(&config.kafka, &group, topic)?,
+            deliveries: Arc::new(Deliveries {
+                work,
+                order: source.order,
+                concurrency: source.concurrency,
+                batch: deliver.batch.unwrap_or(Batch::SINGLE),
+                retry: deliver.retry.clone(),
+                stop,
             }),
-            (Some(_), None) => None,
-            (Some(_), Some(_)) => {
-                // This dead letter only refers to its original record, and reading that record may fail. First commit
-                // the dead letters copied so far, so that running the command again does not copy them twice.
-                if !dry_run {
-                    copies.settle(0);
-                    copies.commit(&dead_letters)?;
-                }
-                original::read(config, &origin)?
-            }
+            commit_due: Instant::now(),
+            tally: Tally::default(),
         };
-        if copies.failed.is_some() {
-            break;
-        }
-        let Some(record) = record else {
-            errln!("{id} is gone: it was deleted or compacted, or its topic was created again");
-            gone += 1;
-            copies.waiting.push_back((location, None));
-            continue;
-        };
-        let Some(publisher) = &publisher else {
-            let key = text_or_binary(record.key.as_deref().unwrap_or_default());
-            outln!("{id}  key {key}  {}", origin.reason);
-            listed += 1;
-            continue;
-        };
-        // A large record may need several attempts. Wait until it is stored before submitting the next record, which
-        // could otherwise overtake it.
-        let is_large = record.size() > FittingPublisher::BATCH_BYTES;
-        let copy = PendingCopy::submit(publisher, origin.topic, partition, record);
-        copies.waiting.push_back((location, Some(copy)));
-        copies.settle(if is_large { 0 } else { MAX_IN_FLIGHT });
-        copies.commit_if_due(&dead_letters)?;
-    }
-    let mut text = if dry_run {
-        format!("{listed} dead letters to copy back")
-    } else {
-        format!("{} dead letters copied back", copies.finish(&dead_letters)?)
+        let result = redrive.run();
+        Handle::current().block_on(redrive.deliveries.work.run.close());
+        result.map(|()| redrive.tally)
+    });
+    let tally = match result {
+        Ok(tally) => tally,
+        Err(error) => return Err(check::explain(&config.kafka, needs, error).await),
     };
-    if skipped > 0 {
-        text += &format!(", {skipped} skipped: they do not belong to this connector");
-    }
-    if gone > 0 {
-        text += &format!(", {gone} too large for {topic} and gone from the source: publish those again");
-    }
-    if interrupted {
+    let text = tally.text(if dry_run { "to redrive" } else { "accepted" });
+    if signal.is_finished() {
         return Err(ConnectError::Interrupted(text));
     }
-    if gone > 0 {
+    if tally.failed + tally.gone > 0 || tally.obstacle.is_some() {
         return Err(ConnectError::Incomplete(text));
     }
     outln!("{text}");
     Ok(())
 }
 
-/// Tracks the dead letters that are being copied back to their source topics, and which offsets of the dead-letter
-/// topic may be committed.
+/// What a redrive has done with the dead letters that it has read.
 #[derive(Default)]
-struct Copies<'a> {
-    /// The dead letters in progress, in the order in which they were read: each one's partition and offset, and its
-    /// pending write to the source topic. `None` marks a dead letter that was skipped, and so needs no write.
-    waiting: VecDeque<((i32, i64), Option<PendingCopy<'a>>)>,
-    /// For each partition of the dead-letter topic, the offset that may be committed. All dead letters before it were
-    /// copied back or skipped.
-    done: BTreeMap<i32, i64>,
-    committed: BTreeMap<i32, i64>,
-    commit_due: Option<Instant>,
-    stored: u64,
-    /// The topic and error of the first dead letter that could not be copied back. No offset beyond that dead letter is
-    /// committed.
-    failed: Option<(String, PublishError)>,
+struct Tally {
+    /// Accepted, or listed by a dry run.
+    accepted: u64,
+    failed: u64,
+    left_out: u64,
+    gone: u64,
+    /// Why the redrive ended early.
+    obstacle: Option<String>,
 }
 
-impl Copies<'_> {
-    /// Waits until at most `left` dead letters are still being copied back to their source topics. Waits for the oldest
-    /// first.
-    fn settle(&mut self, left: usize) {
-        while self.waiting.len() > left
-            && let Some(((partition, offset), copy)) = self.waiting.pop_front()
-        {
-            if let Some(copy) = copy {
-                let topic = copy.topic.clone();
-                match copy.wait() {
-                    Ok(()) => self.stored += 1,
-                    Err(error) => drop(self.failed.get_or_insert((topic, error))),
-                }
-            }
-            if self.failed.is_none() {
-                self.done.insert(partition, offset + 1);
-            }
+impl Tally {
+    fn text(&self, outcome: &str) -> String {
+        let mut text = format!("{} dead letters {outcome}", self.accepted);
+        for (count, what) in [
+            (self.failed, "failed again"),
+            (self.left_out, "left out"),
+            (self.gone, "gone from their source topic: publish those again"),
+        ] {
+            text.extend((count > 0).then(|| format!(", {count} {what}")));
         }
+        text.extend(self.obstacle.iter().map(|obstacle| format!("; {obstacle}")));
+        text
     }
+}
 
-    /// Waits for all pending writes, and commits the progress in the dead-letter topic. Returns the number of dead
-    /// letters that were copied back.
-    fn finish(mut self, dead_letters: &DeadLetterReader) -> Result<u64, ConnectError> {
-        self.settle(0);
-        self.commit(dead_letters)?;
-        match self.failed {
-            None => Ok(self.stored),
-            Some((topic, error)) => Err(ConnectError::Incomplete(format!(
-                "{} copied back, then one for {topic} failed: {error}; run the command again to continue from there",
-                self.stored
-            ))),
+/// One run of the command. Its methods block the thread.
+struct Redrive<'a> {
+    config: &'a ConnectorConfig,
+    source: &'a Source,
+    selection: Selection,
+    dry_run: bool,
+    cluster: ClusterInspector,
+    dead_letters: DeadLetterReader,
+    deliveries: Arc<Deliveries>,
+    commit_due: Instant,
+    tally: Tally,
+}
+
+impl Redrive<'_> {
+    fn run(&mut self) -> Result<(), EngineError> {
+        // For each partition, the offset after the last dead letter of this connector. Other groups' dead letters count
+        // as finished together with the next one of ours, so that they take no space in a commit.
+        let mut starts: BTreeMap<i32, i64> = (self.dead_letters.progress.iter())
+            .map(|(number, progress)| (*number, progress.frontier()))
+            .collect();
+        self.commit_if_due()?;
+        while !self.dead_letters.unread.is_empty() && !self.deliveries.stop.is_cancelled() {
+            let records = self.read(&mut starts)?;
+            self.deliver(records)?;
         }
-    }
-
-    fn commit_if_due(&mut self, dead_letters: &DeadLetterReader) -> Result<(), EngineError> {
-        let now = Instant::now();
-        if now < *self.commit_due.get_or_insert(now + COMMIT_INTERVAL) {
+        if self.dry_run {
             return Ok(());
         }
-        self.commit_due = Some(now + COMMIT_INTERVAL);
-        self.commit(dead_letters)
+        if !self.deliveries.stop.is_cancelled() {
+            for (progress, start) in self.dead_letters.progress.values_mut().zip(starts.into_values()) {
+                if progress.has_capacity_for(start..progress.end) {
+                    progress.finish(start..progress.end);
+                }
+            }
+        }
+        self.dead_letters.commit()?;
+        if (self.dead_letters.progress.values()).all(|progress| progress.frontier() >= progress.end)
+            && let Err(e) = self.clear_marks()
+        {
+            tracing::warn!("the store's health may still report dead letters: {e}");
+        }
+        Ok(())
     }
 
-    fn commit(&mut self, dead_letters: &DeadLetterReader) -> Result<(), EngineError> {
-        if self.done != self.committed {
-            dead_letters.commit(&self.done)?;
-            self.committed.clone_from(&self.done);
+    /// Reads as many selected dead letters as fit into memory, and as a commit can list if all are accepted.
+    fn read(&mut self, starts: &mut BTreeMap<i32, i64>) -> Result<Vec<(Location, Record)>, EngineError> {
+        let capacities = self.dead_letters.progress.values().map(Progress::capacity);
+        let capacity = capacities.min().unwrap_or(0);
+        let mut records = Vec::new();
+        let mut taken = 0;
+        let mut bytes = 0;
+        while taken < capacity.max(1)
+            && bytes < self.source.buffer.as_u64() / 4
+            && !self.dead_letters.unread.is_empty()
+            && !self.deliveries.stop.is_cancelled()
+        {
+            let Some(stored) = self.dead_letters.next(POLL_INTERVAL)? else {
+                continue;
+            };
+            let partition = stored.partition;
+            let end = stored.offset + 1;
+            let Some(dead_letter) = DeadLetter::parse(stored).filter(|found| found.group == self.config.group()) else {
+                continue;
+            };
+            let offsets = starts.insert(partition, end).unwrap_or(end - 1)..end;
+            let is_source = self
+                .source
+                .topics
+                .iter()
+                .any(|topic| **topic == *dead_letter.record.topic);
+            if !is_source || !self.selection.admits(&dead_letter) {
+                self.tally.left_out += 1;
+                continue;
+            }
+            let original = self.original(&dead_letter)?;
+            let record = original.as_ref().unwrap_or(&dead_letter.record);
+            if !self.selection.key.is_empty() && !self.key(record).is_some_and(|key| self.selection.key.contains(&key))
+            {
+                self.tally.left_out += 1;
+                continue;
+            }
+            if capacity == 0
+                && !self.dry_run
+                && !self.dead_letters.progress[&partition].has_capacity_for(offsets.clone())
+            {
+                self.give_up(format!(
+                    "too many are left between the accepted ones in partition {partition}: redrive the oldest, or \
+                     delete them from the dead-letter topic"
+                ));
+                break;
+            }
+            taken += 1;
+            let id = event::id(record);
+            if dead_letter.reference.is_some() && original.is_none() {
+                errln!("{id} is gone: it was deleted or compacted, or its topic was created again");
+                self.tally.gone += 1;
+                self.finish((partition, offsets));
+            } else if self.dry_run {
+                let time = dead_letter
+                    .written
+                    .and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+                let key = self
+                    .key(record)
+                    .map_or_else(|| "no key".into(), |key| format!("key {key}"));
+                outln!("{id}  {}  {key}  {}", time.unwrap_or_default(), dead_letter.reason);
+                self.tally.accepted += 1;
+            } else {
+                bytes += record.size() as u64;
+                records.push(((partition, offsets), original.unwrap_or(dead_letter.record)));
+            }
+        }
+        Ok(records)
+    }
+
+    /// The record that a reference stands for. `None` if the dead letter is no reference, or if the record is gone.
+    fn original(&self, dead_letter: &DeadLetter) -> Result<Option<Record>, EngineError> {
+        let DeadLetter { record, reference, .. } = dead_letter;
+        let Some(digest) = reference else { return Ok(None) };
+        let reader = PartitionReader::new(&self.config.kafka, self.config.group())?;
+        if !reader.partitions(&record.topic)?.contains(&record.partition) {
+            return Ok(None);
+        }
+        let partition = record.partition..record.partition + 1;
+        let found = reader.first(&record.topic, partition, Offset::Offset(record.offset))?;
+        let found = found.filter(|found| found.offset == record.offset && found.digest() == *digest);
+        Ok(found.map(|found| Record {
+            event_id: record.event_id.clone(),
+            ..found
+        }))
+    }
+
+    /// The record's key, as its event has it in `subject`. A key that can't be decoded is shown as text or base64.
+    fn key(&self, record: &Record) -> Option<String> {
+        let bytes = record.key.as_ref()?;
+        let decoded = Handle::current().block_on(self.deliveries.work.decoder.fetch_and_decode(record, Part::Key));
+        Some(event::subject(
+            &decoded.map_or_else(|| text_or_binary(bytes), |key| key.json),
+        ))
+    }
+
+    /// Delivers the records, and commits meanwhile. Returns only when no delivery is in flight.
+    fn deliver(&mut self, records: Vec<(Location, Record)>) -> Result<(), EngineError> {
+        let mut result = self.commit_if_due();
+        let (sender, reports) = mpsc::channel();
+        tokio::spawn(exit_on_panic(
+            "a redrive",
+            self.deliveries.clone().deliver(records, sender),
+        ));
+        loop {
+            match reports.recv_timeout(POLL_INTERVAL) {
+                Ok(Report::Accepted(location)) => {
+                    self.tally.accepted += 1;
+                    self.finish(location);
+                }
+                Ok(Report::Failed(id, reason)) => {
+                    self.tally.failed += 1;
+                    errln!("{id} failed again: {reason}");
+                }
+                Ok(Report::Unavailable(reason)) => self.give_up(reason),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => break,
+            }
+            result = result.and_then(|()| self.commit_if_due());
+        }
+        // Keep what was accepted while the deliveries ended.
+        result.inspect_err(|_| drop(self.dead_letters.commit()))
+    }
+
+    fn finish(&mut self, (partition, offsets): Location) {
+        (self.dead_letters.progress.entry(partition)).and_modify(|progress| progress.finish(offsets));
+    }
+
+    fn give_up(&mut self, obstacle: String) {
+        self.deliveries.stop.cancel();
+        self.tally.obstacle.get_or_insert(obstacle);
+    }
+
+    /// Commits the progress. Stops the deliveries if that fails, or if a connector runs, which may have the same keys.
+    fn commit_if_due(&mut self) -> Result<(), EngineError> {
+        if self.dry_run || Instant::now() < self.commit_due {
+            return Ok(());
+        }
+        let group = self.config.group();
+        let member = self.dead_letters.commit().and_then(|()| self.cluster.any_member(group));
+        if let Some(member) = member.inspect_err(|_| self.deliveries.stop.cancel())? {
+            self.give_up(format!(
+                "the group {group} has a member, {member}: stop its connectors, and run the command again"
+            ));
+        }
+        self.commit_due = Instant::now() + COMMIT_INTERVAL;
+        Ok(())
+    }
+
+    /// Removes the marks of dead letters from the connector's commits. The cluster refuses this if a connector runs.
+    fn clear_marks(&self) -> Result<(), EngineError> {
+        let reader = PartitionReader::new(&self.config.kafka, self.config.group())?;
+        let mut cleared = TopicPartitionList::new();
+        for topic in &self.source.topics {
+            for commit in reader.commits(topic)?.elements() {
+                if let Some(metadata) = Marks::without_dead_letter(commit.metadata()) {
+                    let mut entry = cleared.add_partition(topic, commit.partition());
+                    entry.set_offset(commit.offset())?;
+                    entry.set_metadata(metadata);
+                }
+            }
+        }
+        if cleared.count() > 0 {
+            reader.commit(&cleared, CommitMode::Sync)?;
         }
         Ok(())
     }

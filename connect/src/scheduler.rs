@@ -24,6 +24,8 @@ pub enum OrderingKey {
     /// All records whose key has this CRC-32C. Different keys with the same hash are ordered together, which is
     /// harmless but reduces parallelism.
     Key(u32),
+    /// All records without a key.
+    Keyless,
     /// The record at this offset needs no ordering, so its delivery waits for no other record.
     Single(i64),
     /// All records of the partition share this ordering key.
@@ -35,8 +37,9 @@ impl OrderingKey {
     pub fn of(order: Order, offset: i64, hash: Option<u32>) -> Self {
         match (order, hash) {
             (Order::Partition, _) => Self::Partition,
-            (Order::Key, Some(hash)) => Self::Key(hash),
-            (Order::Key, None) | (Order::None, _) => Self::Single(offset),
+            (Order::Key | Order::KeyOnly, Some(hash)) => Self::Key(hash),
+            (Order::Key, None) => Self::Keyless,
+            (Order::KeyOnly, None) | (Order::None, _) => Self::Single(offset),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! HTTP requests to a Schema Registry. Their errors distinguish a problem of the schema from a problem of the registry.
 
 use crate::frame::SchemaId;
+use crate::rules::RuleSet;
 use crate::secret::Secret;
 use crate::{ConfigError, http_client};
 use reqwest::header::ACCEPT;
@@ -8,13 +9,15 @@ use reqwest::{Response, StatusCode, Url};
 use serde::Deserialize;
 use std::error::Error;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
+use uuid::Uuid;
 
 /// How to reach a Confluent-compatible Schema Registry.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RegistryConfig {
-    /// Base address, such as `https://registry.internal:8081`.
+    /// Base address, such as `https://registry.internal:8081`. Commas separate those of several servers.
     pub url: String,
     /// `user:password` for basic authentication, or a bearer token.
     pub auth: Option<Secret>,
@@ -28,7 +31,7 @@ pub struct RegistryConfig {
 pub(crate) const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
 /// A schema as the registry describes it.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Registered {
     pub(crate) schema: String,
     id: Option<u32>,
@@ -39,6 +42,15 @@ pub(crate) struct Registered {
     #[serde(rename = "schemaType")]
     pub(crate) kind: Option<String>,
     pub(crate) references: Option<Vec<Reference>>,
+    #[serde(rename = "ruleSet")]
+    pub(crate) rules: Option<RuleSet>,
+}
+
+/// A context of the registry that has a schema.
+#[derive(Deserialize)]
+struct ContextId {
+    /// `.staging`, or `.` for the default context.
+    context: String,
 }
 
 /// A reference of one schema to another.
@@ -66,33 +78,39 @@ pub(crate) enum SchemaFailure {
 
 #[derive(Debug)]
 pub(crate) struct RegistryClient {
-    http: reqwest::Client,
+    /// The base address of each server, with its client. URLs are built for the first, whichever server is asked.
+    servers: Vec<(Url, reqwest::Client)>,
+    /// The index of the server that responded last.
+    current: AtomicUsize,
     /// The time limit for one request.
     timeout: Duration,
-    base: Url,
     auth: Option<Secret>,
 }
 
 impl RegistryClient {
     pub(crate) fn new(config: &RegistryConfig, timeout: Duration) -> Result<Self, ConfigError> {
         let invalid = |what: String| ConfigError(format!("registry.{what}"));
-        let base = Url::parse(&config.url).map_err(|e| invalid(format!("url: {e}")))?;
-        if !matches!(base.scheme(), "http" | "https") {
-            return Err(invalid("url: use http:// or https://".into()));
-        }
-        if !base.username().is_empty() || base.password().is_some() {
-            return Err(invalid("url holds a user name or password: use registry.auth".into()));
-        }
+        let server = |url: &str| {
+            let base = Url::parse(url).map_err(|e| invalid(format!("url: {e}")))?;
+            if !matches!(base.scheme(), "http" | "https") {
+                return Err(invalid("url: use http:// or https://".into()));
+            }
+            if !base.username().is_empty() || base.password().is_some() {
+                return Err(invalid("url holds a user name or password: use registry.auth".into()));
+            }
+            let http = http_client::build(&base, config.ca.as_deref(), "registry.ca", 4)?;
+            Ok((base, http))
+        };
         Ok(Self {
-            http: http_client::build(&base, config.ca.as_deref(), "registry.ca", 4)?,
+            servers: config.url.split(',').map(server).collect::<Result<_, _>>()?,
+            current: AtomicUsize::new(0),
             timeout,
-            base,
             auth: config.auth.clone(),
         })
     }
 
     fn url(&self, path: &[&str]) -> Url {
-        let mut url = self.base.clone();
+        let mut url = self.servers[0].0.clone();
         if let Ok(mut segments) = url.path_segments_mut() {
             segments.pop_if_empty().extend(path);
         }
@@ -117,6 +135,27 @@ impl RegistryClient {
             }
         };
         Ok((url.to_string(), self.schema(with_deleted(url)).await?))
+    }
+
+    /// The prefixes of subjects in the contexts that have the schema with this GUID, such as `:.staging:`. The registry
+    /// describes such a schema without its subject. Empty if the registry's address selects the context.
+    pub(crate) async fn contexts(&self, guid: Uuid) -> Result<Vec<String>, SchemaFailure> {
+        if self.servers[0].0.path().contains("/contexts/") {
+            return Ok(Vec::new());
+        }
+        let response = self
+            .get(self.url(&["schemas", "guids", &guid.to_string(), "ids"]))
+            .await?;
+        if response.status() == StatusCode::NOT_FOUND {
+            return Ok(Vec::new());
+        }
+        let ids: Vec<ContextId> = serde_json::from_slice(&body(expect_ok(response)?).await?)
+            .map_err(|e| not_a_registry(&format!("the response is not a list of ids: {e}")))?;
+        let prefix = |id: ContextId| match id.context.trim_matches([':', '.']) {
+            "" => String::new(),
+            name => format!(":.{name}:"),
+        };
+        Ok(ids.into_iter().map(prefix).collect())
     }
 
     /// Reads a version of a subject.
@@ -169,9 +208,26 @@ impl RegistryClient {
         self.check().await
     }
 
+    /// Sends a request to one server after another, until one responds without an error of its own.
     async fn get(&self, url: Url) -> Result<Response, SchemaFailure> {
-        let mut request = self
-            .http
+        let mut index = self.current.load(Relaxed);
+        for _ in 1..self.servers.len() {
+            match self.get_from(index, &url).await {
+                Ok(response) if !response.status().is_server_error() => return Ok(response),
+                _ => index = (index + 1) % self.servers.len(),
+            }
+            self.current.store(index, Relaxed);
+        }
+        self.get_from(index, &url).await
+    }
+
+    async fn get_from(&self, server: usize, wanted: &Url) -> Result<Response, SchemaFailure> {
+        let (base, http) = &self.servers[server];
+        let path = &wanted.path()[self.servers[0].0.path().trim_end_matches('/').len()..];
+        let mut url = base.clone();
+        url.set_path(&format!("{}{path}", base.path().trim_end_matches('/')));
+        url.set_query(wanted.query());
+        let mut request = http
             .get(url)
             .timeout(self.timeout)
             .header(ACCEPT, "application/vnd.schemaregistry.v1+json, application/json");

@@ -1,13 +1,12 @@
 //! Decodes the JSON that Kafka Connect's converters write. That JSON holds decimals as bytes, and dates and times as
 //! numbers. Only the type names in its schema say what these values mean.
 
+use crate::json::JsonText;
 use crate::temporal::Temporal;
 use crate::{decimal, json};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde::Deserialize;
 use serde_json::Value;
-use serde_json::value::{RawValue, to_raw_value};
 use std::collections::BTreeMap;
 
 /// Kafka Connect's decimal: bytes, with the scale among the parameters of the schema.
@@ -19,19 +18,16 @@ pub(crate) const VARIABLE_DECIMAL: &str = "io.debezium.data.VariableScaleDecimal
 ///
 /// # Errors
 /// A sentence that says what is wrong with the bytes.
-pub fn decode(bytes: &[u8]) -> Result<Box<RawValue>, String> {
-    #[derive(Deserialize)]
-    struct Envelope<'a> {
-        #[serde(with = "json_tree")]
-        schema: Value,
-        #[serde(borrow)]
-        payload: &'a RawValue,
-    }
+pub fn decode(bytes: &[u8]) -> Result<JsonText, String> {
     let text = json::verbatim(bytes)?;
-    let envelope: Envelope<'_> = serde_json::from_str(text.get())
-        .map_err(|_| "not an object with schema and payload, as JsonConverter writes it with schemas.enable=true")?;
-    let conversion = Conversion::of_connect_schema(&envelope.schema);
-    Ok(convert(conversion.as_ref(), envelope.payload))
+    let envelope = json::members(text.get()).unwrap_or_default();
+    let schema = envelope.get("schema").and_then(|schema| json_tree::parse(schema).ok());
+    let (schema, payload) = (schema.zip(envelope.get("payload")))
+        .ok_or("not an object with schema and payload, as JsonConverter writes it with schemas.enable=true")?;
+    Ok(JsonText(convert(
+        Conversion::of_connect_schema(&schema).as_ref(),
+        payload,
+    )))
 }
 
 /// How to convert a value from Kafka Connect's JSON into readable JSON, such as a base64 decimal into digits. Where a
@@ -105,31 +101,33 @@ impl Conversion {
 
     /// Converts a value. `None` if the value does not have the form that its schema describes, for example if it is
     /// `null`.
-    fn apply(&self, value: &RawValue) -> Option<Box<RawValue>> {
-        let text = value.get();
+    fn apply(&self, text: &str) -> Option<String> {
         let decimal = |base64: &str, scale| decimal::text(&STANDARD.decode(base64).ok()?, scale).ok();
-        let converted = match self {
-            Self::Temporal(temporal) => to_raw_value(&temporal.json(text.parse().ok()?)),
-            // With `decimal.format=NUMERIC`, the converter writes a decimal as a JSON number.
-            Self::Decimal(_) if text.parse::<f64>().is_ok() => to_raw_value(text),
-            Self::Decimal(scale) => to_raw_value(&decimal(&json::string(value).ok()?, *scale)?),
+        let converted: Value = match self {
+            Self::Temporal(temporal) => temporal.json(text.parse().ok()?),
+            // With `decimal.format=NUMERIC`, the converter writes a decimal as a JSON number, such as 0E-8.
+            Self::Decimal(scale) if !text.starts_with('"') => {
+                let scale = decimal::parse(text).ok()?.1.max(*scale);
+                (decimal::text(&decimal::unscaled(text, scale, None).ok()?, scale).ok()?).into()
+            }
+            Self::Decimal(scale) => decimal(&json::string(text).ok()?, *scale)?.into(),
             Self::VariableDecimal => {
                 let parts = json_tree::parse(text).ok()?;
-                to_raw_value(&decimal(parts["value"].as_str()?, parts["scale"].as_i64()?)?)
+                decimal(parts["value"].as_str()?, parts["scale"].as_i64()?)?.into()
             }
             Self::Each(item) if text.starts_with('[') => {
-                let items = json::items(value).ok()?.into_iter();
-                to_raw_value(&items.map(|one| convert(Some(item), one)).collect::<Vec<_>>())
+                let items = json::items(text).ok()?.into_iter().map(|one| convert(Some(item), one));
+                return Some(format!("[{}]", Vec::from_iter(items).join(",")));
             }
             Self::Each(_) | Self::Fields(_) => {
-                let members = json::members(value).ok()?.into_iter().map(|(name, member)| {
+                let members = json::members(text).ok()?.into_iter().map(|(name, member)| {
                     let member = convert(self.of_member(&name), member);
-                    (name, member)
+                    format!("{}:{member}", Value::from(name))
                 });
-                to_raw_value(&members.collect::<BTreeMap<_, _>>())
+                return Some(format!("{{{}}}", Vec::from_iter(members).join(",")));
             }
         };
-        converted.ok()
+        Some(converted.to_string())
     }
 
     fn of_member(&self, name: &str) -> Option<&Self> {
@@ -143,7 +141,7 @@ impl Conversion {
 
 /// Applies `conversion` to `value`. Returns the value unchanged if there is no conversion, or if it does not fit the
 /// value.
-pub(crate) fn convert(conversion: Option<&Conversion>, value: &RawValue) -> Box<RawValue> {
+pub(crate) fn convert(conversion: Option<&Conversion>, value: &str) -> String {
     let converted = conversion.and_then(|conversion| conversion.apply(value));
     converted.unwrap_or_else(|| value.to_owned())
 }
@@ -157,6 +155,20 @@ pub(crate) fn scale(parameters: &Value) -> Option<i64> {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn a_numeric_decimal_has_all_digits_of_its_scale_and_no_exponent() {
+        let schema = json!({"type": "bytes", "name": DECIMAL, "parameters": {"scale": "8"}});
+        for (number, expected) in [
+            ("0E-8", "0.00000000"),
+            ("-1.5E-7", "-0.00000015"),
+            ("1E+2", "100.00000000"),
+            ("0.123456789", "0.123456789"),
+        ] {
+            let typed = decode(format!(r#"{{"schema":{schema},"payload":{number}}}"#).as_bytes()).unwrap();
+            assert_eq!(typed.get(), format!("\"{expected}\""));
+        }
+    }
 
     #[test]
     fn named_types_are_converted_at_any_depth_and_other_numbers_keep_their_digits() {

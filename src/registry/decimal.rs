@@ -35,14 +35,28 @@ pub(crate) fn text(unscaled: &[u8], scale: i64) -> Result<String, String> {
     Ok(digits)
 }
 
-/// The unscaled value and the scale of text such as `-12.30`.
+/// The unscaled value and the scale of text such as `-12.30` or `5e-05`. The scale is not negative.
 pub(crate) fn parse(text: &str) -> Result<(BigInt, i64), String> {
-    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let mut digits = whole.strip_prefix('-').unwrap_or(whole).bytes().chain(fraction.bytes());
-    let is_plain = text.len() <= 2 * MAX_UNSCALED_BYTES && digits.all(|digit| digit.is_ascii_digit());
-    let unscaled = is_plain.then(|| [whole, fraction].concat().parse().ok()).flatten();
-    let unscaled = unscaled.ok_or("expected a decimal such as \"12.30\", without an exponent")?;
-    Ok((unscaled, fraction.len() as i64))
+    let parsed = || {
+        let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+        let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+        let exponent: i16 = exponent.parse().ok()?;
+        let mut digits = whole.strip_prefix('-').unwrap_or(whole).bytes().chain(fraction.bytes());
+        let is_short = text.len() + usize::from(exponent.unsigned_abs()) <= 2 * MAX_UNSCALED_BYTES;
+        let is_valid = is_short && digits.all(|digit| digit.is_ascii_digit());
+        let unscaled: BigInt = is_valid.then(|| [whole, fraction].concat().parse().ok())??;
+        let scale = fraction.len() as i64 - i64::from(exponent);
+        Some((
+            unscaled * BigInt::from(10).pow(scale.min(0).unsigned_abs() as u32),
+            scale.max(0),
+        ))
+    };
+    parsed().ok_or_else(|| {
+        format!(
+            "expected a decimal such as \"12.30\", of up to {} digits",
+            2 * MAX_UNSCALED_BYTES
+        )
+    })
 }
 
 /// Converts the decimal `text` to its unscaled value (`text` times 10^`scale`), in big-endian two's complement. Fails

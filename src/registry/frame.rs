@@ -20,6 +20,15 @@ pub enum Part {
 }
 
 impl Part {
+    /// Whether a record header of this name says how this part is encoded, as Confluent's or Apicurio's serializers
+    /// write it.
+    pub fn is_described_by(self, header: &str) -> bool {
+        match self {
+            Self::Key => header == "__key_schema_id" || header.starts_with("apicurio.key."),
+            Self::Value => header == "__value_schema_id" || header.starts_with("apicurio.value."),
+        }
+    }
+
     /// The subject for the keys or values of a topic, as Confluent's serializers name it by default.
     pub(crate) fn subject(self, topic: &str) -> String {
         format!("{topic}-{self}")
@@ -138,6 +147,15 @@ pub(crate) fn message_indexes(bytes: &[u8]) -> Result<(Vec<usize>, &[u8]), Strin
         rest = behind;
     }
     Ok((path, rest))
+}
+
+/// Reads what Apicurio's serializer writes instead of the message indexes: a length-delimited Protobuf message, whose
+/// only field is the name of the message type. Returns that name and the remaining bytes.
+pub(crate) fn type_name(mut bytes: &[u8]) -> Option<(&str, &[u8])> {
+    let length = prost::decode_length_delimiter(&mut bytes).ok()?;
+    let (message, rest) = bytes.split_at_checked(length)?;
+    let mut name = message.strip_prefix(&[0x0a])?;
+    (prost::decode_length_delimiter(&mut name).ok()? == name.len()).then_some((str::from_utf8(name).ok()?, rest))
 }
 
 /// Reads a zigzag varint of up to 64 bits, as Avro and Confluent's frames use them. Returns the number and the

@@ -9,8 +9,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use jiff::SignedDuration;
 use jiff::civil::{DateTime, date};
+use serde::de::IgnoredAny;
 use serde_json::Value;
-use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -30,6 +30,23 @@ const MAX_GROWTH: usize = 512;
 /// The most levels that a decoded value may be nested. Deeper data is refused, because receivers would not parse such
 /// JSON either.
 pub(crate) const MAX_DEPTH: usize = 100;
+
+/// One valid JSON value as text, on one line. Unlike serde_json's `RawValue`, it may have any key.
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
+pub struct JsonText(pub(crate) String);
+
+impl JsonText {
+    pub fn get(&self) -> &str {
+        &self.0
+    }
+}
+
+impl From<Value> for JsonText {
+    fn from(value: Value) -> Self {
+        // This can't fail. It is faster than `Display`.
+        Self(serde_json::to_string(&value).unwrap_or_default())
+    }
+}
 
 /// The memory and the nesting depth (see [`MAX_DEPTH`]) that the decoding of one key or value may still use.
 #[derive(Debug)]
@@ -76,16 +93,19 @@ impl Budget {
 ///
 /// # Errors
 /// A sentence that says what is wrong with the bytes.
-pub fn verbatim(bytes: &[u8]) -> Result<Box<RawValue>, String> {
+pub fn verbatim(bytes: &[u8]) -> Result<JsonText, String> {
     let bytes = &*utf8(bytes)?;
     check_depth(bytes)?;
-    let invalid = |e| format!("not valid JSON: {e}");
-    let value: &RawValue = serde_json::from_slice(bytes).map_err(invalid)?;
-    if !bytes.contains(&b'\n') && !bytes.contains(&b'\r') {
-        return Ok(value.to_owned());
-    }
+    let text = str::from_utf8(bytes).map_err(|e| format!("not valid JSON: {e}"))?;
+    serde_json::from_str::<IgnoredAny>(text).map_err(|e| format!("not valid JSON: {e}"))?;
     // Valid JSON has line breaks only between its tokens, so spaces can replace them.
-    RawValue::from_string(value.get().replace(['\r', '\n'], " ")).map_err(invalid)
+    let has_breaks = bytes.contains(&b'\n') || bytes.contains(&b'\r');
+    let text = text.trim_ascii();
+    Ok(JsonText(if has_breaks {
+        text.replace(['\r', '\n'], " ")
+    } else {
+        text.to_owned()
+    }))
 }
 
 /// Strips the byte order mark that .NET and tools on Windows put before UTF-8 text.
@@ -106,8 +126,8 @@ fn utf8(bytes: &[u8]) -> Result<Cow<'_, [u8]>, String> {
     }
 }
 
-/// Refuses JSON that is nested so deeply that its receivers would fail to parse it. Parsing into a `RawValue` does not
-/// check the depth.
+/// Refuses JSON that is nested so deeply that its receivers would fail to parse it. serde_json does not check
+/// the depth of a value that it skips.
 pub fn check_depth(json: &[u8]) -> Result<(), String> {
     let mut depth = 0usize;
     let mut in_text = false;
@@ -128,16 +148,33 @@ pub fn check_depth(json: &[u8]) -> Result<(), String> {
     Ok(())
 }
 
-pub(crate) fn string(value: &RawValue) -> Result<String, &'static str> {
-    serde_json::from_str(value.get()).map_err(|_| "expected text")
+pub(crate) fn string(value: &str) -> Result<String, &'static str> {
+    serde_json::from_str(value).map_err(|_| "expected text")
 }
 
-pub(crate) fn items(value: &RawValue) -> Result<Vec<&RawValue>, &'static str> {
-    serde_json::from_str(value.get()).map_err(|_| "expected an array")
+/// The text of each item of an array. `value` must be valid JSON.
+pub(crate) fn items(value: &str) -> Result<Vec<&str>, &'static str> {
+    Ok(parts(value.strip_prefix('[').ok_or("expected an array")?))
 }
 
-pub(crate) fn members(value: &RawValue) -> Result<BTreeMap<String, &RawValue>, &'static str> {
-    serde_json::from_str(value.get()).map_err(|_| "expected an object")
+/// The text of each member of an object, by its name. `value` must be valid JSON.
+pub fn members(value: &str) -> Result<BTreeMap<String, &str>, &'static str> {
+    let parts = parts(value.strip_prefix('{').ok_or("expected an object")?);
+    let pairs = parts.as_chunks().0.iter();
+    pairs.map(|[name, member]| Ok((string(name)?, *member))).collect()
+}
+
+/// The names and values within an array or object. `rest` is its text after the opening bracket.
+fn parts(mut rest: &str) -> Vec<&str> {
+    let mut parts = Vec::new();
+    loop {
+        rest = rest.trim_start_matches([' ', '\t', '\r', '\n', ',', ':']);
+        let mut values = serde_json::Deserializer::from_str(rest).into_iter::<IgnoredAny>();
+        let Some(Ok(_)) = values.next() else { return parts };
+        let (part, after) = rest.split_at(values.byte_offset());
+        parts.push(part);
+        rest = after;
+    }
 }
 
 /// Encodes bytes as a JSON string: base64 with padding, in the standard alphabet.

@@ -11,9 +11,8 @@ mod validation;
 
 use crate::SchemaId;
 use crate::connect_json::{Conversion, convert};
-use crate::json;
+use crate::json::{self, JsonText};
 use serde_json::Value;
-use serde_json::value::RawValue;
 
 #[derive(Debug)]
 pub(crate) struct JsonSchema {
@@ -41,24 +40,24 @@ impl JsonSchema {
         })
     }
 
-    pub(crate) fn decode(&self, bytes: &[u8], validate: bool) -> Result<Box<RawValue>, String> {
+    pub(crate) fn decode(&self, bytes: &[u8], validate: bool) -> Result<JsonText, String> {
         let value = json::verbatim(bytes)?;
         // Skip validation for records that Kafka Connect's converter wrote, because they violate their own schema. The
         // schema declares a decimal as a number, but the converter writes base64.
         if self.conversion.is_some() {
-            return Ok(convert(self.conversion.as_ref(), &value));
+            return Ok(JsonText(convert(self.conversion.as_ref(), value.get())));
         }
         #[cfg(feature = "validation")]
         if validate {
-            self.validation.check_consumed(&value)?;
+            self.validation.check_consumed(value.get())?;
         }
         Ok(value)
     }
 
     /// Checks a value before it is published. It must be valid JSON and, if the feature `validation` is enabled, match
     /// this schema.
-    pub(crate) fn validate(&self, value: &RawValue) -> Result<(), String> {
-        let value = json_tree::parse(value.get()).map_err(|e| format!("not valid JSON: {e}"))?;
+    pub(crate) fn validate(&self, value: &str) -> Result<(), String> {
+        let value = json_tree::parse(value).map_err(|e| format!("not valid JSON: {e}"))?;
         #[cfg(feature = "validation")]
         self.validation.check_published(&value)?;
         Ok(())

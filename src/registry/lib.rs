@@ -21,6 +21,7 @@ mod json_schema;
 mod protobuf;
 mod references;
 mod registry;
+mod rules;
 mod schema;
 mod secret;
 mod temporal;

@@ -15,14 +15,13 @@ mod parse;
 mod symbols;
 mod tokens;
 
-use super::frame::{message_indexes, put_varint};
+use super::frame::{message_indexes, put_varint, type_name};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost_reflect::prost::Message as _;
 use prost_reflect::prost_types::{DescriptorProto, FileDescriptorProto};
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor};
 use serde_json::Value;
-use serde_json::value::RawValue;
 
 /// The file name given to the schema itself, to distinguish it from the files that it imports.
 const ROOT_FILE: &str = "the schema";
@@ -62,15 +61,25 @@ impl<I> ProtobufSchema<I> {
 
     /// Decodes a Protobuf message. Its type is given by Confluent's message indexes, which locate the type in the
     /// `.proto` file. If the schema id came in a record header, the indexes are read from `header_rest`, the header's
-    /// bytes after that id. Otherwise they are read from the start of `bytes`.
+    /// bytes after that id. Otherwise they are read from the start of `bytes`, which may instead have the type's name.
     pub(crate) fn decode(&self, header_rest: Option<&[u8]>, bytes: &[u8]) -> Result<(Value, &I), String> {
-        let (path, payload) = match header_rest {
-            Some(rest) => (message_indexes(rest)?.0, bytes),
-            None => message_indexes(bytes)?,
+        let indexed = |indexes| {
+            let (path, rest) = message_indexes(indexes)?;
+            let message = self.find(&path);
+            Ok((
+                message.ok_or_else(|| format!("the schema has no message at index {path:?}"))?,
+                rest,
+            ))
         };
-        let message = self
-            .find(&path)
-            .ok_or_else(|| format!("the schema has no message at index {path:?}"))?;
+        // Read as indexes, the letters of a name would select a type that is nested too deeply to exist.
+        let named = type_name(bytes).and_then(|(name, rest)| Some((self.named(name)?, rest)));
+        let (message, payload) = match (header_rest, named) {
+            (Some(rest), _) => (indexed(rest)?.0, bytes),
+            (None, Some(named)) => named,
+            (None, None) => indexed(bytes).map_err(|what: String| {
+                format!("{what}. If KafkaJS wrote the record without indexes, use Confluent's serializer there")
+            })?,
+        };
         let decoded = DynamicMessage::decode(message.descriptor.clone(), payload)
             .map_err(|e| format!("not a valid {}: {e}", message.descriptor.full_name()))?;
         Ok((json::canonical(&decoded, payload.len())?, &message.info))
@@ -78,7 +87,7 @@ impl<I> ProtobufSchema<I> {
 
     /// Appends `value` to `out` in Confluent's format: the indexes that locate the message type in the `.proto` file,
     /// and then the Protobuf encoding. `name` selects the message type, and defaults to the first one in the file.
-    pub(crate) fn encode(&self, value: &RawValue, name: Option<&str>, out: &mut Vec<u8>) -> Result<(), String> {
+    pub(crate) fn encode(&self, value: &str, name: Option<&str>, out: &mut Vec<u8>) -> Result<(), String> {
         let path = name.map_or_else(|| Some(vec![0]), |name| path_of(&self.messages, name));
         let found = path.and_then(|path| Some((self.find(&path)?, path)));
         let (message, path) = found.ok_or_else(|| format!("it has no message {}", name.unwrap_or("at all")))?;
@@ -87,6 +96,11 @@ impl<I> ProtobufSchema<I> {
         put_varint(path.len() as i64, out);
         path.iter().for_each(|index| put_varint(*index as i64, out));
         encode::encode(&message.descriptor, value, out)
+    }
+
+    /// The top-level type with this name, which has no package.
+    fn named(&self, name: &str) -> Option<&Declared<I>> {
+        (self.messages.iter()).find(|message| message.descriptor.full_name().rsplit('.').next() == Some(name))
     }
 
     fn find(&self, path: &[usize]) -> Option<&Declared<I>> {

@@ -1,6 +1,7 @@
 //! Reads a schema with everything that it refers to.
 
 use super::client::{MAX_RESPONSE_BYTES, Reference, Registered, RegistryClient, SchemaFailure};
+use super::frame::SchemaId;
 use super::schema::SchemaSource;
 
 /// The maximum depth of schema references, where a schema refers to a second one, that one to a third, and so on.
@@ -8,6 +9,51 @@ const MAX_DEPTH: usize = 20;
 
 /// The maximum number of schemas that one schema may refer to, directly or indirectly.
 const MAX_REFERENCES: usize = 200;
+
+/// Like [`resolve`], for the schema that `id` stands for in records of `subject`.
+///
+/// A GUID is the same in all contexts, but its references may differ among them. The contexts that have `subject` are
+/// preferred. If that still leaves a choice that matters, the schema can't be used.
+pub(crate) async fn resolve_by_id(
+    client: &RegistryClient,
+    subject: &str,
+    id: SchemaId,
+    root: Registered,
+) -> Result<SchemaSource, SchemaFailure> {
+    let has_references = root.references.as_ref().is_some_and(|all| !all.is_empty());
+    let mut contexts = match id {
+        SchemaId::Guid(guid) if has_references => client.contexts(guid).await?,
+        _ => Vec::new(),
+    };
+    if contexts.len() > 1 {
+        let mut with_subject = Vec::new();
+        for context in &contexts {
+            match client.latest(&format!("{context}{subject}")).await {
+                Err(SchemaFailure::Unknown) => {}
+                found => with_subject.push(found.map(|_| context.clone())?),
+            }
+        }
+        if !with_subject.is_empty() {
+            contexts = with_subject;
+        }
+    }
+    let mut chosen: Option<SchemaSource> = None;
+    for context in contexts {
+        let mut root = root.clone();
+        root.subject = Some(context + subject);
+        let source = resolve(client, root).await?;
+        if chosen.is_some_and(|other| other.references != source.references) {
+            return Err(SchemaFailure::Unusable(
+                "its references differ among the contexts that have it: append /contexts/.NAME to registry.url".into(),
+            ));
+        }
+        chosen = Some(source);
+    }
+    match chosen {
+        Some(source) => Ok(source),
+        None => resolve(client, root).await,
+    }
+}
 
 /// Fetches all schemas that `root` refers to, directly or indirectly.
 pub(crate) async fn resolve(client: &RegistryClient, root: Registered) -> Result<SchemaSource, SchemaFailure> {

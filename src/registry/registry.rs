@@ -2,18 +2,18 @@
 
 use crate::client::{RegistryClient, RegistryConfig, SchemaFailure};
 use crate::frame::{Frame, Part, SchemaId};
+use crate::rules::Direction;
 use crate::schema::{Decoded, Schema, SchemaSource};
 use crate::{ConfigError, references};
 use moka::Expiry;
 use moka::future::Cache;
 use moka::policy::EvictionPolicy;
-use serde_json::value::RawValue;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The cache's capacity, in bytes of schema text. The compiled schemas take several times as much memory.
 const CACHE_BYTES: u64 = 8 << 20;
-/// The maximum number of subjects whose latest schema is cached.
+/// The maximum number of subjects whose latest schema, or last resolved id, is cached.
 const MAX_LATEST_SUBJECTS: u64 = 1000;
 /// Time after which the latest schema of a subject is read again.
 const LATEST_LIFETIME: Duration = Duration::from_secs(60);
@@ -79,8 +79,10 @@ pub struct Registry {
     /// Whether decoding validates records against their JSON Schema.
     validate: bool,
     schemas: Cache<SchemaName, CachedSchema>,
-    /// The latest schema of each subject, for encoding.
-    latest: Cache<String, Arc<Schema>>,
+    /// The latest schema of each subject, for encoding. An error says why its rules forbid that.
+    latest: Cache<String, Result<Arc<Schema>, String>>,
+    /// For each subject, the id that the registry has resolved last.
+    resolved: Cache<String, SchemaId>,
 }
 
 /// A compiled schema, or the reason why it is unknown or unusable.
@@ -124,6 +126,7 @@ impl Registry {
             validate: config.validate.unwrap_or(true),
             schemas: schemas.build(),
             latest: latest.build(),
+            resolved: Cache::new(MAX_LATEST_SUBJECTS),
         })
     }
 
@@ -197,15 +200,33 @@ impl Registry {
         &self,
         topic: &str,
         part: Part,
-        json: &RawValue,
+        json: &str,
         message: Option<&str>,
     ) -> Result<Vec<u8>, CodecError> {
         let subject = part.subject(topic);
-        let schema = Box::pin(self.latest.try_get_with_by_ref(&subject, self.load_latest(&subject)))
-            .await
-            .map_err(|what| CodecError::Registry(format!("subject {subject}: {what}")))?;
-        let encoded = schema.encode(json, message);
+        let encoded = self.latest(&subject).await?.encode(json, message);
         encoded.map_err(|what| CodecError::Record(format!("it does not match the schema of {subject}: {what}")))
+    }
+
+    /// Checks that keys or values for `topic` can be encoded: their subject has a schema, and no rule forbids it.
+    pub async fn check_encoding(&self, topic: &str, part: Part) -> Result<(), CodecError> {
+        self.latest(&part.subject(topic)).await.map(drop)
+    }
+
+    /// Checks that the latest schema for the keys or values of `topic` could decode them. Their subject need not exist.
+    pub async fn check_decoding(&self, topic: &str, part: Part) -> Result<(), CodecError> {
+        let subject = part.subject(topic);
+        match self.client.latest(&subject).await {
+            Ok((id, _)) => self.cached_or_fetched(&SchemaName { subject, id }).await.map(drop),
+            Err(SchemaFailure::Unknown) => Ok(()),
+            Err(what) => Err(CodecError::Registry(format!("subject {subject}: {what}"))),
+        }
+    }
+
+    async fn latest(&self, subject: &str) -> Result<Arc<Schema>, CodecError> {
+        let latest = Box::pin(self.latest.try_get_with_by_ref(subject, self.load_latest(subject))).await;
+        let latest = latest.map_err(|what| CodecError::Registry(format!("subject {subject}: {what}")))?;
+        latest.map_err(|why| CodecError::Record(format!("subject {subject} can't be written: {why}")))
     }
 
     /// Checks that the registry responds and accepts the credentials.
@@ -230,13 +251,20 @@ impl Registry {
         };
         let compiled = async {
             let (url, registered) = found?;
-            let source = references::resolve(&self.client, registered).await?;
+            self.resolved.insert(subject.to_owned(), id).await;
+            if let Some(rules) = &registered.rules {
+                rules.check(Direction::Read).map_err(SchemaFailure::Unusable)?;
+            }
+            let source = references::resolve_by_id(&self.client, subject, id, registered).await?;
             let bytes = u32::try_from(source.bytes()).unwrap_or(u32::MAX);
             let schema = Ok(self.compile(id, url, source).await?);
             Ok(CachedSchema { schema, bytes })
         };
         let refusal = match compiled.await {
-            Err(e @ SchemaFailure::Unknown) => CodecError::Record(format!("schema {id}: {e}")),
+            Err(e @ SchemaFailure::Unknown) => {
+                self.resolve_another(subject).await?;
+                CodecError::Record(format!("schema {id}: {e}"))
+            }
             Err(e @ SchemaFailure::Unusable(_)) => {
                 tracing::warn!("schema {id} of {subject}: {e}");
                 CodecError::Registry(format!("schema {id}: {e}"))
@@ -249,10 +277,30 @@ impl Registry {
         })
     }
 
-    async fn load_latest(&self, subject: &str) -> Result<Arc<Schema>, SchemaFailure> {
+    /// Checks that the registry resolves some id for `subject`. Only then is an unknown id the record's fault: Karapace
+    /// reports a schema as unknown if the user may not read it, and the wrong registry knows none at all.
+    async fn resolve_another(&self, subject: &str) -> Result<(), SchemaFailure> {
+        if let Some(id) = self.resolved.get(subject).await
+            && self.client.by_id(subject, id).await.is_ok()
+        {
+            return Ok(());
+        }
+        let latest = async { self.client.by_id(subject, self.client.latest(subject).await?.0).await };
+        latest.await.map(drop).map_err(|e| {
+            SchemaFailure::Registry(format!(
+                "the registry does not know it, and resolves no other schema of {subject} ({e}): check registry.url, \
+                 and that registry.auth may read the subject"
+            ))
+        })
+    }
+
+    async fn load_latest(&self, subject: &str) -> Result<Result<Arc<Schema>, String>, SchemaFailure> {
         let (id, registered) = self.client.latest(subject).await?;
+        if let Some(Err(why)) = registered.rules.as_ref().map(|rules| rules.check(Direction::Write)) {
+            return Ok(Err(why));
+        }
         let source = references::resolve(&self.client, registered).await?;
-        self.compile(id, String::new(), source).await
+        self.compile(id, String::new(), source).await.map(Ok)
     }
 
     async fn compile(&self, id: SchemaId, url: String, source: SchemaSource) -> Result<Arc<Schema>, SchemaFailure> {

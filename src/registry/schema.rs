@@ -2,18 +2,18 @@
 
 use super::avro::AvroSchema;
 use super::frame::{Frame, SchemaId};
+use super::json::JsonText;
 use super::json_schema::JsonSchema;
 use super::protobuf::ProtobufSchema;
 use serde::Serialize;
 use serde_json::Value;
-use serde_json::value::{RawValue, to_raw_value};
 use std::sync::Arc;
 
 /// A decoded key or value.
 #[derive(Debug, Clone)]
 pub struct Decoded {
     /// The key or value as JSON, on one line.
-    pub json: Box<RawValue>,
+    pub json: JsonText,
     /// The schema that the key or value was written with, if it was decoded with a schema from the registry.
     pub schema: Option<Arc<SchemaInfo>>,
 }
@@ -119,12 +119,11 @@ impl Schema {
     /// # Errors
     /// A sentence that says what is wrong with the payload.
     pub fn decode(&self, frame: &Frame<'_>) -> Result<Decoded, String> {
-        let text = |value: Value| to_raw_value(&value).map_err(|e| e.to_string());
         let (json, info) = match &self.compiled {
-            Compiled::Avro(schema, info) => (text(schema.decode(frame.payload)?)?, info),
+            Compiled::Avro(schema, info) => (schema.decode(frame.payload)?.into(), info),
             Compiled::Protobuf(schema) => {
                 let (value, info) = schema.decode(frame.header_rest, frame.payload)?;
-                (text(value)?, info)
+                (value.into(), info)
             }
             Compiled::Json(schema, info) => (schema.decode(frame.payload, self.validate)?, info),
         };
@@ -134,12 +133,12 @@ impl Schema {
         })
     }
 
-    /// Encodes `json` as a record's key or value: the schema id, then the payload. For Protobuf, `message` selects the
-    /// message type; the default is the schema's first.
+    /// Encodes `json`, which must be valid JSON, as a record's key or value: the schema id, then the payload. For
+    /// Protobuf, `message` selects the message type; the default is the schema's first.
     ///
     /// # Errors
     /// A sentence that says what is wrong with the JSON.
-    pub fn encode(&self, json: &RawValue, message: Option<&str>) -> Result<Vec<u8>, String> {
+    pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, String> {
         let mut frame = self.id.prefix();
         match &self.compiled {
             Compiled::Protobuf(schema) => schema.encode(json, message, &mut frame)?,
@@ -147,7 +146,7 @@ impl Schema {
             Compiled::Avro(schema, _) => schema.encode(json, &mut frame)?,
             Compiled::Json(schema, _) => {
                 schema.validate(json)?;
-                frame.extend(json.get().bytes());
+                frame.extend(json.bytes());
             }
         }
         Ok(frame)

@@ -50,6 +50,9 @@ pub struct Schema {
     /// The schemas that it imports.
     #[serde(default, deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
     pub references: Vec<Reference>,
+    /// The rules of its data contract.
+    #[serde(rename = "ruleSet", default, skip_serializing_if = "Value::is_null")]
+    pub rules: Value,
 }
 
 /// A schema that another one imports.
@@ -85,6 +88,7 @@ struct Registered {
     subjects: BTreeMap<String, Vec<Version>>,
     fault: Option<Fault>,
     authorization: Option<String>,
+    forbidden: Option<String>,
     requests: Vec<String>,
 }
 
@@ -101,6 +105,7 @@ impl RegistryServer {
             .route("/schemas/types", get(|| async { Json(["JSON", "PROTOBUF", "AVRO"]) }))
             .route("/schemas/ids/{id}", get(by_id))
             .route("/schemas/guids/{guid}", get(by_guid))
+            .route("/schemas/guids/{guid}/ids", get(ids_by_guid))
             .route("/subjects", get(subjects))
             .route("/subjects/{subject}", axum::routing::post(look_up).delete(delete))
             .route("/subjects/{subject}/versions", get(versions).post(register))
@@ -142,13 +147,29 @@ impl RegistryServer {
             schema: text.into(),
             kind: kind.into(),
             references: references.collect(),
+            rules: Value::Null,
         };
         self.state.lock().register(subject, schema) as u32
     }
 
+    /// Gives the schema with this id a `ruleSet`.
+    pub fn set_rules(&self, id: u32, rules: Value) {
+        self.state.lock().schemas.entry(String::new()).or_default()[id as usize - 1].rules = rules;
+    }
+
+    /// Responds as Karapace does to a user who may not read `subject`. `None` allows all subjects.
+    pub fn forbid(&self, subject: Option<&str>) {
+        self.state.lock().forbidden = subject.map(str::to_owned);
+    }
+
     /// The GUID of the schema with this id.
     pub fn guid(&self, id: u32) -> Uuid {
-        guid(&self.state.lock().schemas[""][id as usize - 1])
+        self.guid_in("", id)
+    }
+
+    /// The same in a context, such as `:.staging:`.
+    pub fn guid_in(&self, context: &str, id: u32) -> Uuid {
+        guid(&self.state.lock().schemas[context][id as usize - 1])
     }
 
     /// Deletes the subject as `DELETE /subjects/{subject}` does: softly.
@@ -201,6 +222,16 @@ impl Registered {
             i + 1
         })
         .collect()
+    }
+
+    /// The context and the id of each schema with this GUID.
+    fn with_guid(&self, wanted: Uuid) -> impl Iterator<Item = (&str, usize)> {
+        self.schemas.iter().filter_map(move |(context, schemas)| {
+            Some((
+                context.as_str(),
+                schemas.iter().position(|schema| guid(schema) == wanted)? + 1,
+            ))
+        })
     }
 
     /// The schema as a version of a subject, or alone.
@@ -283,7 +314,7 @@ async fn by_id(State(state): State<Shared>, Path(id): Path<usize>, Query(options
         let at = versions
             .iter()
             .position(|v| v.id == id && (options.deleted() || !v.deleted))?;
-        Some((subject.as_str(), at + 1))
+        (state.forbidden.as_ref() != Some(subject)).then_some((subject.as_str(), at + 1))
     });
     let named = (owners.clone()).find(|(subject, _)| subject[context(subject).len()..] == options.subject);
     let owner = named.or_else(|| owners.clone().find(|(subject, _)| context(subject).is_empty()));
@@ -291,18 +322,27 @@ async fn by_id(State(state): State<Shared>, Path(id): Path<usize>, Query(options
     Ok(Json(state.describe(id, Some(owner))))
 }
 
+/// As in Confluent's registry, the response names neither a subject nor a context.
 async fn by_guid(State(state): State<Shared>, Path(wanted): Path<Uuid>) -> RegistryResult {
     let state = state.lock();
-    match state
-        .schemas
-        .get("")
-        .into_iter()
-        .flatten()
-        .position(|schema| guid(schema) == wanted)
-    {
-        Some(i) => Ok(Json(state.describe(i + 1, None))),
-        None => Err(not_found(40403, "Schema")),
-    }
+    let (context, id) = state
+        .with_guid(wanted)
+        .next()
+        .ok_or_else(|| not_found(40403, "Schema"))?;
+    let mut json = json!(state.schemas[context][id - 1]);
+    json["guid"] = wanted.to_string().into();
+    Ok(Json(json))
+}
+
+async fn ids_by_guid(State(state): State<Shared>, Path(wanted): Path<Uuid>) -> Json<Value> {
+    let state = state.lock();
+    let name = |context: &str| format!(".{}", context.trim_matches([':', '.']));
+    Json(
+        (state
+            .with_guid(wanted)
+            .map(|(context, id)| json!({"context": name(context), "id": id})))
+        .collect(),
+    )
 }
 
 async fn subjects(State(state): State<Shared>) -> Json<Vec<String>> {
@@ -330,6 +370,9 @@ async fn version(
     Query(options): Query<Options>,
 ) -> RegistryResult {
     let state = state.lock();
+    if state.forbidden.as_ref() == Some(&subject) {
+        return Err(StatusCode::FORBIDDEN.into_response());
+    }
     let versions = state
         .subjects
         .get(&subject)

@@ -14,6 +14,7 @@ pub mod file;
 mod handover;
 #[cfg(target_os = "linux")]
 mod hangs;
+mod keyless;
 mod landing;
 mod losses;
 mod migration;
@@ -24,6 +25,7 @@ mod page;
 mod permissions;
 mod poison;
 mod produce;
+mod proxies;
 mod redrive;
 mod run;
 mod slow_runs;

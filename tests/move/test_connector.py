@@ -87,10 +87,12 @@ class AnyVersion:
         self.assertEqual([record.value() for record in self.kafka.read("dead")], [b"13"])
 
         self.grant_what_is_missing(self.start("redrive"))
-        self.start("redrive").ended()
+        redrive = self.start("redrive")
+        self.assertIn("0 dead letters accepted, 1 failed again", redrive.ended(status=1))
+        self.assertEqual(handled(redrive), [13])
         connector = self.start("run")
+        self.kafka.produce("payments", [{"key": "k", "value": "20"}])
         self.until_committed(connector, 25)
-        self.assertEqual(handled(connector), [13])
 
         self.kafka.delete("payments")
         self.kafka.create("payments")

@@ -121,8 +121,7 @@ fn apache(servers: &str, user: &str, missing: &Needs) -> Vec<String> {
 }
 
 /// `GRANT` statements for everything that the connector needs, so that its user can have the role `none`. Topic names
-/// without a database are left as they are. Before running the statements, the operator must therefore select the
-/// node's default database (`--kafka-database`).
+/// without a database are left as they are: the store resolves them as for the user's own clients.
 fn tessaridb(user: &str, needs: &Needs, is_full_name: impl Fn(&str) -> bool) -> Vec<String> {
     let grants = needs.topics.iter().map(|(name, operations)| {
         let names: Vec<String> = operations.iter().map(|o| o.to_string().to_lowercase()).collect();
@@ -141,7 +140,7 @@ fn tessaridb(user: &str, needs: &Needs, is_full_name: impl Fn(&str) -> bool) -> 
 }
 
 /// Quotes `word` for a shell, if necessary.
-fn quoted(word: &str) -> String {
+pub(crate) fn quoted(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.,:/=@".contains(c);
     if !word.is_empty() && word.chars().all(plain) {
         word.to_owned()

@@ -1,13 +1,13 @@
-//! Checks that the handler and the Schema Registry are reachable, without delivering a record.
+//! Checks that the handler is reachable, without delivering a record.
 
-use crate::config::{Deliver, RegistryConfig};
+use crate::config::Deliver;
 use reqwest::{Method, RequestBuilder};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tessaridb_registry::{CodecError, Registry, http_client};
+use tessaridb_registry::http_client;
 
-/// The timeout of a request that tests whether the handler or the Schema Registry is reachable.
+/// The timeout of a request that tests whether the handler is reachable.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Sends an OPTIONS request to an HTTP handler, or checks that a handler's command exists. `Ok` describes what was
@@ -29,15 +29,6 @@ pub(super) async fn run(config: &Deliver) -> Result<String, String> {
         request = request.header(name, value.read().map_err(|e| e.to_string())?.into_bytes());
     }
     respond(request).await
-}
-
-/// Checks that the registry responds, by requesting its supported schema types.
-pub(super) async fn registry(config: &RegistryConfig) -> Result<String, String> {
-    let registry = Registry::new(config).map_err(|e| e.to_string())?;
-    match registry.check().await {
-        Ok(()) => Ok("responds".into()),
-        Err(CodecError::Registry(reason) | CodecError::Record(reason)) => Err(reason),
-    }
 }
 
 /// Sends a probe request, and judges the response. Many servers do not support OPTIONS, so any status counts as

@@ -1,13 +1,17 @@
 //! Reads a Java client's `.properties` file, and translates it to librdkafka's properties.
 
+mod registry;
 mod syntax;
+mod untranslated;
 
-use super::{ConfigError, RegistryConfig, Secret, invalid};
+use super::{ConfigError, RegistryConfig, invalid};
+use crate::check::quoted;
 use std::collections::BTreeMap;
 use std::path::Path;
+use untranslated::{Treatment, treatment};
 
 /// Properties that librdkafka knows by another name.
-const RENAMED: [(&str, &str); 9] = [
+const RENAMED: [(&str, &str); 8] = [
     ("fetch.max.wait.ms", "fetch.wait.max.ms"),
     ("max.request.size", "message.max.bytes"),
     ("sasl.mechanisms", "sasl.mechanism"),
@@ -22,27 +26,10 @@ const RENAMED: [(&str, &str); 9] = [
     ("ssl.keystore.certificate.chain", "ssl.certificate.pem"),
     ("ssl.keystore.key", "ssl.key.pem"),
     ("ssl.truststore.certificates", "ssl.ca.pem"),
-    ("schema.registry.basic.auth.user.info", "basic.auth.user.info"),
 ];
 
-/// Properties that only select or tune parts of the Java client. They are left out with a warning.
-const JAVA_ONLY: [&str; 15] = [
-    "buffer.memory",
-    "default.api.timeout.ms",
-    "interceptor.classes",
-    "key.deserializer",
-    "key.serializer",
-    "max.block.ms",
-    "max.poll.records",
-    "metric.reporters",
-    "receive.buffer.bytes",
-    "send.buffer.bytes",
-    "specific.avro.reader",
-    "ssl.enabled.protocols",
-    "ssl.protocol",
-    "value.deserializer",
-    "value.serializer",
-];
+/// Java skips the check of the broker's name if this property is empty.
+const ENDPOINT_IDENTIFICATION: &str = "ssl.endpoint.identification.algorithm";
 
 /// The first bytes of a keystore in Java's own format.
 const JKS_MAGIC: &[u8] = &[0xfe, 0xed, 0xfe, 0xed];
@@ -51,6 +38,8 @@ const JKS_MAGIC: &[u8] = &[0xfe, 0xed, 0xfe, 0xed];
 pub(super) struct JavaProperties {
     /// By librdkafka's names. A name without a translation is kept, so that librdkafka checks it.
     pub values: BTreeMap<String, String>,
+    /// The Schema Registry that the file names, or why the connector can't use it.
+    pub registry: Option<Result<RegistryConfig, String>>,
 }
 
 impl JavaProperties {
@@ -65,6 +54,7 @@ impl JavaProperties {
     fn parse(text: &str, is_overridden: impl Fn(&str) -> bool) -> Result<Self, String> {
         let mut file = Self {
             values: syntax::properties(text)?,
+            registry: None,
         };
         for (java, native) in RENAMED {
             if let Some(value) = file.values.remove(java) {
@@ -72,36 +62,26 @@ impl JavaProperties {
                 file.set(native, if is_joined_pem { with_line_breaks(&value) } else { value });
             }
         }
-        for name in JAVA_ONLY {
-            if file.values.remove(name).is_some() {
-                tracing::warn!("the property {name} applies only to Java clients, and is left out");
+        for (name, value) in std::mem::take(&mut file.values) {
+            match treatment(&name, &value) {
+                // Java takes an empty value for none.
+                _ if value.is_empty() && name != ENDPOINT_IDENTIFICATION => {}
+                Some(Treatment::LeftOut(why)) => tracing::warn!("the property {name} is left out: {why}"),
+                Some(Treatment::Refused(remedy)) => return Err(format!("{name}: {remedy}")),
+                None if name == "group.protocol" => file.set(&name, value.to_lowercase()),
+                None => file.set(&name, value),
             }
         }
         file.translate_login()?;
         file.translate_truststore(is_overridden("ssl.ca."))?;
         file.translate_keystore(is_overridden("ssl.certificate.") || is_overridden("ssl.keystore.location"))?;
-        if let Some(algorithm) = file.values.get_mut("ssl.endpoint.identification.algorithm")
+        if let Some(algorithm) = file.values.get_mut(ENDPOINT_IDENTIFICATION)
             && algorithm.is_empty()
         {
             *algorithm = "none".into();
         }
+        file.registry = registry::take(&mut file.values);
         Ok(file)
-    }
-
-    /// Removes the properties of Confluent's Schema Registry client, and returns them as `[registry]`.
-    pub fn take_registry(&mut self) -> Option<RegistryConfig> {
-        let source = self.values.remove("basic.auth.credentials.source");
-        let mut auth = self.values.remove("basic.auth.user.info");
-        if source.as_deref() == Some("SASL_INHERIT") {
-            let pair = self.values.get("sasl.username").zip(self.values.get("sasl.password"));
-            auth = pair.map(|(user, password)| format!("{user}:{password}"));
-        }
-        Some(RegistryConfig {
-            url: self.values.remove("schema.registry.url")?,
-            auth: auth.map(Secret::Literal),
-            ca: None,
-            validate: None,
-        })
     }
 
     fn set(&mut self, name: &str, value: impl Into<String>) {
@@ -109,12 +89,22 @@ impl JavaProperties {
     }
 
     fn translate_login(&mut self) -> Result<(), String> {
-        const HANDLERS: [&str; 3] = [
+        const HANDLERS: [&str; 5] = [
+            "DefaultJwtRetriever",
+            "ClientCredentialsJwtRetriever",
             "OAuthBearerLoginCallbackHandler",
             "IAMOAuthBearerLoginCallbackHandler",
             "IAMClientCallbackHandler",
         ];
+        let uses_oauth = self
+            .values
+            .get("sasl.mechanism")
+            .is_some_and(|name| name == "OAUTHBEARER");
+        if uses_oauth && self.values.contains_key("sasl.oauthbearer.token.endpoint.url") {
+            self.set("sasl.oauthbearer.method", "oidc");
+        }
         for name in [
+            "sasl.oauthbearer.jwt.retriever.class",
             "sasl.login.callback.handler.class",
             "sasl.client.callback.handler.class",
         ] {
@@ -125,6 +115,7 @@ impl JavaProperties {
                     ));
                 }
                 Some(class) if class.starts_with("IAM") => self.use_iam(),
+                Some(class) if class.ends_with("JwtRetriever") => {}
                 Some(_) => self.set("sasl.oauthbearer.method", "oidc"),
                 None => {}
             }
@@ -184,9 +175,10 @@ impl JavaProperties {
             (None, _) => {}
             (Some(file), Some("PEM")) => self.set("ssl.ca.location", file),
             (Some(file), _) => {
-                return Err(format!(
-                    "ssl.truststore.location: the connector reads only PEM. Run `keytool -list -rfc -keystore {file} > \
-                     ca.pem`, and set ssl.ca.location = \"ca.pem\" in [kafka]"
+                return Err(truststore_error(
+                    "",
+                    &file,
+                    "set ssl.ca.location = \"ca.pem\" in [kafka]",
                 ));
             }
         }
@@ -204,14 +196,24 @@ impl JavaProperties {
             self.set("ssl.key.location", file);
         } else if std::fs::read(&file).is_ok_and(|bytes| bytes.starts_with(JKS_MAGIC)) {
             return Err(format!(
-                "ssl.keystore.location: the connector can't read JKS. Run `keytool -importkeystore -srckeystore {file} \
-                 -destkeystore client.p12 -deststoretype PKCS12`, and name that file instead"
+                "ssl.keystore.location: the connector can't read JKS. Run `keytool -importkeystore -srckeystore {} \
+                 -destkeystore client.p12 -deststoretype PKCS12`, and name that file instead",
+                quoted(&file)
             ));
         } else {
             self.set("ssl.keystore.location", file);
         }
         Ok(())
     }
+}
+
+/// The error for a truststore that is not PEM. `prefix` is that of its property, and `next` says where to name the PEM.
+fn truststore_error(prefix: &str, file: &str, next: &str) -> String {
+    format!(
+        "{prefix}ssl.truststore.location: the connector reads only PEM. Run `keytool -list -rfc -keystore {} > \
+         ca.pem`, and {next}",
+        quoted(file)
+    )
 }
 
 /// Restores the line breaks of PEM. A value that is continued over several lines loses them, and OpenSSL needs them.
@@ -266,6 +268,17 @@ mod tests {
     }
 
     #[test]
+    fn the_registry_may_have_several_urls_with_credentials() {
+        let text =
+            "schema.registry.url=https://ada:p%40ss@one:8081, https://ada:p%40ss@two/sr\nauto.register.schemas=no";
+        let file = JavaProperties::parse(text, |_| false).unwrap();
+        let registry = file.registry.unwrap().unwrap();
+        assert_eq!(registry.url, "https://one:8081/,https://two/sr");
+        assert_eq!(registry.auth.unwrap().read().unwrap(), "ada:p@ss");
+        assert!(file.values.is_empty());
+    }
+
+    #[test]
     fn continued_lines_of_pem_get_their_line_breaks_back() {
         let body = "A".repeat(64);
         let pem = format!("-----BEGIN CERTIFICATE-----\n{body}\nQQ==\n-----END CERTIFICATE-----\n").repeat(2);
@@ -280,6 +293,8 @@ mod tests {
     fn no_security_setting_is_dropped_and_no_secret_is_quoted() {
         for text in [
             "ssl.truststore.location=trust.jks\nssl.truststore.password=hunter2",
+            "ssl.keystore.password=${file:/secrets:hunter2}",
+            "sasl.oauthbearer.assertion.file=hunter2",
             "sasl.jaas.config=a.Krb5LoginModule required password='hunter2';",
             "sasl.jaas.config=a.ScramLoginModule required tokenauth='hunter2';",
             "sasl.jaas.config=a.PlainLoginModule required password='hunter2",

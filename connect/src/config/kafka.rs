@@ -2,9 +2,11 @@
 
 use super::java::JavaProperties;
 use super::{ConfigError, RegistryConfig, Secret, invalid, nearest, not_literal};
+use crate::check::quoted;
 use crate::oauth::Tokens;
 use rdkafka::ClientConfig;
 use rdkafka::client::{Client, ClientContext};
+use rdkafka::consumer::BaseConsumer;
 use rdkafka::error::KafkaError;
 use rdkafka::types::RDKafkaConfRes;
 use serde::Deserialize;
@@ -145,8 +147,9 @@ impl KafkaProperties {
     }
 
     /// Adds the properties of the Java file that the key `properties` names, and checks all properties. Those of
-    /// `[kafka]` take precedence. Returns the Schema Registry that the Java file describes.
-    pub(super) fn complete(&mut self) -> Result<Option<RegistryConfig>, ConfigError> {
+    /// `[kafka]` take precedence. Returns the Schema Registry that the Java file describes, or why the connector
+    /// can't use it.
+    pub(super) fn complete(&mut self) -> Result<Option<Result<RegistryConfig, ConfigError>>, ConfigError> {
         // Only the Java file may hold secrets, so that the connector file can be shared.
         for (name, value) in SECRET_PROPERTIES
             .iter()
@@ -163,21 +166,21 @@ impl KafkaProperties {
                 Secret::File { file } => file,
                 other => other.read()?.into(),
             };
-            let mut file =
-                JavaProperties::read(&path, |prefix| self.given.keys().any(|name| name.starts_with(prefix)))?;
-            registry = file.take_registry();
+            let file = JavaProperties::read(&path, |prefix| self.given.keys().any(|name| name.starts_with(prefix)))?;
+            let in_file = |why| invalid(format!("{}: {why}", path.display()));
+            registry = file.registry.map(|found| found.map_err(in_file));
             for (name, value) in file.values {
                 if !self.given.contains_key(&name)
                     && let Some(fixed) = required_instead(&name, &value)
                 {
-                    let hint = match name.as_str() {
-                        "auto.offset.reset" => ". source.from says where a new group begins",
-                        _ => "",
-                    };
-                    return Err(invalid(format!(
-                        "{}: the connector needs another {name}. Set {name} = \"{fixed}\" in [kafka]{hint}",
-                        path.display()
-                    )));
+                    if name == "auto.offset.reset" {
+                        return Err(in_file(format!(
+                            "the connector needs another {name}. Set {name} = \"{fixed}\" in [kafka]. source.from says \
+                             where a new group begins"
+                        )));
+                    }
+                    tracing::warn!("the property {name} is left out: the connector always uses {fixed}");
+                    continue;
                 }
                 self.given.entry(name).or_insert(Secret::Literal(value));
             }
@@ -201,7 +204,7 @@ impl KafkaProperties {
         }
         if self.given.contains_key("transactional.id") {
             return Err(invalid(
-                "kafka.transactional.id is not supported: records are published one by one",
+                "kafka.transactional.id is not supported: records are published one by one, so remove it",
             ));
         }
         Ok(())
@@ -261,6 +264,36 @@ impl KafkaProperties {
             }
         }
         config
+    }
+
+    /// Builds a client without brokers. Only that shows whether the properties fit together, and whether the files of
+    /// certificates and keys can be used.
+    pub(super) fn try_client(&self, purpose: Purpose) -> Result<(), ConfigError> {
+        let mut config = self.client(purpose);
+        config
+            .remove("bootstrap.servers")
+            .remove("metadata.broker.list")
+            .remove("group.id");
+        let Err(error) = config.create::<BaseConsumer>() else {
+            return Ok(());
+        };
+        let reason = error.to_string();
+        let remedy = match self.get("ssl.keystore.location") {
+            Some(file) if reason.contains("ssl.keystore.location") => format!(
+                ". Check ssl.keystore.password. If the file has an older cipher, run `openssl pkcs12 -legacy -nodes \
+                 -in {} -out client.pem`, and set ssl.certificate.location and ssl.key.location to \"client.pem\" in \
+                 [kafka]",
+                quoted(file)
+            ),
+            _ if reason.contains("GSSAPI") => {
+                ". Set sasl.mechanism to PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER".into()
+            }
+            _ if reason.contains("partition.assignment.strategy") => {
+                ". Use cooperative-sticky, range or roundrobin".into()
+            }
+            _ => String::new(),
+        };
+        Err(invalid(format!("[kafka]: {reason}{remedy}")))
     }
 
     /// Checks each name and value with librdkafka itself, and names the nearest valid property for an unknown one.

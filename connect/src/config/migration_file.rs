@@ -110,6 +110,7 @@ impl MigrationConfig {
         config.kafka.complete()?;
         config.kafka.resolve()?;
         config.kafka.verify()?;
+        config.kafka.try_client(super::Purpose::Inspect)?;
         if config.section.user.is_some() != config.section.password.is_some() {
             return Err(invalid("[move] has only one of user and password: give both"));
         }

@@ -151,3 +151,33 @@ fn a_fetch_of_idle_partitions_holds_back_a_busy_one_only_briefly() {
     let wait_ms: u32 = client.get("fetch.wait.max.ms").unwrap().parse().unwrap();
     assert!(wait_ms <= 50, "{wait_ms} ms");
 }
+
+#[test]
+fn each_setting_of_javas_clients_is_translated_left_out_or_refused_with_its_remedy() {
+    let directory = tempfile::tempdir().unwrap();
+    let java = directory.path().join("app.properties");
+    let path = directory.path().join("connector.toml");
+    let settings = format!("[kafka]\nproperties = {java:?}\nauto.offset.reset = 'earliest'");
+    std::fs::write(&path, SMALLEST.replace("[kafka]", &settings)).unwrap();
+    let defaults = include_str!("java/defaults.properties");
+    std::fs::write(&java, format!("{defaults}retries=0\nacks=1\ngroup.protocol=CLASSIC")).unwrap();
+    let kafka = ConnectorConfig::load(&path).unwrap().kafka;
+    let _producer: rdkafka::producer::BaseProducer =
+        (kafka.client(Purpose::Produce).remove("bootstrap.servers").create()).unwrap();
+
+    // The settings without a default were empty so far.
+    let oauth = "sasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=http://127.0.0.1:1\n\
+                 sasl.oauthbearer.client.id=i\nsasl.oauthbearer.client.secret=s";
+    for name in defaults.lines().filter_map(|line| line.strip_suffix('=')) {
+        std::fs::write(&java, format!("{name}=1\n{oauth}")).unwrap();
+        let mut config = match ConnectorConfig::parse(&read_file(&path).unwrap(), &path) {
+            Ok(config) => config,
+            Err(refusal) => {
+                assert!(refusal.to_string().contains(name), "{refusal}");
+                continue;
+            }
+        };
+        config.kafka.resolve().unwrap();
+        config.kafka.verify().expect(name);
+    }
+}

@@ -102,8 +102,7 @@ async fn judge(mut response: Response, sent: &HeaderMap) -> Verdict {
     let pause = response
         .headers()
         .get(RETRY_AFTER)
-        .and_then(|v| v.to_str().ok())
-        .and_then(retry_after);
+        .map(|value| retry_after(value.to_str().unwrap_or_default()));
     let mut body = Vec::new();
     // Errors while reading the body are ignored: a 2xx status accepts the record even if the body breaks off.
     while let Ok(Some(chunk)) = response.chunk().await {

@@ -7,7 +7,7 @@ use serde_json::Value;
 use std::time::{Duration, SystemTime};
 
 /// Longest pause that a handler may ask for with `Retry-After`.
-const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
 /// The maximum characters of a response that an error message quotes.
 const MAX_REASON_CHARS: usize = 300;
 
@@ -128,14 +128,17 @@ pub(super) fn any_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Opt
     })
 }
 
-/// Reads `Retry-After`: seconds, or an HTTP date (RFC 9110, section 10.2.3).
-pub(super) fn retry_after(value: &str) -> Option<Duration> {
-    if let Ok(seconds) = value.trim().parse() {
-        return Some(Duration::from_secs(seconds));
-    }
-    let date = jiff::fmt::rfc2822::parse(value.trim()).ok()?;
-    let until = SystemTime::try_from(date.timestamp()).ok()?;
-    Some(until.duration_since(SystemTime::now()).unwrap_or_default())
+/// Reads `Retry-After`: seconds, or an HTTP date (RFC 9110, section 10.2.3). Any other value still asks for a retry,
+/// and gives no pause of its own.
+pub(super) fn retry_after(value: &str) -> Duration {
+    let value = value.trim();
+    let seconds = value.parse::<f64>().ok().filter(|seconds| *seconds >= 0.0);
+    let pause = seconds.map(|seconds| Duration::try_from_secs_f64(seconds).unwrap_or(MAX_RETRY_AFTER));
+    let date = httpdate::parse_http_date(value).ok();
+    let date = date.or_else(|| SystemTime::try_from(jiff::fmt::rfc2822::parse(value).ok()?.timestamp()).ok());
+    pause
+        .or_else(|| date?.duration_since(SystemTime::now()).ok())
+        .unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -175,8 +178,17 @@ mod tests {
 
     #[test]
     fn retry_after_is_a_number_or_a_date() {
-        assert_eq!(retry_after(" 120 "), Some(Duration::from_secs(120)));
-        assert_eq!(retry_after("Fri, 31 Dec 1999 23:59:59 GMT"), Some(Duration::ZERO));
-        assert_eq!(retry_after("soon"), None);
+        assert_eq!(retry_after(" 120 "), Duration::from_secs(120));
+        assert!(retry_after("99999999999999999999999") >= MAX_RETRY_AFTER);
+        for future in [
+            "Sat, 01 Jan 2067 00:00:00 GMT",
+            "Saturday, 01-Jan-67 00:00:00 GMT",
+            "Sat Jan  1 00:00:00 2067",
+        ] {
+            assert!(retry_after(future) > MAX_RETRY_AFTER, "{future}");
+        }
+        for no_pause in ["Fri, 31 Dec 1999 23:59:59 GMT", "soon", "-1"] {
+            assert_eq!(retry_after(no_pause), Duration::ZERO);
+        }
     }
 }

@@ -13,7 +13,7 @@ use super::schemas::MissingSchemas;
 use super::work::{Attempt, StepOutcome, Work};
 use crate::dead_letter::Stage;
 use crate::deliver::{Blame, Breaker, Evidence, Failure, Gate, Outage, Refusals, Splits, Verdict};
-use crate::ledger::MAX_KEYS;
+use crate::ledger::{MAX_KEYS, Marks};
 use crate::observe::Outcome;
 use crate::record::Failures;
 use crate::scheduler::{Assignment, QueueId, Scheduler};
@@ -207,6 +207,10 @@ impl Dispatcher {
                 if let ItemStep::DeadLetter(stage) = items[0].step {
                     self.environment.observer.metrics.dead_letter(stage.into());
                 }
+                let reason = items[0].failures.as_ref().map_or("", |failures| &failures.reason);
+                let id = crate::event::id(&items[0].record);
+                tracing::warn!("{id} is a dead letter: {reason:.300}");
+                partition.ledger.marks.dead_letter = Some(Marks::now());
                 self.finish(&items, partition);
             }
             StepOutcome::DeadLetterFailed(reason) => {

@@ -139,6 +139,7 @@ impl Driver {
             });
             if Instant::now() >= self.snapshot_due {
                 self.snapshot_due = Instant::now() + SNAPSHOT_INTERVAL;
+                partitions.mark_pauses(dispatcher);
                 self.observer.show(snapshot(&self.membership, &self.pipeline));
             }
             let mut next = self.signals.recv_timeout(pause).ok();
@@ -232,5 +233,10 @@ impl Drop for Driver {
         }
         self.membership.dismiss_all();
         self.consumer.client().context().close();
+        // A closing consumer leaves its group only while it gives up partitions. It has none if its topics are gone, or
+        // if it stands by.
+        if self.consumer.assignment().is_ok_and(|assigned| assigned.count() == 0) {
+            self.consumer.unsubscribe();
+        }
     }
 }

@@ -4,10 +4,10 @@ use crate::dead_letter::Stage;
 use crate::deliver::FailureMark;
 use crate::record::{Failures, Record};
 use crate::scheduler::{QueueId, Scheduled};
-use serde_json::value::RawValue;
 use std::sync::Arc;
 use std::time::Instant;
 use tessaridb_registry::SchemaInfo;
+use tessaridb_registry::json::JsonText;
 
 /// A record on its way through the engine.
 #[derive(Debug)]
@@ -57,7 +57,7 @@ pub struct Item {
 #[derive(Debug, Default)]
 pub struct Traced {
     /// `None` if the record has no key.
-    pub key: Option<Box<RawValue>>,
+    pub key: Option<JsonText>,
     pub traceparent: String,
     pub schema: Option<Arc<SchemaInfo>>,
 }

@@ -124,7 +124,7 @@ impl Poller {
             };
             if !known.contains(&id) {
                 if !known.is_empty() {
-                    tracing::warn!("{name} was deleted and created again; its offsets and event ids start over");
+                    tracing::warn!("{name} was deleted and created again; its offsets start over");
                 }
                 known.push(id);
             }

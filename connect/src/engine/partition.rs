@@ -9,10 +9,12 @@ use crate::scheduler::QueueId;
 use rdkafka::consumer::base_consumer::PartitionQueue;
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The part of `source.buffer` that is divided into the partitions' reserves, as a divisor. All share the rest.
 const RESERVED_PART: usize = 4;
+/// A partition with lag counts as stuck if it makes no progress for this long, beyond the wait for a batch.
+const STUCK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Limits on how much the connector may read ahead.
 ///
@@ -104,6 +106,11 @@ impl Partition {
         self.end.map(|end| (end - self.ledger.frontier()).max(0))
     }
 
+    /// Whether the partition has lag, and has finished no record for too long.
+    pub fn is_stuck(&self, batch_wait: Duration) -> bool {
+        is_stuck(self.lag(), self.progress.elapsed(), batch_wait)
+    }
+
     /// Marks the record as finished, so that its offset may be committed, and frees its share of the buffer.
     pub fn finish(&mut self, item: &Item) {
         self.failed_keys.remove(&item.queue);
@@ -117,5 +124,23 @@ impl Partition {
     pub fn has_capacity(&self, limit: &ReadLimit) -> bool {
         let has_memory = self.bytes < limit.reserve || limit.shared > 0;
         has_memory && self.ledger.keys() < limit.max_keys.saturating_add(self.failed_keys.len())
+    }
+}
+
+/// Whether a partition that has finished no record for the time `idle` is stuck.
+fn is_stuck(lag: Option<i64>, idle: Duration, batch_wait: Duration) -> bool {
+    lag.is_some_and(|lag| lag > 0) && idle > batch_wait + STUCK_TIMEOUT
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_partition_that_waits_for_its_batch_to_fill_is_not_stuck() {
+        let minutes = |count: u64| Duration::from_secs(60 * count);
+        assert!(is_stuck(Some(1), minutes(2), Duration::ZERO));
+        assert!(!is_stuck(Some(1), minutes(2), minutes(5)));
+        assert!(is_stuck(Some(1), minutes(7), minutes(5)));
     }
 }

@@ -10,7 +10,7 @@ use super::monitor::{Backlog, TopicStatus};
 use super::partition::{Partition, ReadLimit};
 use super::starts::Starts;
 use super::{EngineError, Environment};
-use crate::ledger::Ledger;
+use crate::ledger::{Ledger, Marks, Pause};
 use crate::record::Record;
 use crate::scheduler::Assignment;
 use rdkafka::Offset;
@@ -108,7 +108,7 @@ impl Partitions {
         let mut ledger = match group::offset(commit.offset()) {
             Some(offset) => Ledger::restore(offset, order, commit.metadata()).unwrap_or_else(|e| {
                 tracing::warn!("{topic} {number}: the metadata of the committed offset is not used: {e}");
-                Ledger::new(offset, order)
+                Ledger::without_progress(offset, order, commit.metadata())
             }),
             None => Ledger::new(first.unwrap_or(0), order),
         };
@@ -176,6 +176,19 @@ impl Partitions {
         let mut owned = self.owned.values_mut();
         if let Some(partition) = owned.find(|p| p.number == reset.number && *p.topic == *reset.topic) {
             partition.log_start.on_reset(reset.offset);
+        }
+    }
+
+    /// Marks the partitions that are paused, so that the next commit tells the store.
+    pub fn mark_pauses(&mut self, dispatcher: &Dispatcher) {
+        let handler = dispatcher.outage().map(|_| Pause::Handler);
+        let waits_for = handler.or_else(|| dispatcher.schemas.trouble().map(|_| Pause::Registry));
+        for partition in self.owned.values_mut().filter(|partition| !partition.leaving) {
+            let stuck = partition.is_stuck(self.environment.batch.wait).then_some(Pause::Record);
+            let cause = waits_for.filter(|_| partition.ledger.open() > 0).or(stuck);
+            let paused = &mut partition.ledger.marks.paused;
+            let since = paused.map_or_else(Marks::now, |(_, since)| since);
+            *paused = cause.map(|cause| (cause, since));
         }
     }
 

@@ -3,12 +3,9 @@
 use super::membership::{Membership, Pipeline};
 use crate::event::id;
 use crate::observe::{PartitionState, RunState, Snapshot, Waiting};
-use std::time::Duration;
 
 /// The maximum number of failed records awaiting a retry that a [`Snapshot`] of the engine's state lists.
 const MAX_LISTED_RECORDS: usize = 20;
-/// A partition with lag counts as stuck if it makes no progress for this long, beyond the wait for a batch.
-const STUCK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Captures the engine's current state.
 pub(super) fn snapshot(membership: &Membership, pipeline: &Pipeline) -> Snapshot {
@@ -28,7 +25,7 @@ pub(super) fn snapshot(membership: &Membership, pipeline: &Pipeline) -> Snapshot
         gap: p.ledger.gap(),
         metadata_bytes: p.committed.as_ref().map_or(0, |(_, metadata)| metadata.len()),
         full: !p.has_capacity(&read_limit) && !scheduler.has_ready(assignment) && !dispatcher.is_busy(&[assignment]),
-        stuck: is_stuck(p.lag(), p.progress.elapsed(), scheduler.batch_wait()),
+        stuck: p.is_stuck(scheduler.batch_wait()),
     });
     let mut states: Vec<PartitionState> = states.collect();
     states.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
@@ -58,23 +55,5 @@ pub(super) fn snapshot(membership: &Membership, pipeline: &Pipeline) -> Snapshot
         }),
         partitions: states,
         waiting: waiting.collect(),
-    }
-}
-
-/// Whether a partition that has finished no record for the time `idle` is stuck.
-fn is_stuck(lag: Option<i64>, idle: Duration, batch_wait: Duration) -> bool {
-    lag.is_some_and(|lag| lag > 0) && idle > batch_wait + STUCK_TIMEOUT
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_partition_that_waits_for_its_batch_to_fill_is_not_stuck() {
-        let minutes = |count: u64| Duration::from_secs(60 * count);
-        assert!(is_stuck(Some(1), minutes(2), Duration::ZERO));
-        assert!(!is_stuck(Some(1), minutes(2), minutes(5)));
-        assert!(is_stuck(Some(1), minutes(7), minutes(5)));
     }
 }

@@ -1,18 +1,20 @@
 //! The asynchronous work for records: decoding, delivery, and writing a dead letter.
 
-use super::item::{Item, ItemStep};
+use super::item::{Item, ItemStep, Traced};
 use super::payload_memory::MemoryShare;
-use crate::config::Deliver;
+use crate::config::{ConfigError, ConnectorConfig, Deliver, Source};
 use crate::dead_letter::DeadLetters;
 use crate::decode::Decoder;
 use crate::deliver::{Gate, Payload, PayloadBuilder, Run, Verdict};
 use crate::event::{Event, EventOrigin};
+use crate::observe::Terminal;
+use crate::record::Record;
 use crate::scheduler::QueueId;
 use futures::FutureExt;
 use std::collections::HashSet;
 use std::panic::AssertUnwindSafe;
 use std::time::{Duration, Instant};
-use tessaridb_registry::{DecodeError, Part};
+use tessaridb_registry::{DecodeError, Part, Registry};
 
 /// One attempt to deliver a batch of records, or to write a dead letter.
 #[derive(Debug)]
@@ -53,30 +55,36 @@ pub enum StepOutcome {
 /// The decoder, handler and dead-letter writer. All records are processed with the same ones.
 #[derive(Debug)]
 pub struct Work {
-    pub(super) decoder: Decoder,
-    pub(super) run: Run,
+    pub decoder: Decoder,
+    pub run: Run,
     /// The dead-letter topic, if there is one.
     pub dead_letters: Option<DeadLetters>,
-    pub(super) origin: EventOrigin,
+    pub origin: EventOrigin,
     /// The size limit of a batch, in bytes. `None` if events are delivered singly.
-    max_batch_bytes: Option<usize>,
+    pub max_batch_bytes: Option<usize>,
 }
 
 impl Work {
+    /// Builds the parts that the connector file describes, without waiting for the cluster. The caller must set
+    /// `origin.cluster` before it delivers a record.
     pub fn new(
+        config: &ConnectorConfig,
+        source: &Source,
         deliver: &Deliver,
-        decoder: Decoder,
-        run: Run,
-        dead_letters: Option<DeadLetters>,
-        origin: EventOrigin,
-    ) -> Self {
-        Self {
-            decoder,
-            run,
-            dead_letters,
-            origin,
+        terminal: Option<Terminal>,
+    ) -> Result<Self, ConfigError> {
+        let registry = config.registry.as_ref().map(Registry::new).transpose()?;
+        let dead_letters = config.dead_letter().map(|topic| DeadLetters::new(config, topic));
+        Ok(Self {
+            decoder: Decoder::new(source.key, source.value, registry),
+            run: Run::new(deliver, source.concurrency, terminal)?,
+            dead_letters: dead_letters.transpose()?,
+            origin: EventOrigin {
+                cluster: String::new(),
+                group: config.group().to_owned(),
+            },
             max_batch_bytes: deliver.batch.map(|batch| batch.max_bytes()),
-        }
+        })
     }
 
     /// Performs the next step of `items`: their delivery, or the write of a single one to the dead-letter topic.
@@ -139,7 +147,8 @@ impl Work {
             } else if is_full {
                 LeftOut::Full
             } else {
-                match self.event(&mut item).await.map(|event| payload.push(event)) {
+                let event = self.event(&item.record, item.traced.get_or_insert_default()).await;
+                match event.map(|event| payload.push(event)) {
                     Ok(true) => {
                         attempt.items.push(item);
                         continue;
@@ -157,13 +166,12 @@ impl Work {
         payload.finish()
     }
 
-    async fn event(&self, item: &mut Item) -> Result<Event, DecodeError> {
-        let traced = item.traced.get_or_insert_default();
+    /// Decodes a record into its event, and notes in `traced` what the trace shows of it.
+    pub async fn event(&self, record: &Record, traced: &mut Traced) -> Result<Event, DecodeError> {
         let decoding = async {
-            traced.key = self.decoder.decode(&item.record, Part::Key).await?.map(|key| key.json);
-            let value = self.decoder.decode(&item.record, Part::Value).await?;
-            let event =
-                Event::new(&item.record, traced.key.as_deref(), value, &self.origin).map_err(DecodeError::Record)?;
+            traced.key = self.decoder.decode(record, Part::Key).await?.map(|key| key.json);
+            let value = self.decoder.decode(record, Part::Value).await?;
+            let event = Event::new(record, traced.key.as_ref(), value, &self.origin).map_err(DecodeError::Record)?;
             traced.traceparent.clone_from(&event.traceparent);
             traced.schema.clone_from(&event.schema);
             Ok(event)

@@ -1,6 +1,6 @@
 //! Queries a cluster for the names, settings and offsets of its topics.
 
-use super::{ClusterInspector, QUERY_TIMEOUT, check_code};
+use super::{ClusterInspector, Operation, QUERY_TIMEOUT, check_code};
 use crate::engine::EngineError;
 use librdkafka::admin::{Isolation, ResourceKind, ResourceSettings, pipelined};
 use rdkafka::metadata::Metadata;
@@ -60,6 +60,17 @@ impl ClusterInspector {
                 ))),
             });
         offsets.collect()
+    }
+
+    /// One setting of a topic, if it can be read. First checks that the user may read it, because a refused request
+    /// would appear in the cluster's audit log.
+    pub fn topic_setting(&self, topic: &str, name: &str) -> Option<String> {
+        let described = self.topics(&[topic]).ok()?.remove(topic)?;
+        if !described.access.lacking(&[Operation::DescribeConfigs]).is_empty() {
+            return None;
+        }
+        let settings = self.settings(ResourceKind::Topic, &[topic]).ok()?;
+        settings.get(topic)?.values.get(name).cloned()
     }
 
     /// The effective settings of topics or brokers, by their names.

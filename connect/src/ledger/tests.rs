@@ -140,7 +140,7 @@ proptest! {
     /// up from the previous restart.
     #[test]
     fn nothing_unfinished_is_skipped_and_nothing_finished_repeats(
-        order in prop_oneof![3 => Just(Order::Key), 1 => Just(Order::Partition), 1 => Just(Order::None)],
+        order in prop::sample::select(&[Order::Key, Order::Key, Order::KeyOnly, Order::Partition, Order::None][..]),
         mut log in prop::collection::btree_map(0..150_i64, prop::option::weighted(0.8, "[a-e]"), 0..100),
         steps in steps(),
     ) {
@@ -193,6 +193,68 @@ fn the_metadata_of_a_commit_has_its_released_form() {
     ledger.bind(TopicTag::new("cluster", 7));
     ledger.fail(10);
     ledger.finish(11);
-    assert_eq!(ledger.metadata(), "t2:Dgm6cAMAA-fKmrICAcFrfVo@14d4bfa896bafe01");
+    let keys_only = Ledger::restore(10, Order::Key, "t2:Dgm6cAMAA-fKmrICAcFrfVo@14d4bfa896bafe01").unwrap();
+    assert_eq!(keys_only, restarted(&ledger));
+    ledger.marks = Marks {
+        paused: Some((Pause::Handler, 1_800_000_000)),
+        dead_letter: Some(1_700_000_000),
+    };
+    assert_eq!(
+        ledger.metadata(),
+        "t3:WDH2ZgMCAAPnypqyAgHBa31a,paused=handler:1800000000,dead=1700000000@14d4bfa896bafe01"
+    );
     assert_eq!(restarted(&ledger).attempts(10), 1);
+}
+
+#[test]
+fn a_keyless_entry_of_the_released_form_stands_for_one_record() {
+    // Of the records 0 to 5, which have no key, 1, 3 and 4 are unfinished.
+    let body = [5, 0, 0, 2, 0, 1, 0];
+    let checksum = crc_fast::crc32_iscsi(&[&1_i64.to_be_bytes()[..], b"k", &body].concat());
+    let content = [&checksum.to_be_bytes()[..], &body].concat();
+    let metadata = format!(
+        "t2:{}",
+        base64::Engine::encode(&base64::prelude::BASE64_URL_SAFE_NO_PAD, content)
+    );
+    for order in [Order::Key, Order::KeyOnly] {
+        let mut ledger = restarted(&Ledger::restore(1, order, &metadata).unwrap());
+        let unfinished = Vec::from_iter((1..7).filter(|offset| ledger.take(*offset, None, 0).is_some()));
+        assert_eq!(unfinished, [1, 3, 4, 6]);
+    }
+}
+
+#[test]
+fn only_the_mark_of_dead_letters_outlives_its_owner_until_it_is_removed() {
+    let mut ledger = taken(0..2_000, i64::MAX);
+    (0..2_000).step_by(2).for_each(|offset| ledger.finish(offset));
+    ledger.bind(TopicTag::new("cluster", 7));
+    ledger.marks = Marks {
+        paused: Some((Pause::Registry, u32::MAX)),
+        dead_letter: Some(u32::MAX),
+    };
+    let next = restarted(&ledger);
+    assert_eq!((next.marks.paused, next.marks.dead_letter), (None, Some(u32::MAX)));
+    let cleared = Marks::without_dead_letter(&ledger.metadata()).unwrap();
+    let marks = Marks::default();
+    assert_eq!(Ledger::restore(1, Order::Key, &cleared), Ok(Ledger { marks, ..next }));
+}
+
+#[test]
+fn no_finished_record_repeats_however_many_keys_wait_in_batches() {
+    const END: i64 = 50_000;
+    // Batches that wait; every other record of a range; and busy keys that lag behind those batches.
+    let is_open = |n: i64| n < 10_000 || (20_000..30_000).contains(&n) || (n < 12_000 && n % 2 == 0) || n % 100 == 0;
+    let key = |n: i64| if n % 100 == 0 { -n % 3_000 } else { n }.to_be_bytes();
+    let mut ledger = Ledger::new(0, Order::Key);
+    // The offsets have gaps, as in a compacted topic.
+    for n in 0..END {
+        ledger.take(n * 3, Some(&key(n)), 0);
+    }
+    (0..END).filter(|n| !is_open(*n)).for_each(|n| ledger.finish(n * 3));
+    for read in [15_000, END] {
+        ledger = restarted(&ledger);
+        for n in 0..read {
+            assert_eq!(ledger.take(n * 3, Some(&key(n)), 0).is_some(), is_open(n), "{n}");
+        }
+    }
 }

@@ -4,10 +4,11 @@
 
 use super::{Properties, REQUEST_TIMEOUT, Token, TokenError, fetch, invalid, take};
 use crate::config::ConfigError;
+use crate::event::ESCAPED;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jiff::{SignedDuration, Timestamp};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::utf8_percent_encode;
 use ring::{digest, hmac};
 use serde::Deserialize;
 use std::env::var;
@@ -17,8 +18,6 @@ const REGION: &str = "sasl.oauthbearer.aws.region";
 const SERVICE: &str = "kafka-cluster";
 /// How long a signature is valid, in seconds.
 const LIFETIME_SECONDS: i64 = 900;
-/// The characters that Signature Version 4 percent-encodes.
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// Signs tokens for the clusters of one region.
 pub(super) struct MskSigner {
@@ -109,7 +108,7 @@ async fn from_container(url: &str) -> Result<Vec<u8>, TokenError> {
     const SERVER_NAME: &str = "the container's credentials endpoint";
     let failed = |e: &dyn std::fmt::Display| TokenError::Refused(format!("{SERVER_NAME}: {e}"));
     let url = url.parse().map_err(|e| failed(&e))?;
-    let mut request = http_client::build(&url, None, SERVER_NAME, 0)
+    let mut request = http_client::build_direct(&url, None, SERVER_NAME, 0)
         .map_err(|e| failed(&e))?
         .get(url);
     let authorization = match var("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE") {
@@ -125,6 +124,11 @@ async fn from_container(url: &str) -> Result<Vec<u8>, TokenError> {
 async fn from_cli() -> Result<Vec<u8>, TokenError> {
     let mut command = tokio::process::Command::new("aws");
     command.args(["configure", "export-credentials", "--format", "process"]);
+    // The CLI would ask the proxy for an instance's credentials.
+    let exempt = var("no_proxy").or_else(|_| var("NO_PROXY")).unwrap_or_default();
+    if exempt != "*" {
+        command.env("no_proxy", format!("{exempt},169.254.169.254,fd00:ec2::254"));
+    }
     match tokio::time::timeout(REQUEST_TIMEOUT, command.kill_on_drop(true).output()).await {
         Ok(Ok(output)) if output.status.success() => Ok(output.stdout),
         Ok(Ok(output)) => Err(TokenError::Refused(format!(

@@ -28,6 +28,7 @@ pub struct Metrics {
     buffered_bytes: Gauge,
     blocked_keys: Gauge,
     breaker_open: Gauge,
+    ready: Family<[(&'static str, String); 1], Gauge>,
     log_dropped_lines: Counter,
     /// Records that were read but not delivered, because a former owner of the partition had already finished them.
     pub skipped: Counter,
@@ -85,6 +86,7 @@ impl Default for Metrics {
             buffered_bytes: add(r, "buffered_bytes", "Memory of records that are not finished"),
             blocked_keys: add(r, "blocked_keys", "Keys that wait behind a failed record"),
             breaker_open: add(r, "breaker_open", "1 while the run accepts no records"),
+            ready: add(r, "ready", "1 while /ready succeeds"),
             log_dropped_lines: add(r, "log_dropped_lines", "Log lines that standard error did not take"),
             skipped: add(r, "skipped", "Records that an earlier owner had finished"),
             lost_records: add(r, "lost_records", "Offsets that were deleted before they were read"),
@@ -169,8 +171,10 @@ impl Metrics {
         }
     }
 
-    /// The response body of `/metrics`.
-    pub fn text(&self) -> String {
+    /// The response body of `/metrics`. `obstacles` are the reasons why the connector of `group` is not ready.
+    pub(super) fn text(&self, group: &str, obstacles: &[String]) -> String {
+        let labels = [("group", group.to_owned())];
+        self.ready.get_or_create(&labels).set(i64::from(obstacles.is_empty()));
         self.log_dropped_lines
             .inner()
             .fetch_max(logging::dropped_lines(), Relaxed);

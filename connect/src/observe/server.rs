@@ -24,7 +24,10 @@ pub async fn serve(listener: TcpListener, observer: Arc<Observer>) -> std::io::R
 
 async fn metrics(State(observer): State<Arc<Observer>>) -> impl IntoResponse {
     let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-    ([(CONTENT_TYPE, kind)], observer.metrics.text())
+    (
+        [(CONTENT_TYPE, kind)],
+        observer.metrics.text(&observer.group, &observer.why_not_ready()),
+    )
 }
 
 /// Responds with 200 if the connector is ready and making progress, and otherwise with 503 and the reasons.

@@ -66,7 +66,7 @@ pub struct PartitionState {
 /// A record that failed and will be retried.
 #[derive(Debug, Clone, Serialize)]
 pub struct Waiting {
-    /// The event's `id`: topic, partition and offset.
+    /// The event's `id`.
     pub id: String,
     #[serde(flatten)]
     pub failures: Failures,

@@ -7,12 +7,11 @@ use crate::deliver::Verdict;
 use crate::engine::{Item, StepOutcome};
 use crate::event::HeaderList;
 use crate::exit::ExitOnPanic;
-use serde::Serialize;
-use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
 use std::fs::OpenOptions;
 use std::hash::{BuildHasher, RandomState};
 use std::io::{BufWriter, Write};
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 use std::time::Duration;
@@ -31,16 +30,21 @@ pub struct Trace {
     writer: Option<std::thread::JoinHandle<()>>,
 }
 
-/// One line of the trace. The key stays raw JSON, so that numbers in it keep all their digits.
-#[derive(Serialize)]
-struct Line {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<Box<RawValue>>,
-    #[serde(flatten)]
-    rest: Value,
-}
-
 impl Trace {
+    /// Checks that the trace could be opened, without creating its file.
+    pub fn check(config: &Observe) -> Result<(), ConfigError> {
+        let Some(target) = config.trace.as_ref().filter(|target| *target != "stdout") else {
+            return Ok(());
+        };
+        let path = Path::new(".").join(target);
+        if path.is_dir() || !path.parent().is_some_and(Path::is_dir) {
+            return Err(ConfigError(format!(
+                "observe.trace {target:?}: name a file in a directory that exists"
+            )));
+        }
+        Ok(())
+    }
+
     /// Opens the trace that `[observe]` describes, if any. An existing file is appended to.
     pub fn new(config: &Observe) -> Result<Option<Self>, ConfigError> {
         let Some(target) = &config.trace else { return Ok(None) };
@@ -87,7 +91,7 @@ impl Trace {
         let mut set = |name: &str, value: Value| line[name] = value;
         let key = record.key.as_ref().and_then(|bytes| match self.key {
             KeyTrace::Plain => Some(key.cloned().unwrap_or_else(|| text_or_binary(bytes))),
-            KeyTrace::Hash => to_raw_value(&format!("{:016x}", self.hasher.hash_one(bytes))).ok(),
+            KeyTrace::Hash => Some(json!(format!("{:016x}", self.hasher.hash_one(bytes))).into()),
             KeyTrace::Off => None,
         });
         if batch > 1 {
@@ -111,7 +115,11 @@ impl Trace {
             Outcome::Step(StepOutcome::DeadLettered) => {}
             Outcome::Undecodable(reason) | Outcome::RegistryTrouble(reason) => set("error", reason.into()),
         }
-        let line = serde_json::to_string(&Line { key, rest: line }).unwrap_or_default();
+        let mut line = serde_json::to_string(&line).unwrap_or_default();
+        // The key stays text, so that numbers in it keep all their digits.
+        if let Some(key) = key {
+            line.insert_str(1, &format!("\"key\":{key},"));
+        }
         if let Err(TrySendError::Full(_)) = self.lines.try_send(line)
             && self.lost.fetch_add(1, Ordering::Relaxed) == 0
         {

@@ -38,7 +38,16 @@ pub(super) fn binary(headers: &HeaderMap, data: Bytes) -> Result<OutgoingRecord,
         let Some(attribute) = name.as_str().strip_prefix("ce-") else {
             continue;
         };
-        let value = percent_decode(value.as_bytes()).decode_utf8();
+        if attribute == "datacontenttype" {
+            return Err(PublishError::Syntax(format!(
+                "{name} is not allowed: send Content-Type"
+            )));
+        }
+        if headers.get_all(name).iter().count() > 1 {
+            return Err(PublishError::Syntax(format!("{name} is repeated: send it once")));
+        }
+        let value = unquoted(value.as_bytes());
+        let value = percent_decode(&value).decode_utf8();
         let value = value.map_err(|_| PublishError::Syntax(format!("{name} is not UTF-8")))?;
         if attribute == "partitionkey" {
             record.key = Some(Bytes::from(value.clone().into_owned()));
@@ -61,6 +70,21 @@ pub(super) fn binary(headers: &HeaderMap, data: Bytes) -> Result<OutgoingRecord,
     // An empty body without a content type is an event without data, so the record gets no value.
     record.value = (!data.is_empty() || content_type.is_some()).then_some(data);
     Ok(record)
+}
+
+/// Removes the quotes and backslashes of the quoted strings in a header's value (RFC 9110, section 5.6.4).
+fn unquoted(value: &[u8]) -> Vec<u8> {
+    let mut text = Vec::new();
+    let mut is_quoted = false;
+    let mut bytes = value.iter();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => is_quoted = !is_quoted,
+            b'\\' if is_quoted => text.extend(bytes.next()),
+            _ => text.push(*byte),
+        }
+    }
+    text
 }
 
 /// Converts an event in structured mode, which is one JSON document. The record's value is that document, without any
@@ -114,7 +138,7 @@ mod tests {
             ("ce-source", "/shop"),
             ("ce-type", "order"),
             ("ce-subject", "Z%C3%BCrich%20%25"),
-            ("ce-partitionkey", "acct-17"),
+            ("ce-partitionkey", r#""acct\-17""#),
             ("content-type", "application/json"),
             ("authorization", "Bearer secret"),
         ];
@@ -129,6 +153,10 @@ mod tests {
         assert_eq!(value("content-type").as_deref(), Some("application/json"));
         assert_eq!(record.headers.len(), 7, "{:?}", record.headers);
 
+        for forbidden in [("ce-datacontenttype", "text/plain"), ("ce-id", "2")] {
+            let headers = headers(&[&given[..], &[forbidden]].concat());
+            assert_eq!(binary(&headers, Bytes::new()).unwrap_err().status(), 400);
+        }
         given.retain(|(name, _)| *name != "ce-id");
         let refusal = binary(&headers(&given), Bytes::new()).unwrap_err();
         assert_eq!((refusal.status(), refusal.to_string().contains("no id")), (422, true));

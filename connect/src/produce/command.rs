@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 /// Stops at the end of the input, or at a signal. It first waits for the outcomes of the records that were already
 /// read.
 pub async fn run(config: &ConnectorConfig, topic: String, quiet: bool) -> Result<(), ConnectError> {
-    let publisher = Arc::new(Publisher::new(&config.kafka)?);
+    let publisher = Arc::new(Publisher::for_topics(&config.kafka, std::slice::from_ref(&topic)).await?);
     let encoder = Arc::new(Encoder::new(config)?);
     let stopped = stop_signal().shared();
     let mut chunks = read_input();

@@ -38,8 +38,20 @@ impl Encoder {
     pub async fn record(&self, topic: &str, json: &[u8]) -> Result<OutgoingRecord, PublishError> {
         let input = Input::parse(json)?;
         let mut record = input.record()?;
+        // The headers may come from an event, and describe how its record was encoded. A key that is given as text
+        // may still have the same bytes.
+        let is_encoded_anew = |part| match part {
+            Part::Key => input.key.is_some() && self.parts.contains(&part),
+            Part::Value => input.value.is_some(),
+        };
+        for part in [Part::Key, Part::Value]
+            .into_iter()
+            .filter(|part| is_encoded_anew(*part))
+        {
+            record.headers.retain(|(name, _)| !part.is_described_by(name));
+        }
         let Some(registry) = &self.registry else {
-            return match input.message {
+            return match input.fields.message {
                 Some(_) => Err(PublishError::Invalid(
                     "the field message needs produce.value = \"registry\"".into(),
                 )),
@@ -49,7 +61,7 @@ impl Encoder {
         for part in &self.parts {
             let (json, bytes, message) = match part {
                 Part::Key => (input.key, &mut record.key, None),
-                Part::Value => (input.value, &mut record.value, input.message.as_deref()),
+                Part::Value => (input.value, &mut record.value, input.fields.message.as_deref()),
             };
             let (Some(json), Some(bytes)) = (json, bytes) else {
                 continue;

@@ -5,7 +5,7 @@
 //! suffices. Instead, it tries each codec until the cluster accepts the record.
 
 use super::publisher::Batching;
-use super::{OutgoingRecord, PublishError, Publisher, Receipt};
+use super::{OutgoingRecord, PublishError, Publisher};
 use crate::config::{ConfigError, KafkaProperties};
 use tokio::sync::OnceCell;
 
@@ -22,39 +22,18 @@ pub struct FittingPublisher {
 }
 
 impl FittingPublisher {
-    /// The maximum size of a batch with several records, in bytes. This is the default of Java's producer, so nearly
-    /// all topics accept it.
-    pub const BATCH_BYTES: usize = 16 << 10;
-
     /// Creates a publisher for the cluster that `kafka` configures. Fails if librdkafka refuses the properties.
     pub fn new(kafka: &KafkaProperties) -> Result<Self, ConfigError> {
         Ok(Self {
             kafka: kafka.clone(),
-            usual: Publisher::with_batching(kafka, Batching::UpTo(Self::BATCH_BYTES))?,
+            usual: Publisher::new(kafka)?,
             by_codec: Default::default(),
         })
     }
 
     /// Writes a record durably. Fails with [`PublishError::TooLarge`] only if no codec makes it fit.
     pub async fn store(&self, topic: &str, record: &OutgoingRecord) -> Result<(), PublishError> {
-        let submitted = self.submit(topic, record).await;
-        self.complete(topic, record, submitted).await
-    }
-
-    /// Queues the record without waiting for its outcome. Pass the result to `complete` to finish the write.
-    pub async fn submit(&self, topic: &str, record: &OutgoingRecord) -> Result<Receipt, PublishError> {
-        self.usual.submit_when_possible(topic, record).await
-    }
-
-    /// Waits for the outcome of a record that `submit` queued. If the record is too large, sends it again with other
-    /// compression codecs. Records that were submitted in the meantime can overtake such a retry.
-    pub async fn complete(
-        &self,
-        topic: &str,
-        record: &OutgoingRecord,
-        submitted: Result<Receipt, PublishError>,
-    ) -> Result<(), PublishError> {
-        let mut outcome = async { submitted?.await }.await;
+        let mut outcome = async { self.usual.submit_when_possible(topic, record).await?.await }.await;
         for (codec, publisher) in CODECS.into_iter().zip(&self.by_codec) {
             if !matches!(outcome, Err(PublishError::TooLarge(_))) {
                 break;

@@ -21,6 +21,7 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
+const IDEMPOTENCY_KEY: &str = "idempotency-key";
 /// The total memory, in bytes, for the bodies of single-record requests that are being read.
 const BODY_MEMORY_BYTES: usize = 64 * 1024 * 1024;
 /// The maximum number of concurrent record streams. Each may buffer a line of [`lines::MAX_LINE_BYTES`] bytes.
@@ -55,12 +56,16 @@ enum Form {
 
 impl PublishEndpoint {
     /// The endpoint that `[produce]` describes.
-    pub fn new(config: &ConnectorConfig, produce: &Produce, observer: Arc<Observer>) -> Result<Self, ConfigError> {
+    pub async fn new(
+        config: &ConnectorConfig,
+        produce: &Produce,
+        observer: Arc<Observer>,
+    ) -> Result<Self, ConfigError> {
         Ok(Self {
-            publisher: Arc::new(Publisher::new(&config.kafka)?),
             encoder: Arc::new(Encoder::new(config)?),
             topics: produce.topics.clone(),
             token: produce.token.as_ref().map(BearerToken::new).transpose()?,
+            publisher: Arc::new(Publisher::for_topics(&config.kafka, &produce.topics).await?),
             observer,
             repeats: IdempotencyCache::default(),
             capacity: Semaphore::new(BODY_MEMORY_BYTES),
@@ -97,7 +102,12 @@ impl PublishEndpoint {
                 "{topic} is not in produce.topics of the connector file"
             )));
         }
-        form(headers).ok_or(PublishError::UnknownForm)
+        match form(headers).ok_or(PublishError::UnknownForm)? {
+            Form::Records if headers.contains_key(IDEMPOTENCY_KEY) => Err(PublishError::Syntax(
+                "Idempotency-Key does not work for a stream: remove it, or send each record in its own request".into(),
+            )),
+            form => Ok(form),
+        }
     }
 
     /// Reads a request body that holds a single record. All such bodies share a memory limit, and this fails with
@@ -141,8 +151,9 @@ impl PublishEndpoint {
                 Form::Record | Form::Records => self.encoder.record(topic, &body).await?,
             };
             let submit = || self.publisher.submit(topic, &record);
-            match headers.get("idempotency-key").and_then(|key| key.to_str().ok()) {
-                Some(key) => self.repeats.once(topic, key, &record, submit).await,
+            match headers.get(IDEMPOTENCY_KEY).map(HeaderValue::to_str) {
+                Some(Ok(key)) => self.repeats.once(topic, key, &record, submit).await,
+                Some(Err(_)) => Err(PublishError::Syntax("Idempotency-Key must be printable ASCII".into())),
                 None => submit()?.await,
             }
         };
@@ -201,14 +212,16 @@ async fn discard(body: Body) {
 /// pages can't publish records. A browser lets any page POST plain text to any address, whereas a JSON content type
 /// needs a CORS preflight.
 fn form(headers: &HeaderMap) -> Option<Form> {
-    if cloud_event::is_binary(headers) {
-        return Some(Form::Binary);
-    }
-    let kind = headers.get(CONTENT_TYPE)?.to_str().ok()?;
-    match kind.split(';').next()?.trim().to_ascii_lowercase().as_str() {
+    let kind = headers
+        .get(CONTENT_TYPE)
+        .and_then(|kind| kind.to_str().ok()?.split(';').next());
+    match kind.unwrap_or_default().trim().to_ascii_lowercase().as_str() {
+        // The content type decides the mode of a CloudEvent. A structured one may repeat its attributes in headers.
+        "application/cloudevents+json" => Some(Form::Structured),
+        kind if kind.starts_with("application/cloudevents") => None,
+        _ if cloud_event::is_binary(headers) => Some(Form::Binary),
         "application/json" => Some(Form::Record),
         "application/x-ndjson" | "application/ndjson" | "application/jsonl" => Some(Form::Records),
-        "application/cloudevents+json" => Some(Form::Structured),
         _ => None,
     }
 }
@@ -256,6 +269,20 @@ mod tests {
             let headers = HeaderMap::from_iter([(HOST, host.parse().unwrap())]);
             assert_eq!(is_local(&headers), local, "{host}");
         }
+    }
+
+    #[test]
+    fn the_content_type_decides_the_mode_of_a_cloud_event() {
+        let form = |kind: &str| {
+            let version = ("ce-specversion".parse().unwrap(), "1.0".parse().unwrap());
+            form(&HeaderMap::from_iter([(CONTENT_TYPE, kind.parse().unwrap()), version]))
+        };
+        assert!(matches!(
+            form("Application/CloudEvents+JSON; charset=utf-8"),
+            Some(Form::Structured)
+        ));
+        assert!(matches!(form("application/json"), Some(Form::Binary)));
+        assert!(form("application/cloudevents-batch+json").is_none());
     }
 
     #[test]

@@ -9,8 +9,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::Deserialize;
-use serde_json::value::RawValue;
-use tessaridb_registry::json::without_bom;
+use serde::de::IgnoredAny;
+use tessaridb_registry::json::{members, without_bom};
 
 /// A record to be written.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -27,25 +27,29 @@ pub struct OutgoingRecord {
 }
 
 /// A record in its JSON form.
+pub(super) struct Input<'a> {
+    /// The key as JSON text. `None` if it is absent or `null`.
+    pub key: Option<&'a str>,
+    /// The value as JSON text. `None` if it is absent.
+    pub value: Option<&'a str>,
+    pub fields: Fields,
+}
+
+/// The members of a record's JSON form, without the content of its key and value.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Input<'a> {
-    #[serde(borrow, default)]
-    pub key: Option<&'a RawValue>,
+pub(super) struct Fields {
+    #[serde(default, rename = "key")]
+    _key: IgnoredAny,
     key_base64: Option<String>,
-    #[serde(borrow, default, deserialize_with = "present")]
-    pub value: Option<&'a RawValue>,
+    #[serde(default, rename = "value")]
+    _value: IgnoredAny,
     value_base64: Option<String>,
     #[serde(default)]
     headers: Vec<(String, HeaderValue)>,
     partition: Option<i32>,
     /// The full name of the value's Protobuf message.
     pub message: Option<String>,
-}
-
-/// Deserializes JSON `null` as `Some`, to distinguish it from a missing field.
-fn present<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<&'de RawValue>, D::Error> {
-    <&RawValue>::deserialize(deserializer).map(Some)
 }
 
 #[derive(Deserialize)]
@@ -58,34 +62,42 @@ enum HeaderValue {
 impl<'a> Input<'a> {
     pub fn parse(json: &'a [u8]) -> Result<Self, PublishError> {
         check_depth(json)?;
-        serde_json::from_slice(without_bom(json)).map_err(|e| PublishError::Syntax(format!("not a record: {e}")))
+        let invalid = |e: &dyn std::fmt::Display| PublishError::Syntax(format!("not a record: {e}"));
+        let text = str::from_utf8(without_bom(json)).map_err(|e| invalid(&e))?;
+        let fields = serde_json::from_str(text).map_err(|e| invalid(&e))?;
+        let mut members = members(text.trim_ascii_start()).map_err(|e| invalid(&e))?;
+        Ok(Self {
+            key: members.remove("key").filter(|key| *key != "null"),
+            value: members.remove("value"),
+            fields,
+        })
     }
 
     /// Builds the record without applying a schema. The value is written as the exact JSON text of the input. A key
     /// that is a string is written without quotes. The members `key_base64` and `value_base64` supply arbitrary bytes
     /// instead.
     pub fn record(&self) -> Result<OutgoingRecord, PublishError> {
-        let key = match (self.key, &self.key_base64) {
+        let key = match (self.key, &self.fields.key_base64) {
             (None, None) => None,
             (Some(json), None) => Some(key_bytes(json)?),
             (None, Some(text)) => Some(bytes("key_base64", text)?),
             (Some(_), Some(_)) => return Err(both("key")),
         };
-        let value = match (self.value, &self.value_base64) {
+        let value = match (self.value, &self.fields.value_base64) {
             (None, None) => {
                 return Err(PublishError::Invalid(
                     "the record has no value: write \"value\": null for a tombstone".into(),
                 ));
             }
-            (Some(json), None) if json.get() == "null" => None,
-            (Some(json), None) => Some(Bytes::copy_from_slice(json.get().as_bytes())),
+            (Some("null"), None) => None,
+            (Some(json), None) => Some(Bytes::copy_from_slice(json.as_bytes())),
             (None, Some(text)) => Some(bytes("value_base64", text)?),
             (Some(_), Some(_)) => return Err(both("value")),
         };
-        if let Some(partition) = self.partition.filter(|p| *p < 0) {
+        if let Some(partition) = self.fields.partition.filter(|p| *p < 0) {
             return Err(PublishError::Invalid(format!("partition {partition}: use 0 or more")));
         }
-        let headers = self.headers.iter().map(|(name, value)| {
+        let headers = self.fields.headers.iter().map(|(name, value)| {
             let value = match value {
                 HeaderValue::Text(text) => text.clone().map(String::into_bytes),
                 HeaderValue::Bytes(Binary { base64 }) => Some(bytes("headers", base64)?.to_vec()),
@@ -96,18 +108,18 @@ impl<'a> Input<'a> {
             key,
             value,
             headers: headers.collect::<Result<_, _>>()?,
-            partition: self.partition,
+            partition: self.fields.partition,
             timestamp: None,
         })
     }
 }
 
-fn key_bytes(json: &RawValue) -> Result<Bytes, PublishError> {
+fn key_bytes(json: &str) -> Result<Bytes, PublishError> {
     if let Some(binary) = Binary::from_json(json) {
         return bytes("key", &binary.base64);
     }
-    let text = serde_json::from_str::<String>(json.get());
-    Ok(text.unwrap_or_else(|_| json.get().to_owned()).into())
+    let text = serde_json::from_str::<String>(json);
+    Ok(text.unwrap_or_else(|_| json.to_owned()).into())
 }
 
 fn bytes(member: &str, text: &str) -> Result<Bytes, PublishError> {

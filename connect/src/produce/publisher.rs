@@ -4,6 +4,7 @@ use super::response::Persisted;
 use super::{OutgoingRecord, PublishError};
 use crate::config::{ConfigError, KafkaProperties, Purpose};
 use crate::engine::EngineError;
+use crate::inspector::ClusterInspector;
 use crate::watchdog::Watchdog;
 use futures::FutureExt;
 use librdkafka::{error_message, is_authentication_failure};
@@ -22,6 +23,12 @@ use tokio::sync::oneshot;
 
 /// How long to pause before submitting a record again after the producer's queue was full.
 const QUEUE_PAUSE: Duration = Duration::from_millis(10);
+
+/// The maximum size of a batch with several records, in bytes, if the topic's limit is unknown. This is the default of
+/// Java's producer, so nearly all topics accept it.
+const SMALL_BATCH_BYTES: usize = 16 << 10;
+/// The same if the topic allows more.
+const LARGE_BATCH_BYTES: usize = 1_000_000;
 
 /// Where a record was stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,8 +52,6 @@ pub struct Publisher {
 /// How a producer forms batches. A topic's size limit applies to a whole batch, after compression.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Batching {
-    /// Use the batch settings from the connector's configuration file.
-    Configured,
     /// A batch of several records has at most this many bytes.
     UpTo(usize),
     /// Each record is sent in its own batch, compressed with this codec at the highest level.
@@ -83,7 +88,32 @@ fn lost() -> PublishError {
 impl Publisher {
     /// Creates a publisher for the Kafka cluster that `kafka` describes. Connects in the background.
     pub fn new(kafka: &KafkaProperties) -> Result<Self, ConfigError> {
-        Self::with_batching(kafka, Batching::Configured)
+        Self::with_batching(kafka, Batching::UpTo(SMALL_BATCH_BYTES))
+    }
+
+    /// Like [`Publisher::new`], but first asks the cluster how large the batches for `topics` may be. A batch that is
+    /// too large fails as a whole, and sending its records again would change their order.
+    pub async fn for_topics(kafka: &KafkaProperties, topics: &[String]) -> Result<Self, ConfigError> {
+        let configured = kafka.get("batch.size").and_then(|text| text.parse().ok());
+        let query = {
+            let kafka = kafka.clone();
+            let topics = topics.to_vec();
+            move || {
+                let cluster = ClusterInspector::connect(&kafka).ok()?;
+                let limit = |topic| cluster.topic_setting(topic, "max.message.bytes")?.parse::<usize>().ok();
+                // Compression enlarges random data a little.
+                let sizes = topics
+                    .iter()
+                    .map(|topic| limit(topic).map(|limit| (limit - limit / 10).max(1)));
+                sizes.map(|size| size.or(configured).unwrap_or(SMALL_BATCH_BYTES)).min()
+            }
+        };
+        let allowed = tokio::task::spawn_blocking(query).await.ok().flatten();
+        let bytes = allowed.or(configured).unwrap_or(SMALL_BATCH_BYTES);
+        Self::with_batching(
+            kafka,
+            Batching::UpTo(bytes.min(configured.unwrap_or(LARGE_BATCH_BYTES))),
+        )
     }
 
     pub(super) fn with_batching(kafka: &KafkaProperties, batching: Batching) -> Result<Self, ConfigError> {
@@ -176,7 +206,6 @@ fn connect(kafka: &KafkaProperties, batching: Batching) -> Result<Arc<Client>, K
         config.set("message.timeout.ms", "30000");
     }
     match batching {
-        Batching::Configured => {}
         Batching::UpTo(bytes) => {
             config.set("batch.size", bytes.to_string());
         }

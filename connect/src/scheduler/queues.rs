@@ -3,8 +3,8 @@
 //! Single records are taken from the ready queues round-robin, so that a busy key does not delay the rest.
 //!
 //! Batches take the ready records in the order of their offsets. They skip the keys that are in another batch, but no
-//! more than [`MAX_KEYS`] of them. When the batches under way are accepted, a commit can therefore list all keys that
-//! lag behind, and the partition's next owner repeats no record. This does not hold for records that are put back.
+//! more than [`MAX_KEYS`] of them. A commit can therefore list the keys that lag behind, and the ranges of the batches
+//! that are not accepted. So the partition's next owner repeats no record.
 
 use super::{OrderingKey, Scheduled};
 use crate::config::Batch;

@@ -338,7 +338,7 @@ impl Model {
             let offset = record.offset;
             let key = self.log[offset as usize];
             let predecessor = (0..offset).rev().find(|earlier| match self.order {
-                Order::Key => self.log[*earlier as usize] == key,
+                Order::Key | Order::KeyOnly => self.log[*earlier as usize] == key,
                 Order::Partition => true,
                 Order::None => false,
             });

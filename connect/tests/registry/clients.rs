@@ -73,6 +73,7 @@ async fn values_are_decoded_and_encoded_as_by_confluents_python_client() {
         let topic = text("topic").expect("a topic");
         let bytes = |name| text(name).map(|text| STANDARD.decode(text).expect("base64").into());
         let read = Record {
+            event_id: None,
             topic: topic.into(),
             partition: 0,
             offset: 0,
@@ -89,9 +90,9 @@ async fn values_are_decoded_and_encoded_as_by_confluents_python_client() {
             let key = decode(&decoder, &read, Part::Key).await?.map(|key| key.json);
             let value = decode(&decoder, &read, Part::Value).await?.expect("a value");
             let encoded = registry
-                .encode(topic, Part::Value, &value.json, text("message"))
+                .encode(topic, Part::Value, value.json.get(), text("message"))
                 .await?;
-            let event = Event::new(&read, key.as_deref(), Some(value), &origin).map_err(CodecError::Record)?;
+            let event = Event::new(&read, key.as_ref(), Some(value), &origin).map_err(CodecError::Record)?;
             Ok(json!({"event": STANDARD.encode(event.body), "bytes": STANDARD.encode(encoded)}))
         };
         let response = (response.await).unwrap_or_else(|e: CodecError| json!({"error": e.to_string()}));

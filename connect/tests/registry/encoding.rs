@@ -2,13 +2,12 @@
 
 use crate::poison::compile;
 use crate::tree;
-use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use tessaridb_registry::{Frame, Part, Schema, SchemaId, SchemaSource};
 
 /// What `json` is decoded to after it was encoded.
 fn round_trip(schema: &Schema, json: &str) -> Result<Value, String> {
-    let bytes = schema.encode(&RawValue::from_string(json.into()).unwrap(), None)?;
+    let bytes = schema.encode(json, None)?;
     Ok(tree(
         &schema.decode(&Frame::parse(Part::Value, &bytes, &[]).unwrap()).unwrap(),
     ))
@@ -85,4 +84,40 @@ fn a_protobuf_decimal_is_text_in_both_directions() {
         message VariableScaleDecimal { int32 scale = 1; bytes value = 2; }";
     let json = json!({"all": ["-0.05", "1200"], "one": "19.99"});
     assert_eq!(round_trip(&compile("PROTOBUF", schema), &json.to_string()), Ok(json));
+}
+
+#[test]
+fn a_decimal_may_have_an_exponent() {
+    let schema = compile(
+        "AVRO",
+        r#"{"type": "bytes", "logicalType": "decimal", "precision": 12, "scale": 8}"#,
+    );
+    for (number, expected) in [
+        ("5e-05", "0.00005000"),
+        ("\"0E-8\"", "0.00000000"),
+        ("-1.5E+3", "-1500.00000000"),
+    ] {
+        assert_eq!(round_trip(&schema, number), Ok(json!(expected)));
+    }
+    for number in ["1e-9", "1e4", "1e30000", "1e-99999999999", "\"e5\""] {
+        round_trip(&schema, number).unwrap_err();
+    }
+}
+
+#[test]
+fn no_key_of_a_map_is_reserved() {
+    let schema = compile(
+        "AVRO",
+        r#"{"type": "map", "values": {"type": "array", "items": "long"}}"#,
+    );
+    let encoded = schema
+        .encode(r#"{ "$serde_json::private::RawValue" : [ 1,2 ], "z,:]": [] }"#, None)
+        .unwrap();
+    let decoded = schema
+        .decode(&Frame::parse(Part::Value, &encoded, &[]).unwrap())
+        .unwrap();
+    assert_eq!(
+        decoded.json.get(),
+        r#"{"$serde_json::private::RawValue":[1,2],"z,:]":[]}"#
+    );
 }

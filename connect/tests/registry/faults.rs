@@ -64,6 +64,7 @@ async fn an_address_below_the_registrys_is_not_taken_for_an_unknown_schema() {
 #[tokio::test]
 async fn an_unknown_id_is_the_records_fault_after_several_attempts_and_stays_so_for_a_time() {
     let server = RegistryServer::start().await;
+    server.register("t-value", "AVRO", "\"long\"", &[]);
     let registry = client(&server);
     let error = record_fault(decode(&registry, 7, &[2]).await);
     assert!(
@@ -74,9 +75,75 @@ async fn an_unknown_id_is_the_records_fault_after_several_attempts_and_stays_so_
         "/schemas/ids/7?subject=t-value&deleted=true",
         "/schemas/ids/7?deleted=true",
     ];
-    assert_eq!(server.requests(), attempt.repeat(3));
+    let requests = server.requests();
+    assert_eq!(requests[..6], attempt.repeat(3));
     record_fault(decode(&registry, 7, &[2]).await);
-    assert_eq!(server.requests().len(), 6);
+    assert_eq!(server.requests(), requests);
+}
+
+#[tokio::test]
+async fn an_unknown_id_is_not_the_records_fault_while_no_id_of_its_subject_resolves() {
+    let server = RegistryServer::start().await;
+    let registry = client(&server);
+    assert!(registry_fault(decode(&registry, 1, &[2]).await).contains("check registry.url"));
+    // The subject is named after the record's type.
+    let first = server.register("s", "AVRO", "\"long\"", &[]);
+    server.forbid(Some("s"));
+    assert!(registry_fault(decode(&registry, first, &[2]).await).contains("may read the subject"));
+    server.forbid(None);
+    decode(&registry, first, &[2]).await.unwrap();
+    record_fault(decode(&registry, 7, &[2]).await);
+    let second = server.register("s", "AVRO", "\"int\"", &[]);
+    server.forbid(Some("s"));
+    registry_fault(decode(&registry, second, &[2]).await);
+}
+
+#[tokio::test]
+async fn any_of_several_servers_may_respond() {
+    let servers = [RegistryServer::start().await, RegistryServer::start().await];
+    let urls = format!("{}/prefix/,{}", servers[0].url(), servers[1].url());
+    let id = servers[1].register("s", "AVRO", "\"long\"", &[]);
+    servers[0].fail(Some(Fault::Status(503)));
+    let registry = Registry::with_timing(&config(urls), timing()).unwrap();
+    assert_eq!(tree(&decode(&registry, id, &[2]).await.unwrap()), 1);
+    registry.check().await.unwrap();
+    assert_eq!(servers[0].requests().len(), 1);
+}
+
+#[tokio::test]
+async fn no_record_is_read_or_written_that_a_rule_would_change() {
+    let server = RegistryServer::start().await;
+    let id = server.register("t-value", "AVRO", "\"long\"", &[]);
+    for (list, kind, executor, mode, disabled, may_read, may_write) in [
+        ("domainRules", "TRANSFORM", "ENCRYPT", "WRITEREAD", false, false, false),
+        (
+            "encodingRules",
+            "TRANSFORM",
+            "ENCRYPT_PAYLOAD",
+            "WRITEREAD",
+            false,
+            false,
+            false,
+        ),
+        ("domainRules", "TRANSFORM", "CEL_FIELD", "WRITE", false, true, false),
+        ("domainRules", "TRANSFORM", "CEL_FIELD", "READ", false, false, true),
+        ("domainRules", "TRANSFORM", "ENCRYPT", "WRITEREAD", true, true, true),
+        ("domainRules", "CONDITION", "CEL", "WRITE", false, true, true),
+    ] {
+        let rule =
+            serde_json::json!({"name": "pii", "kind": kind, "type": executor, "mode": mode, "disabled": disabled});
+        server.set_rules(id, serde_json::json!({ list: [&rule] }));
+        let registry = client(&server);
+        assert_eq!(
+            registry.encode("t", Part::Value, "1", None).await.is_ok(),
+            may_write,
+            "{rule}"
+        );
+        match decode(&registry, id, &[2]).await {
+            decoded if may_read => drop(decoded.unwrap()),
+            refused => assert!(registry_fault(refused).contains("its rule pii"), "{rule}"),
+        }
+    }
 }
 
 #[tokio::test]
@@ -123,9 +190,10 @@ async fn a_refusal_ends() {
         ..timing()
     };
     let registry = Registry::with_timing(&config(server.url()), timing).unwrap();
-    record_fault(decode(&registry, 1, &[2]).await);
-    assert_eq!(server.register("s", "AVRO", "\"long\"", &[]), 1);
-    while decode(&registry, 1, &[2]).await.is_err() {
+    server.register("t-value", "AVRO", "\"int\"", &[]);
+    record_fault(decode(&registry, 2, &[2]).await);
+    assert_eq!(server.register("s", "AVRO", "\"long\"", &[]), 2);
+    while decode(&registry, 2, &[2]).await.is_err() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

@@ -2,7 +2,6 @@
 
 use crate::poison::{compile, payload};
 use crate::tree;
-use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
 use tessaridb_registry::{Schema, SchemaId, SchemaSource};
 
@@ -20,7 +19,7 @@ fn assert_protobuf(text: &str, references: &[(&str, &str)], bytes: &[u8], json: 
     let schema = Schema::compile(SchemaId::Number(1), "", &source).expect(text);
     let bytes = [&[0], bytes].concat();
     assert_eq!(tree(&schema.decode(&payload(&bytes)).expect(text)), json, "{text}");
-    let encoded = schema.encode(&to_raw_value(&json).expect("JSON"), None).expect(text);
+    let encoded = schema.encode(&json.to_string(), None).expect(text);
     assert_eq!(encoded[5..], bytes, "{text}");
 }
 
@@ -62,7 +61,7 @@ fn similar_fields_are_published_by_their_declared_names_too() {
         "PROTOBUF",
         "syntax = 'proto3'; message M { int32 username = 1; int32 user_name = 2; }",
     );
-    let json = to_raw_value(&json!({"username": 0, "user_name": 2})).unwrap();
+    let json = json!({"username": 0, "user_name": 2}).to_string();
     assert_eq!(schema.encode(&json, None).unwrap()[6..], [16, 2]);
 }
 
@@ -147,7 +146,7 @@ fn a_null_that_its_schema_refuses_counts_as_an_absent_member() {
     assert!(!accepts(&schema, json!({"id": null, "nullable": null})));
     assert!(!accepts(&schema, json!({"id": 1, "nullable": null, "parts": [null]})));
     assert!(!accepts(&schema, json!({"id": 1, "nullable": 5, "a/b": null})));
-    assert!(schema.encode(&to_raw_value(&part).unwrap(), None).is_err());
+    assert!(schema.encode(&part.to_string(), None).is_err());
 }
 
 #[test]
@@ -193,8 +192,7 @@ fn json_within_a_string_does_not_satisfy_a_schema() {
     let schema = compile("JSON", r#"{"required": ["id"]}"#);
     let record = json!({"$serde_json::private::RawValue": r#"{"id": 1}"#}).to_string();
     schema.decode(&payload(record.as_bytes())).unwrap_err();
-    // Such a record can't be published either, because it does not become the `RawValue` that `encode` takes.
-    RawValue::from_string(record).unwrap_err();
+    schema.encode(&record, None).unwrap_err();
 }
 
 #[test]

@@ -35,6 +35,7 @@ pub(crate) fn long(value: i64) -> Vec<u8> {
 #[tokio::test]
 async fn records_that_name_no_schema_are_at_fault() {
     let server = RegistryServer::start().await;
+    server.register("t-value", "AVRO", "\"long\"", &[]);
     let registry = client(&server);
     for (bytes, part) in [
         (&b"{}"[..], "first byte 0x7b"),

@@ -163,3 +163,39 @@ async fn types_of_kafka_connect_are_typed_under_a_json_schema() {
         .unwrap();
     assert_eq!(tree(&decoded), json!({"price": "19.99", "due": "2024-10-04"}));
 }
+
+#[tokio::test]
+async fn the_references_of_a_guid_are_resolved_in_its_context() {
+    let server = RegistryServer::start().await;
+    let money = |first, second| {
+        let fields = [first, second].map(|name| json!({"name": name, "type": "long"}));
+        json!({"type": "record", "name": "Money", "fields": fields}).to_string()
+    };
+    server.register("money", "AVRO", &money("fee", "amount"), &[]);
+    server.register(":.staging:money", "AVRO", &money("amount", "fee"), &[]);
+    let register = |subject| server.register(subject, "AVRO", "\"Money\"", &[("Money", "money")]);
+    let guid = server.guid_in(":.staging:", register(":.staging:t-value"));
+    let frame = [&[1], &guid.as_bytes()[..], &[100, 2]].concat();
+    let decode = async || client(&server).decode("t", Part::Value, &frame, &[]).await;
+    assert_eq!(tree(&decode().await.unwrap()), json!({"amount": 50, "fee": 1}));
+    register("other-value");
+    assert_eq!(tree(&decode().await.unwrap()), json!({"amount": 50, "fee": 1}));
+    register("t-value");
+    assert!(registry_fault(decode().await).contains("/contexts/.NAME"));
+}
+
+#[tokio::test]
+async fn a_protobuf_record_may_name_its_type_as_apicurio_does() {
+    let server = RegistryServer::start().await;
+    let text = "syntax = \"proto3\"; package shop; message Item { int32 count = 1; } message Order { int32 id = 1; }";
+    let id = server.register("s", "PROTOBUF", text, &[]);
+    let registry = client(&server);
+    for (payload, expected) in [
+        (&b"\x07\x0a\x05Order\x08\x07"[..], json!({"id": 7})),
+        (b"\x06\x0a\x04Item\x08\x07", json!({"count": 7})),
+    ] {
+        assert_eq!(tree(&decode(&registry, id, payload).await.unwrap()), expected);
+    }
+    crate::record_fault(decode(&registry, id, b"\x07\x0a\x05Other\x08\x07").await);
+    assert!(crate::record_fault(decode(&registry, id, b"\x08\x07").await).contains("KafkaJS"));
+}

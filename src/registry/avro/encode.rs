@@ -7,16 +7,15 @@ use crate::frame::put_varint;
 use crate::{decimal, json};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::value::RawValue;
 
 impl AvroSchema {
     /// Appends the binary encoding of `value` to `out`.
-    pub(crate) fn encode(&self, value: &RawValue, out: &mut Vec<u8>) -> Result<(), String> {
+    pub(crate) fn encode(&self, value: &str, out: &mut Vec<u8>) -> Result<(), String> {
         let mut writer = Writer {
             nodes: &self.nodes,
             out,
             notation: Notation::Typed,
-            budget: json::Budget::new(value.get().len()),
+            budget: json::Budget::new(value.len()),
         };
         // If the whole schema is just `bytes`, Confluent's serializers write the value without its length.
         let written = match &self.nodes[self.root] {
@@ -49,7 +48,7 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    fn value(&mut self, node: SchemaNodeId, value: &RawValue) -> Result<(), Fault> {
+    fn value(&mut self, node: SchemaNodeId, value: &str) -> Result<(), Fault> {
         self.budget.take(0)?;
         self.budget.enter()?;
         let written = self.write(&self.nodes[node], value);
@@ -57,8 +56,7 @@ impl Writer<'_> {
         written
     }
 
-    fn write(&mut self, node: &SchemaNode, value: &RawValue) -> Result<(), Fault> {
-        let text = value.get();
+    fn write(&mut self, node: &SchemaNode, text: &str) -> Result<(), Fault> {
         match node {
             SchemaNode::Null if text == "null" => {}
             SchemaNode::Null => return Err("expected null".into()),
@@ -67,7 +65,7 @@ impl Writer<'_> {
                 .push(text.parse::<bool>().map_err(|_| "expected true or false")?.into()),
             SchemaNode::Int(temporal) | SchemaNode::Long(temporal) => {
                 let number = match temporal {
-                    Some(temporal) if text.starts_with('"') => (temporal.parse(&json::string(value)?))
+                    Some(temporal) if text.starts_with('"') => (temporal.parse(&json::string(text)?))
                         .ok_or("expected RFC 3339 text with no more parts and digits than the type has")?,
                     _ => text.parse().map_err(|_| "expected an integer of at most 64 bits")?,
                 };
@@ -78,42 +76,42 @@ impl Writer<'_> {
             }
             SchemaNode::Float => self.out.extend(float::<f32>(text)?.to_le_bytes()),
             SchemaNode::Double => self.out.extend(float::<f64>(text)?.to_le_bytes()),
-            SchemaNode::String => self.bytes(json::string(value)?.as_bytes()),
+            SchemaNode::String => self.bytes(json::string(text)?.as_bytes()),
             SchemaNode::Bytes | SchemaNode::Decimal { size: None, .. } | SchemaNode::BigDecimal => {
-                let bytes = self.content(node, value)?;
+                let bytes = self.content(node, text)?;
                 self.bytes(&bytes);
             }
-            SchemaNode::Fixed(size) | SchemaNode::Decimal { size: Some(size), .. } => self.fixed(node, value, *size)?,
-            SchemaNode::Uuid => self.fixed(node, value, 16)?,
-            SchemaNode::Duration => self.fixed(node, value, 12)?,
+            SchemaNode::Fixed(size) | SchemaNode::Decimal { size: Some(size), .. } => self.fixed(node, text, *size)?,
+            SchemaNode::Uuid => self.fixed(node, text, 16)?,
+            SchemaNode::Duration => self.fixed(node, text, 12)?,
             SchemaNode::VariableDecimal => {
-                let (unscaled, scale) = decimal::parse(&digits(value))?;
+                let (unscaled, scale) = decimal::parse(&digits(text))?;
                 self.long(scale);
                 self.bytes(&unscaled.to_signed_bytes_be());
             }
             SchemaNode::Enum(symbols) => {
-                let symbol = json::string(value)?;
+                let symbol = json::string(text)?;
                 let index = symbols.iter().position(|known| *known == symbol);
                 self.long(index.ok_or("the text is not a symbol of the enum")? as i64);
             }
-            SchemaNode::Array(node) => self.block(json::items(value)?.into_iter(), |w, item| w.value(*node, item))?,
-            SchemaNode::Map(node) => self.block(json::members(value)?.into_iter(), |writer, (key, member)| {
+            SchemaNode::Array(node) => self.block(json::items(text)?.into_iter(), |w, item| w.value(*node, item))?,
+            SchemaNode::Map(node) => self.block(json::members(text)?.into_iter(), |writer, (key, member)| {
                 writer.bytes(key.as_bytes());
                 writer.value(*node, member).map_err(|fault| fault.within(&key))
             })?,
-            SchemaNode::Union(branches) => self.union(branches, value)?,
-            SchemaNode::Record(fields) => self.record(fields, value)?,
+            SchemaNode::Union(branches) => self.union(branches, text)?,
+            SchemaNode::Record(fields) => self.record(fields, text)?,
         }
         Ok(())
     }
 
-    fn record(&mut self, fields: &[Field], value: &RawValue) -> Result<(), Fault> {
+    fn record(&mut self, fields: &[Field], value: &str) -> Result<(), Fault> {
         let mut members = json::members(value)?;
         for field in fields {
             let written = match (members.remove(&field.name), &field.default) {
                 (Some(member), _) => self.value(field.node, member),
                 (None, Some(default)) => {
-                    self.budget.take(default.get().len())?;
+                    self.budget.take(default.len())?;
                     let notation = std::mem::replace(&mut self.notation, Notation::Default);
                     let written = self.value(field.node, default);
                     self.notation = notation;
@@ -130,14 +128,14 @@ impl Writer<'_> {
     }
 
     /// Writes the value as the first branch of the union that accepts it.
-    fn union(&mut self, branches: &[(Option<String>, SchemaNodeId)], value: &RawValue) -> Result<(), Fault> {
+    fn union(&mut self, branches: &[(Option<String>, SchemaNodeId)], value: &str) -> Result<(), Fault> {
         let wrapper = json::members(value).ok().filter(|members| members.len() == 1);
         let start = self.out.len();
         let mut fault = None;
         for (index, (name, node)) in branches.iter().enumerate() {
             let content = match name {
                 Some(name) if self.notation == Notation::Typed => wrapper.as_ref().and_then(|w| w.get(name).copied()),
-                _ if matches!(self.nodes[*node], SchemaNode::Null) && value.get() != "null" => None,
+                _ if matches!(self.nodes[*node], SchemaNode::Null) && value != "null" => None,
                 _ => Some(value),
             };
             let Some(content) = content else { continue };
@@ -166,7 +164,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn fixed(&mut self, node: &SchemaNode, value: &RawValue, size: usize) -> Result<(), Fault> {
+    fn fixed(&mut self, node: &SchemaNode, value: &str, size: usize) -> Result<(), Fault> {
         let bytes = self.content(node, value)?;
         if matches!(node, SchemaNode::Decimal { .. }) && bytes.len() < size {
             self.budget.take(size)?;
@@ -183,7 +181,7 @@ impl Writer<'_> {
 
     /// Converts `value` to the raw bytes of an Avro type that is stored as `bytes` or `fixed`, such as a decimal or a
     /// UUID.
-    fn content(&self, node: &SchemaNode, value: &RawValue) -> Result<Vec<u8>, Fault> {
+    fn content(&self, node: &SchemaNode, value: &str) -> Result<Vec<u8>, Fault> {
         if self.notation == Notation::Default {
             let bytes: Result<_, _> = json::string(value)?.chars().map(u8::try_from).collect();
             return bytes.map_err(|_| "the default is not a valid bytes value".into());
@@ -219,8 +217,8 @@ impl Writer<'_> {
 }
 
 /// The text of a decimal that is given as a JSON string or as a JSON number.
-fn digits(value: &RawValue) -> String {
-    json::string(value).unwrap_or_else(|_| value.get().to_owned())
+fn digits(value: &str) -> String {
+    json::string(value).unwrap_or_else(|_| value.to_owned())
 }
 
 fn float<F: std::str::FromStr + Into<f64> + Copy>(json: &str) -> Result<F, Fault> {

@@ -3,7 +3,6 @@
 use crate::connect_json;
 use crate::json::without_bom;
 use crate::temporal::Temporal;
-use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value};
 use std::collections::HashMap;
 
@@ -51,7 +50,7 @@ pub(super) enum SchemaNode {
 pub(super) struct Field {
     pub name: String,
     pub node: SchemaNodeId,
-    pub default: Option<Box<RawValue>>,
+    pub default: Option<String>,
 }
 
 /// A compiled schema.
@@ -208,7 +207,7 @@ impl Parser {
             fields.push(Field {
                 name: text(member, "name")?.to_owned(),
                 node: self.parse(field(member, "type")?, namespace)?,
-                default: member.get("default").and_then(|default| to_raw_value(default).ok()),
+                default: member.get("default").map(Value::to_string),
             });
         }
         let types = fields.iter().map(|field| (&*field.name, &*self.type_names[field.node]));

@@ -1,7 +1,6 @@
 //! Parses JSON that RFC 8259 allows, but that a [`Value`] can't hold exactly.
 
 use serde_json::Value;
-use serde_json::value::RawValue;
 
 /// The length of an escape like `\u20ac`.
 const UNICODE_ESCAPE_LEN: usize = 6;
@@ -11,12 +10,12 @@ const UNICODE_ESCAPE_LEN: usize = 6;
 ///
 /// # Errors
 /// If serde_json refuses the text for another reason, such as its depth.
-pub fn parse_lossy(json: &RawValue) -> serde_json::Result<Value> {
-    json_tree::parse(json.get()).or_else(|_| json_tree::parse(approximate(json)))
+pub fn parse_lossy(json: &str) -> serde_json::Result<Value> {
+    json_tree::parse(json).or_else(|_| json_tree::parse(approximate(json)))
 }
 
-fn approximate(json: &RawValue) -> String {
-    let mut rest = json.get();
+fn approximate(json: &str) -> String {
+    let mut rest = json;
     let mut out = String::with_capacity(rest.len());
     let mut in_string = false;
     while let Some(first) = rest.chars().next() {
@@ -72,8 +71,7 @@ mod tests {
                 json!({"\u{fffd}\n€€": "\\ud83d€"}),
             ),
         ] {
-            let json: &RawValue = serde_json::from_str(text).unwrap();
-            assert_eq!(parse_lossy(json).unwrap(), expected, "{text}");
+            assert_eq!(parse_lossy(text).unwrap(), expected, "{text}");
         }
     }
 }

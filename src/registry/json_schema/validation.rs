@@ -5,7 +5,6 @@ use super::{nulls, parse_document};
 use crate::{SchemaId, json};
 use jsonschema::{Draft, Retrieve, Uri, ValidationError, Validator};
 use serde_json::Value;
-use serde_json::value::RawValue;
 use std::collections::HashMap;
 use std::error::Error;
 
@@ -66,7 +65,7 @@ impl Validation {
 
     /// Validates the value of a consumed record. A JSON property that is `null` although the schema forbids `null`
     /// counts as absent, because Java's serializers write unset fields as `null`.
-    pub fn check_consumed(&self, value: &RawValue) -> Result<(), String> {
+    pub fn check_consumed(&self, value: &str) -> Result<(), String> {
         let Some(validator) = &self.validator else {
             return Ok(());
         };

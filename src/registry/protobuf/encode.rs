@@ -5,12 +5,11 @@ use super::link::declared_name;
 use crate::{decimal, json};
 use prost::Message;
 use prost_reflect::{Cardinality, DynamicMessage, MessageDescriptor};
-use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 /// Appends the Protobuf encoding of `value` to `out`.
-pub(super) fn encode(descriptor: &MessageDescriptor, value: &RawValue, out: &mut Vec<u8>) -> Result<(), String> {
-    let mut value = json_tree::parse(value.get()).map_err(|e| format!("not valid JSON: {e}"))?;
+pub(super) fn encode(descriptor: &MessageDescriptor, value: &str, out: &mut Vec<u8>) -> Result<(), String> {
+    let mut value = json_tree::parse(value).map_err(|e| format!("not valid JSON: {e}"))?;
     make_canonical(descriptor, &mut value)?;
     let message = DynamicMessage::deserialize(descriptor.clone(), value).map_err(|e| e.to_string())?;
     message.encode(out).map_err(|e| e.to_string())

@@ -1,5 +1,5 @@
 //! Metadata of an offset commit, which any member of the group can write. The first eight bytes are the committed
-//! offset, which also selects the order.
+//! offset, which also selects the order and the form.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -14,7 +14,8 @@ pub(crate) fn run(data: &[u8]) {
     let offset = i64::from_be_bytes(*offset) & (i64::MAX >> 1);
     let (order, letter) = [(Order::Key, b"k"), (Order::Partition, b"p"), (Order::None, b"n")][offset as usize % 3];
     let _ = Ledger::restore(offset, order, &String::from_utf8_lossy(content));
-    let Ok(mut ledger) = Ledger::restore(offset, order, &sealed(offset, letter, content)) else {
+    let prefix = ["t2:", "t3:"][offset as usize % 2];
+    let Ok(mut ledger) = Ledger::restore(offset, order, &sealed(prefix, offset, letter, content)) else {
         return;
     };
     for n in 0..64 {
@@ -36,9 +37,9 @@ pub(crate) fn run(data: &[u8]) {
 }
 
 /// `content` as a ledger's metadata, with the correct checksum, which random bytes would never have.
-fn sealed(offset: i64, order: &[u8], content: &[u8]) -> String {
+fn sealed(prefix: &str, offset: i64, order: &[u8], content: &[u8]) -> String {
     let covered = [&offset.to_be_bytes(), order, content].concat();
     let checksum = crc_fast::crc32_iscsi(&covered);
     let bytes = [&checksum.to_be_bytes(), content].concat();
-    format!("t2:{}", URL_SAFE_NO_PAD.encode(bytes))
+    format!("{prefix}{}", URL_SAFE_NO_PAD.encode(bytes))
 }

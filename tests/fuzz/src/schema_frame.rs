@@ -90,6 +90,6 @@ fn frame_of(payload: &[u8]) -> Frame<'_> {
 /// Decoded data is JSON that others can parse. A producer's JSON is passed on unchanged, even a number like `1e999`.
 fn decode(schema: &Schema, frame: &Frame<'_>) {
     if let Ok(decoded) = schema.decode(frame) {
-        parse_lossy(&decoded.json).expect("readable by others");
+        parse_lossy(decoded.json.get()).expect("readable by others");
     }
 }

@@ -269,3 +269,21 @@ for line in sys.stdin:
         state["partitions"][0]["unfinished"] == 1 && state["partitions"][0]["committed"] == 5
     });
 }
+
+#[test]
+#[ignore = "slow"]
+fn clean_stops_repeat_nothing_although_events_are_larger_than_their_records() {
+    const RECORDS: usize = 60_000;
+    // A key appears three times in its event, so each batch is full before its last records.
+    let records = (0..RECORDS).map(|n| (format!("{n:036}"), format!("\"{n:0400}\"")));
+    let mut pipeline = Pipeline::start("", Run::start(), records);
+    for accepted in [1, RECORDS / 3, RECORDS / 3 * 2] {
+        pipeline
+            .connector
+            .wait("it has joined", |state| state["assigned"] == true);
+        pipeline.run.accepted(accepted);
+        assert!(pipeline.connector.terminate().success());
+        pipeline.connector.restart();
+    }
+    pipeline.finish(RECORDS, RECORDS as i64);
+}

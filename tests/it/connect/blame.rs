@@ -52,7 +52,8 @@ fn more_bad_records_without_keys_than_a_commit_can_list_stop_no_others() {
         let name = format!("row_{status}");
         let run = firewall(status, 600);
         let dead = broker.topic(&name, 1);
-        let connector = Connector::start(&broker, &name, &file(&topic, &run.url, &dead));
+        let file = file(&topic, &run.url, &dead).replace("[deliver]", "order = \"key-only\"\n[deliver]");
+        let connector = Connector::start(&broker, &name, &file);
         run.accepted(100);
         produce_until_dead(&broker, &topic, &connector, 600);
     }
@@ -77,12 +78,12 @@ fn a_record_that_is_always_rejected_among_accepted_ones_uses_up_its_attempts() {
 #[test]
 #[ignore = "slow"]
 fn records_that_a_command_rejects_or_exits_at_use_up_their_attempts() {
-    // An id ends with the offset.
+    // An id ends with the offset and a checksum.
     const RUN: &str = r#"
 while read -r event; do
     id=${event#*\"id\":\"}
     id=${id%%\"*}
-    case $id in
+    case ${id%-*} in
         *-0) exit 77 ;;
         *-? | *-??) status=403 ;;
         *) status=202 ;;

@@ -194,6 +194,14 @@ impl Broker {
         producer.flush(TIMEOUT).expect("acknowledged");
     }
 
+    /// Writes a tombstone, and waits until it is durable.
+    pub fn delete_key(&self, topic: &str, key: &str) {
+        let producer: BaseProducer = self.client().create().expect("a producer");
+        let sent = producer.send(BaseRecord::<str, str>::to(topic).key(key));
+        sent.map_err(|(e, _)| e).expect("space in the queue");
+        producer.flush(TIMEOUT).expect("acknowledged");
+    }
+
     /// Writes one record to a partition, and waits until it is durable.
     pub fn produce_to(&self, topic: &str, partition: i32, value: &[u8], headers: OwnedHeaders) {
         let producer: BaseProducer = self.client().create().expect("a producer");
@@ -211,11 +219,27 @@ impl Broker {
 
     /// Commits an offset of partition 0 for a group without members.
     pub fn commit(&self, group: &str, topic: &str, offset: i64) {
+        self.commit_with(group, topic, offset, "");
+    }
+
+    pub fn commit_with(&self, group: &str, topic: &str, offset: i64, metadata: &str) {
         let consumer: BaseConsumer = self.client().set("group.id", group).create().expect("a consumer");
         let mut offsets = TopicPartitionList::new();
-        let added = offsets.add_partition_offset(topic, 0, Offset::Offset(offset));
-        added.expect("an offset");
+        let mut entry = offsets.add_partition(topic, 0);
+        entry.set_offset(Offset::Offset(offset)).expect("an offset");
+        entry.set_metadata(metadata);
         consumer.commit(&offsets, CommitMode::Sync).expect("a commit");
+    }
+
+    /// The metadata that a group has committed for partition 0.
+    pub fn metadata(&self, group: &str, topic: &str) -> String {
+        self.commits(group, topic, 1).elements()[0].metadata().to_owned()
+    }
+
+    /// The number of records that were written to partition 0.
+    pub fn end(&self, topic: &str) -> i64 {
+        let consumer: BaseConsumer = self.client().create().expect("a consumer");
+        consumer.fetch_watermarks(topic, 0, TIMEOUT).expect("offsets").1
     }
 
     /// The offset that a group has committed of partition 0.

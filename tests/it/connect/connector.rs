@@ -78,9 +78,10 @@ impl Connector {
     }
 
     /// Runs `connect redrive` with the same file. Returns its exit status and all that it printed.
-    pub fn redrive(&self) -> (Option<i32>, String) {
+    pub fn redrive(&self, arguments: &[&str]) -> (Option<i32>, String) {
         let output = Command::new(paths::broker())
             .args(["connect", "redrive", "connector.toml"])
+            .args(arguments)
             .current_dir(self.dir.path())
             .env("CONNECT_PASSWORD", &self.password)
             .output()

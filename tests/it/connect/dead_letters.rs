@@ -38,8 +38,8 @@ impl<'a> Topics<'a> {
         producer.flush(TIMEOUT).expect("acknowledged");
     }
 
-    /// Runs a connector until it has committed `count` records, which the run refuses.
-    fn refuse(&self, count: i64) -> Connector {
+    /// Runs a connector until it has committed `count` records, which the run refuses. The run accepts all later ones.
+    fn refuse(&self, count: i64) -> (Connector, Run) {
         let run = Run::judging(|_| Reply::Status(422));
         let file = file(&self.source, &run.url, &self.dead)
             .replace("[deliver]", "value = \"bytes\"\norder = \"partition\"\n[deliver]")
@@ -52,21 +52,19 @@ impl<'a> Topics<'a> {
             self.broker.committed(&self.source, &self.source) == Offset::Offset(count)
         });
         assert!(connector.terminate().success());
-        connector
+        run.judge(|_| Reply::Status(202));
+        (connector, run)
     }
 
-    /// Refuses and redrives `count` records, and compares the redriven copies with the originals. Returns the dead
-    /// letters and the copies.
-    fn round_trip(&self, count: usize) -> (Vec<OwnedMessage>, Vec<OwnedMessage>) {
-        let (status, printed) = self.refuse(count as i64).redrive();
+    /// Refuses and redrives `count` records, and compares their events. Returns the dead letters.
+    fn round_trip(&self, count: usize) -> Vec<OwnedMessage> {
+        let (connector, run) = self.refuse(count as i64);
+        let (status, printed) = connector.redrive(&[]);
         assert_eq!(status, Some(0), "{printed}");
-        let mut records = self.broker.read(&self.source, 2 * count);
-        let copies = records.split_off(count);
-        for (record, copy) in records.iter().zip(&copies) {
-            let [before, after] = [record, copy].map(|m| (m.key(), m.payload(), header(m, "own")));
-            assert!(before == after, "the copy of offset {} differs", record.offset());
-        }
-        (self.broker.read(&self.dead, count), copies)
+        let book = run.book();
+        let (refused, redriven) = book.first.split_at(count);
+        assert!(refused == redriven, "the redriven events differ");
+        self.broker.read(&self.dead, count)
     }
 }
 
@@ -94,11 +92,9 @@ pub fn old_records_get_the_present_time(broker: &Broker) {
     let now = Timestamp::now().to_millis().expect("a time");
     let old = now - 10 * DAY_MS;
     topics.write(topics.record(b"1").timestamp(old));
-    let (dead_letters, copies) = topics.round_trip(1);
-    for message in [&dead_letters[0], &copies[0]] {
-        assert!(message.timestamp().to_millis() >= Some(now), "{message:?}");
-        assert_eq!(header(message, "tessari.timestamp"), Some(old.to_string().as_bytes()));
-    }
+    let message = &topics.round_trip(1)[0];
+    assert!(message.timestamp().to_millis() >= Some(now), "{message:?}");
+    assert_eq!(header(message, "tessari.timestamp"), Some(old.to_string().as_bytes()));
 }
 
 pub fn large_records_block_no_key(broker: &Broker) {
@@ -109,27 +105,30 @@ pub fn large_records_block_no_key(broker: &Broker) {
     for value in [noise(1_048_400), text, noise(1_048_500), noise(1)] {
         topics.write(topics.record(&value));
     }
-    assert_eq!(references(&topics.round_trip(4).0), [true, false, true, false]);
+    assert_eq!(references(&topics.round_trip(4)), [true, false, true, false]);
 }
 
 pub fn deleted_records_are_reported(broker: &Broker) {
     let topics = Topics::new(broker, "deleted", ("max.message.bytes", "2000"));
-    let kept = noise(5_000);
     topics.write(topics.record(&noise(5_000)));
-    topics.write(topics.record(&kept));
-    let connector = topics.refuse(2);
+    topics.write(topics.record(&noise(5_000)));
+    let (connector, run) = topics.refuse(2);
     broker.delete_records(&topics.source, 1);
-    let (status, printed) = connector.redrive();
+    let (status, printed) = connector.redrive(&[]);
     assert_eq!(status, Some(1), "{printed}");
-    assert!(printed.contains("deleted-0-0 is gone"), "{printed}");
-    assert!(printed.contains("1 dead letters copied back"), "{printed}");
-    assert_eq!(broker.read(&topics.source, 2)[1].payload(), Some(&kept[..]));
-    assert!(connector.redrive().1.contains("0 dead letters copied back"));
+    assert!(
+        printed.contains("deleted-0-0-") && printed.contains("is gone"),
+        "{printed}"
+    );
+    assert!(printed.contains("1 dead letters accepted"), "{printed}");
+    let events = run.book().first.clone();
+    assert_eq!((events.len(), &events[2].0), (3, &events[1].0));
+    assert!(connector.redrive(&[]).1.contains("0 dead letters accepted"));
 }
 
 #[test]
 #[ignore = "slow"]
-fn a_dead_letter_and_its_copy_have_the_present_time_and_the_old_one_in_a_header() {
+fn a_dead_letter_has_the_present_time_and_the_old_one_in_a_header() {
     old_records_get_the_present_time(&Broker::start());
 }
 
@@ -141,7 +140,7 @@ fn a_dead_letter_is_whole_if_a_codec_makes_it_fit_and_else_names_its_record() {
 
 #[test]
 #[ignore = "slow"]
-fn redrive_reports_a_deleted_record_and_copies_the_others() {
+fn redrive_reports_a_deleted_record_and_delivers_the_others() {
     deleted_records_are_reported(&Broker::start());
 }
 
@@ -157,7 +156,7 @@ fn large_keys_and_headers_return_through_a_small_dead_letter_topic() {
     };
     topics.write(topics.record(b"1").key(&large[..]));
     topics.write(topics.record(b"2").headers(OwnedHeaders::new().insert(own)));
-    assert_eq!(references(&topics.round_trip(2).0), [true, true]);
+    assert_eq!(references(&topics.round_trip(2)), [true, true]);
 }
 
 #[test]
@@ -173,16 +172,16 @@ fn dead_letters_that_are_too_large_only_together_stay_whole() {
 
 #[test]
 #[ignore = "slow"]
-fn redrive_copies_no_other_record_from_a_recreated_topic() {
+fn redrive_delivers_no_other_record_from_a_recreated_topic() {
     let broker = Broker::start();
     let topics = Topics::new(&broker, "replaced", ("max.message.bytes", "2000"));
     // In the new topic, their offsets are those of another record, of the end, and beyond the end.
     (0..3).for_each(|_| topics.write(topics.record(&noise(5_000))));
-    let connector = topics.refuse(3);
+    let (connector, _run) = topics.refuse(3);
     broker.delete_topic(&topics.source);
     broker.topic("replaced", 1);
     topics.write(topics.record(&noise(5_000)));
-    let (status, printed) = connector.redrive();
+    let (status, printed) = connector.redrive(&[]);
     assert_eq!((status, printed.matches("is gone").count()), (Some(1), 3), "{printed}");
-    assert!(printed.contains("0 dead letters copied back"), "{printed}");
+    assert!(printed.contains("0 dead letters accepted"), "{printed}");
 }

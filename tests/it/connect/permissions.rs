@@ -1,7 +1,10 @@
 //! `connect check`, and the errors of a connector without the necessary permissions.
 
+use super::Broker;
 use super::file::ConnectorFile;
+use super::poison::framed;
 use harness::process::Process;
+use harness::registry::RegistryServer;
 
 const PASSWORD: &str = "correct horse";
 
@@ -192,4 +195,113 @@ fn a_compacted_dead_letter_topic_is_refused() {
         assert_eq!(output.status, Some(status), "{text}");
         assert!(text.contains("\"dead\" is compacted"), "{text}");
     }
+}
+
+#[test]
+fn the_grants_for_short_names_need_no_selected_database() {
+    for (arguments, scope) in [
+        (&["--kafka-database", "shop.orders"][..], ""),
+        (&["--kafka-plain-names"], "ON shop.orders"),
+    ] {
+        let node = node_with(arguments);
+        own(
+            &node,
+            &format!("DROP USER tessel; DEFINE USER tessel {scope} ROLE none PASSWORD '{PASSWORD}'"),
+        );
+        let connector = connector(&node);
+        let path = connector.dir.path().join("connector.toml");
+        let text = std::fs::read_to_string(&path).expect("a file");
+        std::fs::write(&path, text.replace("shop.orders.", "")).expect("a file");
+        own(&node, &grants(&connector.run("check", &[], "").out).join("\n"));
+        let output = connector.run("check", &[], "");
+        assert_eq!(output.status, Some(0), "{}{}", output.out, output.errors);
+    }
+}
+
+const CONSUMES: &str = "group.id = \"g\"\n[source]\ntopics = [\"payments\"]\n[deliver]\ndead_letter = \"dead\"\n";
+
+#[test]
+fn a_file_with_which_run_cannot_start_is_status_2_for_check_too() {
+    let node = Process::with_database();
+    let keystore =
+        "security.protocol = \"SSL\"\nssl.keystore.location = \"old.p12\"\nssl.keystore.password = { env = \"PATH\" }";
+    for (kafka, rest, reason) in [
+        (
+            "partition.assignment.strategy = \"a.RangeAssignor\"",
+            "",
+            "cooperative-sticky",
+        ),
+        ("retries = 0", "", "retries"),
+        ("session.timeout.ms = 400000", "", "max.poll.interval.ms"),
+        ("security.protocol = \"SASL_PLAINTEXT\"", "", "SCRAM-SHA-512"),
+        (keystore, "", "openssl pkcs12 -legacy"),
+        ("", "headers.\"a b\" = \"c\"", "deliver.headers"),
+        ("", "[observe]\ntrace = \"missing/trace\"", "observe.trace"),
+        (
+            "",
+            "[produce]\nlisten = \"127.0.0.1:0\"\ntopics = [\"t\"]\ntoken = { file = \"missing\" }",
+            "missing",
+        ),
+    ] {
+        let connector = ConnectorFile::new(
+            &node,
+            &format!("{kafka}\n{CONSUMES}url = \"http://127.0.0.1:1\"\n{rest}"),
+        );
+        // Only the outer structure of a keystore.
+        let keystore =
+            b"\x30\x16\x02\x01\x03\x30\x11\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x07\x01\xa0\x04\x04\x02\x30\x00";
+        std::fs::write(connector.dir.path().join("old.p12"), keystore).expect("a file");
+        for command in ["check", "run"] {
+            let output = connector.run(command, &[], "");
+            assert!(
+                output.status == Some(2) && output.errors.contains(reason),
+                "{command}: {}",
+                output.errors
+            );
+        }
+    }
+}
+
+#[test]
+fn check_keeps_its_status_if_its_output_is_closed() {
+    let node = Process::with_database();
+    let connector = ConnectorFile::new(&node, &format!("{CONSUMES}exec = [\"cat\"]"));
+    let mut running = connector.start("check", &[]);
+    drop(running.child.stdout.take());
+    assert_eq!(running.child.wait().expect("an end").code(), Some(1));
+}
+
+#[test]
+fn check_fails_for_a_schema_that_is_hidden_or_has_a_rule_that_encrypts() {
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let registry = runtime.block_on(RegistryServer::start());
+    let id = registry.register("payments-value", "AVRO", "\"long\"", &[]);
+    let broker = Broker::own();
+    let topic = broker.topic("payments", 2);
+    let connector = ConnectorFile::with_text(&format!(
+        "{}group.id = \"g\"\n[source]\ntopics = [\"payments\"]\nvalue = \"registry\"\n[deliver]\nexec = [\"cat\"]\n\
+         [produce]\ntopics = [\"payments\"]\nvalue = \"registry\"\n[registry]\nurl = \"{}\"",
+        broker.section(),
+        registry.url()
+    ));
+    let check = |status, lines: &[&str]| {
+        let output = connector.run("check", &[], "");
+        let is_complete = lines.iter().all(|line| output.out.contains(line));
+        assert!(
+            output.status == Some(status) && is_complete,
+            "{}{}",
+            output.out,
+            output.errors
+        );
+    };
+    let both = ["failed  values from payments", "failed  values for payments"];
+    registry.forbid(Some("payments-value"));
+    check(1, &both);
+    broker.produce(&topic, [("k", framed(id, &[2]))]);
+    check(1, &["may read the subject"]);
+    registry.forbid(None);
+    check(0, &["a recent one can be decoded"]);
+    let rule = serde_json::json!({"name": "pii", "kind": "TRANSFORM", "type": "ENCRYPT", "mode": "WRITEREAD"});
+    registry.set_rules(id, serde_json::json!({"domainRules": [rule]}));
+    check(1, &both);
 }

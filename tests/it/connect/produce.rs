@@ -279,3 +279,60 @@ fn records_are_encoded_by_the_latest_schemas_of_their_topic() {
         [(text(key, b"\x02"), text(value, b"\x02a")), (text(key, b"\x02"), None)]
     );
 }
+
+#[test]
+fn a_topic_with_a_small_size_limit_gets_all_records_in_order() {
+    let node = node();
+    let connector = ConnectorFile::new(&node, "[produce]\ntopics = [\"payments\"]\n");
+    for (limit, count) in [(65_536, 3000), (4000, 100)] {
+        let topic = format!("small{limit}");
+        node.script(&format!(
+            "USE NAMESPACE shop DATABASE orders; DEFINE TOPIC {topic} MAX BYTES {limit}"
+        ));
+        let noise = || String::from_iter((0..32).map(|_| format!("{:032x}", rand::random::<u128>())));
+        let values = Vec::from_iter((0..count).map(|_| format!("\"{}\"", noise())));
+        let input = String::from_iter(
+            values
+                .iter()
+                .map(|value| format!("{{\"key\":\"k\",\"value\":{value}}}\n")),
+        );
+        let output = connector.run("produce", &["--topic", &topic, "--quiet"], &input);
+        assert_eq!(output.status, Some(0), "{}", output.errors);
+        assert!(
+            read(&node, &topic)
+                .into_iter()
+                .filter_map(|record| record.value)
+                .eq(values)
+        );
+    }
+}
+
+#[test]
+fn a_stream_with_an_idempotency_key_is_refused() {
+    let node = node();
+    let (client, _running) = Client::start(&node, "");
+    let (status, response) = client.post("payments", &[LINES, ("idempotency-key", "1")], "{\"value\":1}\n");
+    assert!(status == 400 && response.contains("Idempotency-Key"), "{response}");
+    assert_eq!(read(&node, "payments").len(), 0);
+}
+
+#[test]
+fn a_new_encoding_removes_the_headers_that_described_the_old_one() {
+    let node = node();
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let registry = runtime.block_on(RegistryServer::start());
+    registry.register("payments-value", "AVRO", "\"long\"", &[]);
+    let settings = format!(
+        "[produce]\ntopics = [\"payments\"]\nvalue = \"registry\"\n[registry]\nurl = \"{}\"",
+        registry.url()
+    );
+    let headers = r#""key":"k","headers":[["__key_schema_id","k"],["__value_schema_id","v"],["own","x"]]"#;
+    let input = format!("{{{headers},\"value\":1}}\n{{{headers},\"value_base64\":\"Ag==\"}}");
+    let output = ConnectorFile::new(&node, &settings).run("produce", &["--topic", "payments"], &input);
+    assert_eq!(output.status, Some(0), "{}", output.out);
+    let names = |record: super::file::Read| Vec::from_iter(record.headers.into_iter().map(|(name, _)| name)).join(" ");
+    assert_eq!(
+        Vec::from_iter(read(&node, "payments").into_iter().map(names)),
+        ["__key_schema_id own", "__key_schema_id __value_schema_id own"]
+    );
+}

@@ -1,119 +1,163 @@
-//! Redrive: dead letters return to their original topic.
+//! Redrive: the handler gets dead letters again, and no topic changes.
 
-use super::file::{ConnectorFile, Read, read};
-use harness::process::Process;
-use harness::wait::until_some;
+use super::trouble::{file, records};
+use super::{Broker, Connector, Reply, Run};
+use harness::wait::until;
+use rdkafka::Offset;
+use rdkafka::message::{Header, OwnedHeaders};
+use serde_json::Value;
 
-/// A run that rejects all values with a `bad` field.
-const RUN: &str = r#"
-import json, sys
-for line in sys.stdin:
-    event = json.loads(line)
-    bad = "bad" in event["data"]["value"]
-    print(json.dumps({"id": event["id"], "status": 422 if bad else 202, "error": "it is bad"}), flush=True)
-"#;
+const GROUP: &str = "ours";
 
-fn node() -> Process {
-    let node = Process::with_database();
-    node.script(
-        "USE NAMESPACE shop DATABASE orders; DEFINE TOPIC payments PARTITIONS 3 BY customer; DEFINE TOPIC dead",
-    );
-    node
+/// A topic, its dead-letter topic, and a connector.
+struct Pipeline {
+    broker: Broker,
+    topic: String,
+    dead: String,
+    run: Run,
+    connector: Connector,
 }
 
-/// A connector for a group. All groups share one dead-letter topic.
-fn connector(node: &Process, group: &str) -> ConnectorFile {
-    let settings = format!(
-        "group.id = \"{group}\"\n[source]\ntopics = [\"payments\"]\n\
-         [deliver]\nexec = [\"python3\", \"run.py\"]\ndead_letter = \"dead\"\n"
-    );
-    let connector = ConnectorFile::new(node, &settings);
-    std::fs::write(connector.dir.path().join("run.py"), RUN).expect("a file");
-    connector
+impl Pipeline {
+    /// `deliver` has further settings of that section.
+    fn start(deliver: &str, judge: impl Fn(&Value) -> Reply + Send + Sync + 'static) -> Self {
+        let broker = Broker::start();
+        let topic = broker.topic("payments", 1);
+        let dead = broker.topic("payments_dead", 1);
+        let run = Run::judging(judge);
+        let file = file(&topic, &run.url, &dead).replace("attempts = 3", "refusals = 1000");
+        let connector = Connector::start(&broker, GROUP, &format!("{file}\n{deliver}"));
+        Self {
+            broker,
+            topic,
+            dead,
+            run,
+            connector,
+        }
+    }
+
+    fn until_committed(&self, offset: i64) {
+        until("all is committed", || {
+            self.broker.committed(GROUP, &self.topic) == Offset::Offset(offset)
+        });
+    }
+
+    /// Redrives, and returns the values that the handler has accepted meanwhile.
+    #[track_caller]
+    fn redrive(&self, arguments: &[&str], status: i32, summary: &str) -> Vec<u64> {
+        let before = std::mem::take(&mut self.run.book().by_key);
+        let (code, printed) = self.connector.redrive(arguments);
+        assert!(code == Some(status) && printed.contains(summary), "{code:?}: {printed}");
+        let accepted = std::mem::replace(&mut self.run.book().by_key, before);
+        assert_eq!(self.run.book().duplicates(), 0);
+        let mut values = Vec::from_iter(accepted.values().flatten().filter_map(Value::as_u64));
+        values.sort_unstable();
+        values
+    }
 }
 
-/// Runs a connector until the dead-letter topic has `dead_letters` records.
-fn run_until_dead_letters(node: &Process, connector: &ConnectorFile, dead_letters: usize) {
-    let running = connector.start("run", &[]);
-    until_some("dead letters", || {
-        (read(node, "dead").len() == dead_letters).then_some(())
-    });
-    running.interrupt();
-    assert_eq!(running.end().status, Some(0));
-}
-
-#[test]
-#[ignore = "needs Python"]
-fn dead_letters_are_copied_back_once_and_as_they_were() {
-    let node = node();
-    let ours = connector(&node, "ours");
-    let others = connector(&node, "others");
-    let records = r#"{"key":"a","value":{"bad":1},"headers":[["trace","x"]],"partition":2}
-{"key":"b","value":{"good":1}}
-{"key":"c","value":{"bad":2},"partition":1}"#;
-    assert_eq!(ours.run("produce", &["--topic", "payments"], records).status, Some(0));
-    run_until_dead_letters(&node, &ours, 2);
-    run_until_dead_letters(&node, &others, 4);
-    let bad = |records: Vec<Read>| -> Vec<Read> {
-        let is_bad = |r: &Read| r.value.as_ref().is_some_and(|v| v.contains("bad"));
-        records.into_iter().filter(is_bad).collect()
-    };
-    let before = bad(read(&node, "payments"));
-
-    let listed = ours.run("redrive", &["--dry-run"], "");
-    assert_eq!(listed.status, Some(0), "{}", listed.errors);
-    assert!(
-        listed
-            .out
-            .contains("payments-2-0  key \"a\"  422 Unprocessable Entity: it is bad"),
-        "{}",
-        listed.out
-    );
-    assert!(listed.out.contains("2 dead letters to copy back"), "{}", listed.out);
-    assert_eq!(bad(read(&node, "payments")).len(), 2);
-
-    let copied = ours.run("redrive", &[], "");
-    assert_eq!(copied.status, Some(0), "{}", copied.errors);
-    assert!(
-        copied.out.contains("2 dead letters copied back, 2 skipped"),
-        "{}",
-        copied.out
-    );
-    let again = ours.run("redrive", &[], "");
-    assert!(again.out.contains("0 dead letters copied back"), "{}", again.out);
-
-    let after = bad(read(&node, "payments"));
-    assert_eq!(after.len(), 4);
-    for (mut expected, copy) in before.into_iter().zip([&after[1], &after[3]]) {
-        assert!(copy.time > expected.time);
-        let old_time = expected.time.map(|time| time.to_string());
-        expected.headers.push(("tessari.timestamp".into(), old_time));
-        expected.time = copy.time;
-        assert_eq!(*copy, expected);
+fn refusing(is_bad: impl Fn(u64) -> bool) -> impl Fn(&Value) -> Reply {
+    move |event| match event["data"]["value"].as_u64() {
+        Some(value) if is_bad(value) => Reply::Status(if value == 4 { 400 } else { 422 }),
+        _ => Reply::Status(202),
     }
 }
 
 #[test]
-#[ignore = "needs Python"]
-fn dead_letters_that_cannot_be_copied_stay() {
-    let node = node();
-    let connector = connector(&node, "ours");
-    let record = r#"{"key":"a","value":{"bad":1}}"#;
-    assert_eq!(
-        connector.run("produce", &["--topic", "payments"], record).status,
-        Some(0)
-    );
-    run_until_dead_letters(&node, &connector, 1);
-    node.script("USE NAMESPACE shop DATABASE orders; DROP TOPIC payments");
-    let refused = connector.run("redrive", &[], "");
-    assert_ne!(refused.status, Some(0), "{}", refused.out);
-    node.script("USE NAMESPACE shop DATABASE orders; DEFINE TOPIC payments");
-    let copied = connector.run("redrive", &[], "");
+fn a_dead_letter_is_reported_and_redriven_as_the_same_event_without_a_write() {
+    let mut pipeline = Pipeline::start("", refusing(|value| value == 1));
+    pipeline
+        .broker
+        .produce(&pipeline.topic, [("order", "1"), ("order", "2")]);
+    pipeline.until_committed(2);
+    let metadata = || pipeline.broker.metadata(GROUP, &pipeline.topic);
+    assert!(metadata().starts_with("t3:,dead="), "{}", metadata());
+    let log = pipeline.connector.log();
+    assert!(log.contains("is a dead letter: 422"), "{log}");
+
+    pipeline.run.judge(|_| Reply::Status(202));
+    assert!(pipeline.redrive(&[], 1, "stop its connectors").is_empty());
+    assert!(pipeline.connector.terminate().success());
+    assert!(pipeline.redrive(&["--dry-run"], 0, "key order  422").is_empty());
+    assert_eq!(pipeline.redrive(&[], 0, "1 dead letters accepted"), [1]);
+    assert!(pipeline.redrive(&[], 0, "0 dead letters accepted").is_empty());
+
+    let Pipeline { broker, run, .. } = &pipeline;
+    let events = run.book().first.clone();
+    assert_eq!((events.len(), &events[2].0), (3, &events[0].0));
+    assert_eq!([&pipeline.topic, &pipeline.dead].map(|topic| broker.end(topic)), [2, 1]);
+    assert!(broker.metadata(GROUP, &pipeline.topic).starts_with("t3:@"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn what_is_left_out_or_fails_again_stays_and_what_is_accepted_is_not_repeated() {
+    for deliver in ["", "batch = { wait = \"10ms\" }"] {
+        let mut pipeline = Pipeline::start(deliver, refusing(|_| true));
+        pipeline.broker.produce(&pipeline.topic, records(8));
+        pipeline.until_committed(8);
+        let middle = jiff::Timestamp::now().to_string();
+        pipeline.broker.produce(&pipeline.topic, records(10).skip(8));
+        pipeline.until_committed(10);
+        assert!(pipeline.connector.terminate().success());
+
+        pipeline.run.judge(|_| Reply::Status(503));
+        assert!(pipeline.redrive(&[], 1, "the run is unavailable").is_empty());
+        pipeline.run.judge(refusing(|value| value == 2));
+        assert_eq!(
+            pipeline.redrive(&["--key", "k1", "--key", "k5"], 0, "8 left out"),
+            [1, 5]
+        );
+        assert_eq!(pipeline.redrive(&["--error", "400 Bad"], 0, "7 left out"), [4]);
+        assert_eq!(
+            pipeline.redrive(&["--until", &middle], 1, "1 failed again"),
+            [0, 3, 6, 7]
+        );
+        assert_eq!(pipeline.redrive(&["--since", &middle], 0, "1 left out"), [8, 9]);
+        assert!(pipeline.broker.metadata(GROUP, &pipeline.topic).contains(",dead="));
+        pipeline.run.judge(|_| Reply::Status(202));
+        assert_eq!(pipeline.redrive(&[], 0, "1 dead letters accepted"), [2]);
+        assert_eq!(
+            [&pipeline.topic, &pipeline.dead].map(|topic| pipeline.broker.end(topic)),
+            [10, 10]
+        );
+    }
+}
+
+#[test]
+fn a_dead_letter_without_an_id_gets_the_short_one_unless_it_was_copied_back() {
+    let mut pipeline = Pipeline::start("", refusing(|_| false));
+    pipeline.until_committed(0);
+    assert!(pipeline.connector.terminate().success());
+    for (offset, group) in [("7", GROUP), ("8", "others"), ("9", GROUP), ("10", "others")] {
+        let headers = [
+            ("__connect.errors.topic", pipeline.topic.as_str()),
+            ("__connect.errors.partition", "0"),
+            ("__connect.errors.offset", offset),
+            ("tessari.group", group),
+        ];
+        let add = |headers: OwnedHeaders, (key, value)| {
+            headers.insert::<str>(Header {
+                key,
+                value: Some(value),
+            })
+        };
+        let headers = headers.into_iter().fold(OwnedHeaders::new(), add);
+        pipeline
+            .broker
+            .produce_to(&pipeline.dead, 0, offset.as_bytes(), headers);
+    }
+    pipeline.broker.commit("ours-redrive", &pipeline.dead, 1);
+    assert_eq!(pipeline.redrive(&[], 0, "1 dead letters accepted\n"), [9]);
     assert!(
-        copied.out.contains("1 dead letters copied back"),
-        "{}{}",
-        copied.out,
-        copied.errors
+        pipeline
+            .run
+            .book()
+            .accepted
+            .contains_key(&format!("{}-0-9", pipeline.topic))
     );
-    assert_eq!(read(&node, "payments").len(), 1);
+    assert_eq!(
+        pipeline.broker.committed("ours-redrive", &pipeline.dead),
+        Offset::Offset(4)
+    );
 }

@@ -40,11 +40,11 @@ fn a_committed_minus_two_means_the_oldest_record_and_other_negative_offsets_mean
 struct Reader {
     connector: Connector,
     broker: Broker,
-    _run: Run,
+    run: Run,
     /// The group, and the topic without its prefix.
     name: &'static str,
     topic: String,
-    /// Keys that arrived from the recreated topic. The run's book does not tell, because event ids repeat.
+    /// Keys that arrived from the recreated topic.
     new_keys: Arc<Mutex<HashSet<String>>>,
 }
 
@@ -79,7 +79,7 @@ impl Reader {
         Self {
             connector,
             broker,
-            _run: run,
+            run,
             name,
             topic,
             new_keys,
@@ -103,6 +103,9 @@ impl Reader {
         until_some("all new records arrive", || {
             (self.new_keys.lock().expect("no panic").len() == 90).then_some(())
         });
+        // No new record has the id of an old one, and one that is repeated keeps its id.
+        self.run.accepted(100);
+        assert_eq!(self.run.book().accepted.len(), 100);
         assert_eq!(self.connector.metric(super::losses::LOST), 0.0);
     }
 }
@@ -212,4 +215,22 @@ fn the_lag_grows_while_a_partition_is_not_read() {
             state["partitions"][0]["lag"] == round * 5_000
         });
     }
+}
+
+#[test]
+fn a_connector_leaves_its_group_even_if_its_topic_is_gone() {
+    let broker = Broker::own();
+    let topic = broker.topic("dropped", 1);
+    let run = Run::start();
+    let file = format!(
+        "{FAST_METADATA}\ntopic.metadata.propagation.max.ms = 100\n{}",
+        file(&topic, &run)
+    );
+    let mut connector = Connector::start(&broker, "dropped", &file);
+    connector.wait("it has joined", |state| state["partitions"][0]["lag"] == 0);
+    broker.delete_topic(&topic);
+    connector.wait("it has no partition", |state| state["partitions"][0].is_null());
+    assert!(connector.terminate().success());
+    let groups = broker.node.as_ref().expect("a node").script("INFO FOR GROUPS");
+    assert!(!groups.contains("members: 1"), "{groups}");
 }

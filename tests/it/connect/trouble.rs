@@ -144,10 +144,7 @@ fn the_warning_about_a_crashing_command_names_the_record() {
     let log = until_some("a warning", || {
         Some(connector.log()).filter(|log| log.contains("started again"))
     });
-    assert!(
-        log.contains(&format!("exit status: 7 with {topic}-0-0 in flight")),
-        "{log}"
-    );
+    assert!(log.contains(&format!("exit status: 7 with {topic}-0-0-")), "{log}");
 }
 
 #[test]
@@ -446,4 +443,23 @@ fn a_connector_that_joins_or_rejoins_without_partitions_is_ready() {
         first.signal(libc::SIGCONT);
         first.wait("it stands by", stands_by);
     }
+}
+
+#[test]
+fn a_paused_connector_says_so_in_its_commits_and_its_metrics() {
+    const READY: &str = "tessari_connect_ready{group=\"paused\"}";
+    let broker = Broker::start();
+    let topic = broker.topic("paused", 1);
+    broker.produce(&topic, records(1));
+    let run = Run::judging(|_| Reply::Status(503));
+    let connector = Connector::start(&broker, "paused", &file(&topic, &run.url, "paused_dead"));
+    let until_paused = |expected: bool| {
+        harness::wait::until("the commit and the metric agree", || {
+            let is_marked = broker.metadata("paused", &topic).contains(",paused=handler:");
+            is_marked == expected && connector.metric(READY) == f64::from(!expected)
+        });
+    };
+    until_paused(true);
+    run.judge(|_| Reply::Status(202));
+    until_paused(false);
 }
