@@ -3,9 +3,10 @@
 import json
 import sys
 
-from psycopg import DataError, Error, connect
+from psycopg import DataError, Error, IntegrityError, connect
 
-EVENTS = "jsonb_to_recordset(%s::jsonb) AS e(id VARCHAR(64), status VARCHAR(16), total NUMERIC(12, 2), version BIGINT)"
+COLUMNS = "id VARCHAR(64), status VARCHAR(16), total NUMERIC(12, 2), deleted BOOLEAN, version BIGINT"
+EVENTS = f"jsonb_to_recordset(%s::jsonb) AS e({COLUMNS})"
 
 # A batch may have several events of an order, and an event may be delivered again. The highest offset wins.
 MERGE = f"""
@@ -14,13 +15,15 @@ MERGE = f"""
         WHERE age = 1
     ) AS event ON orders.id = event.id
     WHEN MATCHED AND orders.version < event.version
-        THEN UPDATE SET status = event.status, total = event.total, version = event.version
-    WHEN NOT MATCHED THEN INSERT VALUES (event.id, event.status, event.total, event.version)"""
+        THEN UPDATE SET status = event.status, total = event.total, deleted = event.deleted, version = event.version
+    WHEN NOT MATCHED THEN INSERT VALUES (event.id, event.status, event.total, event.deleted, event.version)"""
 
 
 def row(event):
     order = event["data"]["value"]
-    return {"id": event["subject"], "status": order["status"], "total": order["total"], "version": event["kafkaoffset"]}
+    # A tombstone leaves a row with its offset, so that no older event brings the order back.
+    state = {} if order is None else {"status": order["status"], "total": order["total"]}
+    return {"id": event["subject"], **state, "deleted": order is None, "version": event["kafkaoffset"]}
 
 
 def land(events):
@@ -29,8 +32,8 @@ def land(events):
         with connect() as database:
             database.cursor().execute(MERGE, [rows])
         return {"status": 200}
-    except (KeyError, TypeError, DataError) as error:
-        # An order is invalid. The connector halves the batch until it has found that order.
+    except (KeyError, TypeError, DataError, IntegrityError) as error:
+        # An order is invalid, or breaks a constraint. The connector halves the batch until it has found that order.
         return {"status": 422, "error": repr(error)}
     except Error as error:
         # The database is down, or lacks the table. The connector waits, and tries again.
