@@ -222,17 +222,6 @@ groups:
           description: Raise --max-producer-pairs on all members, or let applications reuse their producers.
           runbook: docs/operate/operations.md#respond-to-an-alert
 
-      # A connector may report a loss before its first scrape, which increase() alone would miss.
-      - alert: TessaridbConnectorLostRecords
-        expr: |
-          increase(tessari_connect_lost_records_total[1h]) > 0
-          or (tessari_connect_lost_records_total > 0 unless tessari_connect_lost_records_total offset 1h)
-        labels: {severity: critical}
-        annotations:
-          summary: "Records were deleted before the connector {{ $labels.instance }} had read them."
-          description: Its log names the partition and the offsets. Raise the retention, or speed up the handler.
-          runbook: docs/operate/operations.md#respond-to-an-alert
-
       - alert: TessaridbMetricsLeftOut
         expr: tessaridb_topics_left_out > 0 or tessaridb_groups_left_out > 0
         for: 5m
@@ -272,4 +261,46 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} rejects {{ $value | humanize }} authentications/s ({{ $labels.outcome }})."
           description: Find the client in the audit log. It has an old password, or someone is guessing passwords.
+          runbook: docs/operate/operations.md#respond-to-an-alert
+
+  # These need a scrape of each connector's observe.listen, under any job name.
+  - name: tessaridb-connectors
+    rules:
+      # A connector may report a loss before its first scrape, which increase() alone would miss.
+      - alert: TessaridbConnectorLostRecords
+        expr: |
+          increase(tessari_connect_lost_records_total[1h]) > 0
+          or (tessari_connect_lost_records_total > 0 unless tessari_connect_lost_records_total offset 1h)
+        labels: {severity: critical}
+        annotations:
+          summary: "Records were deleted before the connector {{ $labels.instance }} had read them."
+          description: Its log names the partition and the offsets. Raise the retention, or speed up the handler.
+          runbook: docs/operate/operations.md#respond-to-an-alert
+
+      - alert: TessaridbConnectorDeadLetters
+        expr: |
+          increase(tessari_connect_dead_letters_total[1h]) > 0
+          or (tessari_connect_dead_letters_total > 0 unless tessari_connect_dead_letters_total offset 1h)
+        labels: {severity: warning}
+        annotations:
+          summary: "The connector {{ $labels.instance }} has given up on records ({{ $labels.stage }})."
+          description: List them with tessaridb connect redrive --dry-run. Fix the cause, then redrive them.
+          runbook: docs/operate/operations.md#respond-to-an-alert
+
+      - alert: TessaridbConnectorPaused
+        expr: tessari_connect_ready == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The connector {{ $labels.instance }} of the group {{ $labels.group }} is not delivering."
+          description: Its /ready names the cause. Usually its handler is down.
+          runbook: docs/operate/operations.md#respond-to-an-alert
+
+      - alert: TessaridbConnectorStopped
+        expr: count by (group) (last_over_time(tessari_connect_ready[1d])) unless count by (group) (tessari_connect_ready)
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "No connector of the group {{ $labels.group }} responds to Prometheus."
+          description: Read the end of its log, then start it. If you have retired it, the alert ends after a day.
           runbook: docs/operate/operations.md#respond-to-an-alert

@@ -42,6 +42,9 @@ tests:
       - {series: 'tessaridb_queue_dead_letters{job="tessaridb", instance="a", group="g", topic="t"}', values: 7x500}
       - {series: 'tessari_connect_lost_records_total{job="connectors", instance="running"}', values: 0x470 7900x30}
       - {series: 'tessari_connect_lost_records_total{job="connectors", instance="started"}', values: _x470 7900x30}
+      - {series: 'tessari_connect_dead_letters_total{job="connectors", instance="running", stage="deliver"}', values: _x470 1x30}
+      - {series: 'tessari_connect_ready{job="connectors", instance="running", group="paused"}', values: 1x470 0x30}
+      - {series: 'tessari_connect_ready{job="connectors", instance="gone", group="stopped"}', values: 1x470 stale}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 8h
@@ -49,7 +52,10 @@ tests:
           - {labels: '{alertname="TessaridbBackupLate"}', value: 1}
           - {labels: '{alertname="TessaridbCertificateExpires"}', value: 1}
           - {labels: '{alertname="TessaridbConnectionsRefused"}', value: 1}
+          - {labels: '{alertname="TessaridbConnectorDeadLetters"}', value: 1}
           - {labels: '{alertname="TessaridbConnectorLostRecords"}', value: 2}
+          - {labels: '{alertname="TessaridbConnectorPaused"}', value: 1}
+          - {labels: '{alertname="TessaridbConnectorStopped"}', value: 1}
           - {labels: '{alertname="TessaridbConsumerLagGrows"}', value: 1}
           - {labels: '{alertname="TessaridbDamagedDataDir"}', value: 1}
           - {labels: '{alertname="TessaridbDamagedSegments"}', value: 1}
@@ -94,6 +100,10 @@ tests:
       - {series: 'tessaridb_early_producer_evictions_total{job="tessaridb", instance="a"}', values: 0x400 80x100}
       - {series: 'tessari_connect_lost_records_total{job="connectors", instance="a"}', values: 0x400 7900x100}
       - {series: 'tessari_connect_lost_records_total{job="connectors", instance="b"}', values: _x470 0x30}
+      - {series: 'tessari_connect_dead_letters_total{job="connectors", instance="a", stage="deliver"}', values: 0x400 3x100}
+      # A connector that another replaces.
+      - {series: 'tessari_connect_ready{job="connectors", instance="a", group="g"}', values: 1x467 stale}
+      - {series: 'tessari_connect_ready{job="connectors", instance="b", group="g"}', values: _x470 0 1x30}
       # A member that has received ranges.
       - {series: 'tessaridb_disk_free_bytes{job="tessaridb", instance="b"}', values: 500000000000x300 500000000000-6000000000x40 260000000000x160}
       - {series: 'tessaridb_disk_headroom_bytes{job="tessaridb", instance="b"}', values: 268435456x500}
