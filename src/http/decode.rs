@@ -5,14 +5,16 @@ use super::response::invalid;
 use super::server::HttpClient;
 use super::{HttpContext, response, script};
 use auth::topic_names::TopicNames;
-use auth::{AccessTarget, Action, permissions_of};
+use auth::{AccessTarget, Action, Permissions, permissions_of};
 use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use cluster::catalog::CatalogState;
 use ql::Code;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tessaridb_registry::{ConfigError, Part, Registry, RegistryConfig, RegistryTiming};
@@ -76,7 +78,15 @@ impl RecordDecoder {
 
     /// Decodes keys and values, and returns `{json, schema}` or `{error}` for each. `json` is a string, so that its
     /// numbers keep all their digits.
-    async fn decode_all(&self, topic: &str, parts: Vec<Encoded>, deadline: Instant) -> Vec<Value> {
+    ///
+    /// With `own_topics`, only the schemas of topics with those names are used.
+    async fn decode_all(
+        &self,
+        topic: &str,
+        parts: Vec<Encoded>,
+        own_topics: Option<&HashSet<String>>,
+        deadline: Instant,
+    ) -> Vec<Value> {
         let mut results = Vec::new();
         let mut bytes = 0;
         for encoded in parts {
@@ -84,10 +94,14 @@ impl RecordDecoder {
                 let part = if encoded.is_key { Part::Key } else { Part::Value };
                 let header = encoded.schema_header.as_deref().map(from_hex).transpose()?;
                 let headers = [(format!("__{part}_schema_id"), header)];
-                let decoded = self
-                    .registry
-                    .decode(topic, part, &from_hex(&encoded.bytes)?, &headers)
-                    .await;
+                let record = from_hex(&encoded.bytes)?;
+                if let Some(own) = own_topics {
+                    let checked = self
+                        .registry
+                        .check_topic(topic, part, &record, &headers, |name| own.contains(name));
+                    checked.await.map_err(|error| error.to_string())?;
+                }
+                let decoded = self.registry.decode(topic, part, &record, &headers).await;
                 let decoded = decoded.map_err(|error| error.to_string())?;
                 bytes += decoded.json.get().len();
                 if bytes > MAX_JSON_BYTES {
@@ -147,6 +161,7 @@ async fn respond(shared: &HttpContext, client: &HttpClient, request: Request) ->
                 "the topic does not exist, or this user may not read it",
             )
         })?;
+    let own_topics = permissions.and_then(|permissions| own_topics(&view, &permissions));
     let name = (decoder.names.short_name(topic)).map_or_else(|| topic.full_name(), str::to_owned);
 
     caller
@@ -160,12 +175,32 @@ async fn respond(shared: &HttpContext, client: &HttpClient, request: Request) ->
     // Decode on a blocking thread, because decoding would hold up an async worker thread for too long.
     let decoded = storage::threads::blocking(move || {
         let _permit = permit;
-        runtime.block_on(decoder.decode_all(&name, request.parts, deadline))
+        runtime.block_on(decoder.decode_all(&name, request.parts, own_topics.as_ref(), deadline))
     });
     let failed = |_| response::refusal(Code::Internal, "decoding failed");
     let parts = decoded.await.map_err(failed)?;
     let response = response::json(StatusCode::OK, &json!({ "parts": parts }));
     Ok(script::charge(client, caller.reservation, None, response).await)
+}
+
+/// The names from which the subjects of a user's schemas may be derived. `None` if the user may read the whole store.
+///
+/// Teams choose the names of their topics. So a name does not count if it also means a topic that the user may not read.
+fn own_topics(state: &CatalogState, permissions: &Permissions<'_>) -> Option<HashSet<String>> {
+    if permissions.may(Action::Read, AccessTarget::Store) {
+        return None;
+    }
+    let names = |is_own| {
+        let topics = state
+            .topics()
+            .filter(move |topic| permissions.may(Action::Read, AccessTarget::Topic(topic)) == is_own);
+        topics.flat_map(|topic| [topic.name.clone(), topic.full_name()])
+    };
+    let mut own: HashSet<String> = names(true).collect();
+    for name in names(false) {
+        own.remove(&name);
+    }
+    Some(own)
 }
 
 fn from_hex(text: &str) -> Result<Vec<u8>, String> {

@@ -137,6 +137,23 @@ impl RegistryClient {
         Ok((url.to_string(), self.schema(with_deleted(url)).await?))
     }
 
+    /// The subjects that have the schema with this id, in the context that `subject` selects.
+    pub(crate) async fn subjects_with(&self, subject: &str, id: u32) -> Result<Vec<String>, SchemaFailure> {
+        #[derive(Deserialize)]
+        struct Version {
+            subject: String,
+        }
+        let mut url = self.url(&["schemas", "ids", &id.to_string(), "versions"]);
+        url.query_pairs_mut().append_pair("subject", subject);
+        let response = self.get(with_deleted(url)).await?;
+        if response.status() == StatusCode::NOT_FOUND {
+            return Ok(Vec::new());
+        }
+        let versions: Vec<Version> = serde_json::from_slice(&body(expect_ok(response)?).await?)
+            .map_err(|e| not_a_registry(&format!("the response is not a list of subjects: {e}")))?;
+        Ok(versions.into_iter().map(|version| version.subject).collect())
+    }
+
     /// The prefixes of subjects in the contexts that have the schema with this GUID, such as `:.staging:`. The registry
     /// describes such a schema without its subject. Empty if the registry's address selects the context.
     pub(crate) async fn contexts(&self, guid: Uuid) -> Result<Vec<String>, SchemaFailure> {

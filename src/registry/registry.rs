@@ -83,6 +83,8 @@ pub struct Registry {
     latest: Cache<String, Result<Arc<Schema>, String>>,
     /// For each subject, the id that the registry has resolved last.
     resolved: Cache<String, SchemaId>,
+    /// The subjects that have each schema. Only [`Registry::check_topic`] fills it.
+    subjects: Cache<SchemaName, Arc<Vec<String>>>,
 }
 
 /// A compiled schema, or the reason why it is unknown or unusable.
@@ -127,6 +129,10 @@ impl Registry {
             schemas: schemas.build(),
             latest: latest.build(),
             resolved: Cache::new(MAX_LATEST_SUBJECTS),
+            subjects: Cache::builder()
+                .max_capacity(MAX_LATEST_SUBJECTS)
+                .time_to_live(LATEST_LIFETIME)
+                .build(),
         })
     }
 
@@ -148,6 +154,33 @@ impl Registry {
         };
         let schema = self.cached_or_fetched(&name).await?;
         decode(&schema, &frame).map_err(CodecError::Record)
+    }
+
+    /// Checks that the schema of a key or value of `topic` is registered for a topic that `is_allowed` accepts. A GUID
+    /// passes, because only those who know a schema can compute it.
+    pub async fn check_topic(
+        &self,
+        topic: &str,
+        part: Part,
+        bytes: &[u8],
+        headers: &[(String, Option<Vec<u8>>)],
+        is_allowed: impl Fn(&str) -> bool,
+    ) -> Result<(), CodecError> {
+        let id = Frame::parse(part, bytes, headers).map_err(CodecError::Record)?.schema;
+        let SchemaId::Number(number) = id else { return Ok(()) };
+        let name = SchemaName {
+            subject: part.subject(topic),
+            id,
+        };
+        let load = async { self.client.subjects_with(&name.subject, number).await.map(Arc::new) };
+        let subjects = Box::pin(self.subjects.try_get_with_by_ref(&name, load)).await;
+        let subjects = subjects.map_err(|what| CodecError::Registry(format!("schema {id}: {what}")))?;
+        let mut topics = subjects.iter().filter_map(|subject| {
+            let subject = subject.rsplit(':').next()?;
+            subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key"))
+        });
+        let refusal = || CodecError::Record(format!("schema {id} is not registered for a topic of this user"));
+        topics.any(is_allowed).then_some(()).ok_or_else(refusal)
     }
 
     /// Like [`Registry::decode`], but never waits for the registry.

@@ -104,6 +104,7 @@ impl RegistryServer {
         let app = Router::new()
             .route("/schemas/types", get(|| async { Json(["JSON", "PROTOBUF", "AVRO"]) }))
             .route("/schemas/ids/{id}", get(by_id))
+            .route("/schemas/ids/{id}/versions", get(versions_by_id))
             .route("/schemas/guids/{guid}", get(by_guid))
             .route("/schemas/guids/{guid}/ids", get(ids_by_guid))
             .route("/subjects", get(subjects))
@@ -320,6 +321,15 @@ async fn by_id(State(state): State<Shared>, Path(id): Path<usize>, Query(options
     let owner = named.or_else(|| owners.clone().find(|(subject, _)| context(subject).is_empty()));
     let owner = owner.ok_or_else(|| not_found(40403, "Schema"))?;
     Ok(Json(state.describe(id, Some(owner))))
+}
+
+async fn versions_by_id(State(state): State<Shared>, Path(id): Path<usize>) -> Json<Value> {
+    let state = state.lock();
+    let owners = state.subjects.iter().filter_map(|(subject, versions)| {
+        let at = versions.iter().position(|version| version.id == id)?;
+        Some(json!({"subject": subject, "version": at + 1}))
+    });
+    Json(owners.collect())
 }
 
 /// As in Confluent's registry, the response names neither a subject nor a context.

@@ -26,7 +26,7 @@ impl StatementPermissions<'_> {
         let is_open = topic.database.is_none() && self.session.namespace.is_none() && self.names.is_short(&topic.name);
         let names = self
             .names
-            .for_scope(self.state, self.user(user).ok().filter(|_| is_open)?.scope);
+            .for_scope(self.state, self.user(user).ok().filter(|_| is_open)?.scope, None);
         let path = names.parse(self.state, &topic.name).ok()?;
         Some(TopicName {
             database: Some((path.namespace.to_owned(), path.database.to_owned())),

@@ -123,6 +123,34 @@ fn a_node_decodes_all_three_formats_for_the_readers_of_a_topic() {
 }
 
 #[test]
+fn a_team_gets_only_the_schemas_of_its_own_topics() {
+    let runtime = Runtime::new().expect("a runtime");
+    let (node, registry) = node(&runtime);
+    let own = registry.register("shop.team.t-value", "AVRO", &PAYMENT.replace("cents", "mine"), &[]);
+    // The team also has a topic with the name of the other team's.
+    node.script(
+        "USE NAMESPACE shop; DEFINE DATABASE team; DEFINE TOPIC shop.team.t; DEFINE TOPIC shop.team.payments; BEGIN;
+         DEFINE USER owner ROLE owner PASSWORD 'p'; DEFINE USER team ON shop.team ROLE owner PASSWORD 'p'; COMMIT",
+    );
+    for topic in ["t", "payments"] {
+        let parts = [own, 1, 9].map(|id| json!({"is_key": false, "bytes": format!("00{id:08x}e807")}));
+        let body = json!({"namespace": "shop", "database": "team", "topic": topic, "parts": parts});
+        let request = ureq::post(format!("http://127.0.0.1:{}/decode", node.http));
+        let request = request.header("authorization", format!("Basic {}", BASE64_STANDARD.encode("team:p")));
+        let mut response = request.send(body.to_string()).expect("a response");
+        let response: Value = serde_json::from_reader(response.body_mut().as_reader()).expect("JSON");
+        let parts = &response["parts"];
+        assert_eq!(parts[0]["json"], r#"{"mine":500}"#);
+        for (at, id) in [(1, 1), (2, 9)] {
+            assert_eq!(
+                parts[at],
+                json!({"error": format!("schema {id} is not registered for a topic of this user")})
+            );
+        }
+    }
+}
+
+#[test]
 #[ignore = "needs Node.js, Chromium"]
 fn the_console_shows_typed_json_and_a_stopped_connector() {
     let runtime = Runtime::new().expect("a runtime");
