@@ -30,7 +30,7 @@ impl StatementPermissions<'_> {
         let path = names.parse(self.state, &topic.name).ok()?;
         Some(TopicName {
             database: Some((path.namespace.to_owned(), path.database.to_owned())),
-            name: topic.name.clone(),
+            name: path.topic.to_owned(),
         })
     }
 
