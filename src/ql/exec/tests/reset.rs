@@ -2,7 +2,6 @@
 
 use super::groups::settle;
 use super::*;
-use crate::ErrorKind;
 use broker::{CommittedOffset, ReaderChange};
 use cluster::catalog::Scope;
 use consumer_groups::GroupAddress;
