@@ -45,13 +45,14 @@ fn a_node_is_ready_until_it_stops() {
 }
 
 #[test]
-fn ready_needs_the_ca_of_a_node_with_tls() {
+fn only_the_check_for_in_sync_needs_the_ca_of_a_node_with_tls() {
     let node = Process::start_tls(&[]);
     let address = format!("localhost:{}", node.http);
     let ca = node.certificates().path("ca.pem");
     let out = ready(&["ready", &address, "--tls-authority", &ca]);
     assert_eq!(out.status.code(), Some(0), "{}", error(&out));
-    assert_eq!(ready(&["ready", &address]).status.code(), Some(1));
+    assert_eq!(ready(&["ready", &address]).status.code(), Some(0));
+    assert_eq!(ready(&["ready", "--in-sync", &address]).status.code(), Some(1));
     let out = ready(&["ready", &address, "--tls-authority", "nothing.pem"]);
     assert_eq!(out.status.code(), Some(2), "{}", error(&out));
 }
