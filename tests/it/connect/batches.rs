@@ -272,18 +272,16 @@ for line in sys.stdin:
 
 #[test]
 #[ignore = "slow"]
-fn clean_stops_repeat_nothing_although_events_are_larger_than_their_records() {
-    const RECORDS: usize = 60_000;
-    // A key appears three times in its event, so each batch is full before its last records.
-    let records = (0..RECORDS).map(|n| (format!("{n:036}"), format!("\"{n:0400}\"")));
-    let mut pipeline = Pipeline::start("", Run::start(), records);
-    for accepted in [1, RECORDS / 3, RECORDS / 3 * 2] {
-        pipeline
-            .connector
-            .wait("it has joined", |state| state["assigned"] == true);
-        pipeline.run.accepted(accepted);
-        assert!(pipeline.connector.terminate().success());
-        pipeline.connector.restart();
-    }
-    pipeline.finish(RECORDS, RECORDS as i64);
+fn a_stop_repeats_nothing_although_events_are_larger_than_their_records() {
+    // A key appears three times in its event, so each batch is full long before its last record.
+    let records = (0..3000).map(|n| (format!("{n:0400}"), n.to_string()));
+    let run = Run::judging(|_| Reply::WhenReleased);
+    let mut pipeline = Pipeline::start("bytes = \"1MiB\"", run, records);
+    until("two batches are under way", || pipeline.run.book().deliveries >= 2);
+    pipeline.connector.signal(libc::SIGTERM);
+    pipeline.connector.wait("it stops", |state| state["stopping"] == true);
+    pipeline.run.release();
+    assert!(pipeline.connector.ended().success());
+    pipeline.connector.restart();
+    pipeline.finish(3000, 3000);
 }
