@@ -173,6 +173,17 @@ impl RegistryClient {
         Ok((SchemaId::Number(id), latest))
     }
 
+    /// One of the subjects that the user may read.
+    pub(crate) async fn any_subject(&self) -> Result<String, SchemaFailure> {
+        let mut url = self.url(&["subjects"]);
+        url.query_pairs_mut().append_pair("limit", "1");
+        let mut subjects: Vec<String> = serde_json::from_slice(&body(expect_ok(self.get(url).await?)?).await?)
+            .map_err(|e| not_a_registry(&format!("the response is not a list of subjects: {e}")))?;
+        subjects
+            .pop()
+            .ok_or_else(|| SchemaFailure::Registry("it lists no subject".into()))
+    }
+
     async fn schema(&self, url: Url) -> Result<Registered, SchemaFailure> {
         let response = self.get(url).await?;
         if response.status() == StatusCode::NOT_FOUND {

@@ -285,7 +285,14 @@ impl Registry {
         {
             return Ok(());
         }
-        let latest = async { self.client.by_id(subject, self.client.latest(subject).await?.0).await };
+        let latest = async {
+            let (id, _) = match self.client.latest(subject).await {
+                // The subject is not forbidden, so the producers may name theirs differently.
+                Err(SchemaFailure::Unknown) => self.client.latest(&self.client.any_subject().await?).await?,
+                found => found?,
+            };
+            self.client.by_id(subject, id).await
+        };
         latest.await.map(drop).map_err(|e| {
             SchemaFailure::Registry(format!(
                 "the registry does not know it, and resolves no other schema of {subject} ({e}): check registry.url, \

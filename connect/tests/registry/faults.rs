@@ -91,6 +91,7 @@ async fn an_unknown_id_is_not_the_records_fault_while_no_id_of_its_subject_resol
     server.forbid(Some("s"));
     assert!(registry_fault(decode(&registry, first, &[2]).await).contains("may read the subject"));
     server.forbid(None);
+    record_fault(decode(&registry, 8, &[2]).await);
     decode(&registry, first, &[2]).await.unwrap();
     record_fault(decode(&registry, 7, &[2]).await);
     let second = server.register("s", "AVRO", "\"int\"", &[]);
