@@ -33,18 +33,18 @@ export function watchHealth(view) {
 
 /** `null` before the first response. @returns {Problem[] | null} */
 function allProblems() {
-  const error = health.view?.trouble ?? health.view?.failure;
-  if (error) {
-    const since = health.time ? ` since ${clock(health.time, 0)}` : "";
-    const unknown = { code: "no_response", severity: "critical", subject: location.host,
-      what: `the store's health is not known${since}`, advice: `${error.message}. The page keeps asking.` };
-    return [unknown, ...(health.problems ?? []).map((one) => ({ ...one, isStale: true }))];
-  }
   const { load } = /** @type {{ load?: { bottlenecks: Bottleneck[] } }} */ (api.last);
   const slow = (load?.bottlenecks ?? []).map(({ cause, member, what, advice }) => {
     const about = member && member !== "this node" && { subject: `member ${member}`, members: [member] };
     return { code: cause, severity: "warning", subject: cause, what, advice, ...about };
   });
+  const error = health.view?.trouble ?? health.view?.failure;
+  if (error) {
+    const since = health.time ? ` since ${clock(health.time, 0)}` : "";
+    const unknown = { code: "no_response", severity: "critical", subject: location.host,
+      what: `the store's health is not known${since}`, advice: `${error.message}. The page keeps asking.` };
+    return [unknown, ...(health.problems ?? []).map((one) => ({ ...one, isStale: true })), ...slow];
+  }
   return health.problems && [...health.problems, ...slow];
 }
 
