@@ -141,20 +141,23 @@ describe("Live", () => {
   check("shows all messages in order, or a gap that can be opened", async ({ page, go, button }) => {
     await node.topics("live");
     await node.numbers("live", 0, 1);
-    await go(topicPage("live"));
+    await go(topicPage("live", "live=off"));
     await shows(page, ["0"]);
-    await node.numbers("live", 1, 151);
-    await shows(page, countdown(151));
+    await node.numbers("live", 1, 301);
+    await button("Live").click();
+    const gap = page.locator(".messages .gap");
+    await gap.waitFor();
+    assert.equal(await gap.innerText(), "100 messages not shown here. Show");
+    await gap.locator("button").click();
+    await shows(page, countdown(301));
 
-    await button("Live").click();
-    await node.numbers("live", 151, 451);
-    await button("Live").click();
-    await row(page, "100 messages not shown here").getByRole("button").click();
+    // Live adds no rows above somebody who has scrolled down.
+    await page.evaluate(() => globalThis.scrollTo(0, 0));
+    await node.numbers("live", 301, 451);
     await shows(page, countdown(451));
 
     await node.kill();
     await page.locator(".live.stalled").waitFor();
-    await page.evaluate(() => globalThis.scrollTo(0, 0));
     await node.start();
     await node.numbers("live", 451, 601);
     await shows(page, countdown(601, 101));

@@ -41,7 +41,7 @@ function below(entries, top) {
 export function filled(gap, wanted, { messages, rest }) {
   const left = { after: gap.after, until: below(messages, gap.until), rest,
     wanted: rest ? wanted - messages.length : undefined };
-  const hasMore = rest || (messages.length >= wanted && gapSize(left) > 0);
+  const hasMore = (rest || messages.length >= wanted) && gapSize(left) > 0;
   return [...[...messages].reverse(), ...hasMore ? [left] : []];
 }
 

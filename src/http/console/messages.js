@@ -143,8 +143,10 @@ export function messages(view, topic, state) {
       const { next } = response;
       if (after.some((position, partition) => next[partition] < position)) return restart();
       seen.next = next;
-      const entries = [...filled({ after, until: next }, STEP, response), ...seen.waiting];
-      seen.waiting = shortened(entries, MOST, seen.top, next);
+      // A read that has waited returns the oldest messages. Its `rest` would repeat those of the next request.
+      const entries = filled({ after, until: next }, STEP, response)
+        .map((one) => (isGap(one) ? { after, until: one.until } : one));
+      seen.waiting = shortened([...entries, ...seen.waiting], MOST, seen.top, next);
       const isReading = seen.opened.size > 0 || seen.busy || scrollY > 200 || query().live !== "on";
       if (!isReading) showWaiting();
       view.draw();
