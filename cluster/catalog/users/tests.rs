@@ -1,5 +1,5 @@
 use super::*;
-use crate::{Acknowledge, CatalogCommand, Guess, Operation, Requester, TopicSpec};
+use crate::{Acknowledge, CatalogCommand, Guess, Operation, Requester, Resource, TopicSpec};
 use std::assert_matches;
 use storage::ids::NodeId;
 use uuid::Uuid;
